@@ -46,7 +46,7 @@ $(STAMP): requirements-dev.txt .venv/.runtime
 	@$(BIN)/python $(PIP) install --no-compile --require-hashes -r requirements-dev.txt
 	@touch $@
 
-.cache/clients/%/.installed: tests/e2e/clients/%.txt | .venv/.runtime
+.cache/clients/%/.installed: tests/support/e2e/clients/%.txt | .venv/.runtime
 	@echo "installing the S3 client $*"
 	@mkdir -p $(@D)
 	@$(PYTHON) -m venv --clear --without-pip $(@D)
@@ -102,7 +102,7 @@ lint: $(STAMP)
 	@mkdir -p .cache
 	@$(BIN)/ruff format --quiet --check .
 	@$(BIN)/ruff check --quiet .
-	@$(BIN)/python -m tests.import_rule
+	@$(BIN)/python -m tests.support.import_rule
 	@$(WITH_CLEANUP) | nice xargs -P $(WORKERS) -n 20 $(BIN)/flake8-async --enable ASYNC1,ASYNC2,ASYNC3 --disable ASYNC114,ASYNC119,ASYNC120,ASYNC124
 	@$(BIN)/lint-imports >.cache/lint-imports.txt 2>&1 || (cat .cache/lint-imports.txt; exit 1)
 
@@ -118,8 +118,8 @@ types: $(STAMP)
 # Regenerates the pages that are derived from the code, and builds the site. A test fails if those pages are stale.
 docs: $(STAMP) .cache/zensical/.installed
 	@$(BIN)/python -m tests.docs.generate
-	@$(BIN)/python -m tests.s3.compatibility
-	@$(BIN)/python -m tests.grpc_api.schema
+	@$(BIN)/python -m tests.support.s3.compatibility
+	@$(BIN)/python -m tests.e2e.grpc.schema
 	@.cache/zensical/bin/python -m tests.docs.site
 
 # The tests that take too long for `make test`: searches for planted bugs, and whole scenarios with real clusters.
@@ -135,10 +135,10 @@ e2e: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -m e2e
 
 # The end-to-end tests of S3, with the drives of all nodes in PostgreSQL, except those that look into directories.
-S3_TESTS := $(patsubst %,tests/e2e/test_%.py,clients access change_feed dedup delegated_s3 expiry hosts reverse_proxy) \
-  tests/tier/test_node.py
+S3_TESTS := $(patsubst %,tests/e2e/s3/test_%.py,clients access dedup delegated_s3 expiry hosts reverse_proxy) \
+  tests/e2e/node/test_change_feed.py tests/e2e/tier/test_node.py
 postgres: $(STAMP) clients debian-packages
-	@$(BIN)/pytest --quiet -k postgres tests/contracts tests/postgres
+	@$(BIN)/pytest --quiet -k postgres tests/cluster/drives/contracts tests/ext/postgres tests/e2e/postgres
 	@$(BIN)/pytest --quiet --postgres $(S3_TESTS) -k 'not (on_a_drive or too_few_drives or read_nothing or salvage or guide)'
 
 # Clients that are too large for `make test`. Needs micromamba on the PATH, which installs them from conda-forge.

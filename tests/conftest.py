@@ -11,7 +11,7 @@ from contextlib import suppress
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.programs import in_mount_namespace
+from tests.support.programs import in_mount_namespace
 
 # A busy machine is no fault of the code. Continuous integration tries the same examples each time.
 settings.register_profile(
@@ -25,7 +25,8 @@ settings.load_profile("steady")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 os.environ["XDG_STATE_HOME"] = os.devnull  # nodes leave no spare record in the home directory
 
-pytest_plugins = ["tests.fixtures"]
+pytest.register_assert_rewrite("tests.support")
+pytest_plugins = ["tests.support.fixtures"]
 collect_ignore = ["disks"]  # they need root, and run only if they are named, as by `make disks`
 
 MEMORY = "/dev/shm"
@@ -50,8 +51,8 @@ def pytest_addoption(parser):
 @pytest.fixture(scope="session", autouse=True)
 def _drives_in_postgres(request):
     if request.config.getoption("postgres"):
-        from tests.e2e import node
-        from tests.postgres.server import new_schema, shared_postgres
+        from tests.support.e2e import node
+        from tests.support.postgres.server import new_schema, shared_postgres
 
         def make_urls(one):
             count = one.drives if "--erasure" in " ".join(one.arguments) else 1

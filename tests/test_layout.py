@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.checkout import ROOT
-from tests.import_rule import find_violations
+from tests.support.checkout import ROOT
+from tests.support.import_rule import find_violations
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import ast
 from collections import defaultdict
 
-from tests.checkout import ROOT
+from tests.support.checkout import ROOT
 
 PACKAGES = ("cluster", "s3", "cli", "ext", "storectl")
 ENTRY = "main"  # what Python runs of a module

@@ -1,6 +1,6 @@
 """The sizes in bytes at which a PUT or a GET takes another path (ADR 98). Each limit is inclusive.
 
-tests/e2e/test_path_sizes.py stores and reads objects on both sides of every constant in this module.
+tests/e2e/s3/test_path_sizes.py stores and reads objects on both sides of every constant in this module.
 """
 
 # -- Where the bytes are stored. These three belong to the formats.

@@ -44,9 +44,9 @@ from tests.bench.aims import CPU_AIMS, CPU_LIMITS, FIRST_VERSION, FLOORS, FORMER
 from tests.bench.baselines import measure_baselines
 from tests.bench.chart import draw_chart
 from tests.bench.core import Bench
-from tests.bench.measure import OtherWork
 from tests.bench.report import Row, table
-from tests.disks.store import Shape
+from tests.support.disks.store import Shape
+from tests.support.e2e.process_usage import OtherWork
 
 SCRATCH = Path(".cache") / "bench"
 CASES = {

@@ -9,14 +9,14 @@ from urllib.parse import quote
 import attrs
 
 from tests.bench.core import ALL, KIB, MIB, coded
-from tests.bench.measure import (
+from tests.bench.report import Row
+from tests.support.e2e.process_usage import (
     disk_bytes,
     ended_bytes,
     forget_pages,
     process_bytes,
     wait_until_quiet,
 )
-from tests.bench.report import Row
 
 ROW_BYTES = 48 * KIB  # on six drives, of an object of 4 KiB: rows, pages half full, and logs
 

@@ -7,10 +7,10 @@ import time
 
 from tests.bench.cases import delete_request
 from tests.bench.core import ALL, DRIVES, GIB, KIB, MIB
-from tests.bench.fill import key_of
 from tests.bench.heavy import fill_stopped
 from tests.bench.report import Row
-from tests.e2e.live_index import read_live_index
+from tests.support.disks.fill import key_of
+from tests.support.e2e.live_index import read_live_index
 
 # Bytes of objects, and how often each size is: in the record, shards in rows, shards in files.
 SIZES = {200: 4, 3 * KIB: 4, 20 * KIB: 4, 50 * KIB: 4, 150 * KIB: 2, 600 * KIB: 1}

@@ -16,7 +16,13 @@ import attrs
 
 from tests.bench.chunked import ChunkedBody
 from tests.bench.load import Result, run_load, signed
-from tests.bench.measure import (
+from tests.bench.report import Row, json_line
+from tests.support.certificates import make_files
+from tests.support.e2e.client import Client
+from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.forking import ROOT as HERE
+from tests.support.e2e.node import NO_RESERVE, NodeProcess
+from tests.support.e2e.process_usage import (
     cpu_seconds,
     disk_bytes,
     family,
@@ -25,12 +31,6 @@ from tests.bench.measure import (
     process_bytes,
     reset_peak_rss,
 )
-from tests.bench.report import Row, json_line
-from tests.certificates import make_files
-from tests.e2e.client import Client
-from tests.e2e.cluster import Place, running_cluster
-from tests.e2e.forking import ROOT as HERE
-from tests.e2e.node import NO_RESERVE, NodeProcess
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 DRIVES = 6

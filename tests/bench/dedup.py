@@ -13,7 +13,7 @@ from cli.chaos.messages import HttpRequest
 from cli.client import send_request
 from cluster.admin.api.buckets import SetBucketDedup
 from cluster.state.secrets import KeyPair
-from tests.e2e.node import running_node
+from tests.support.e2e.node import running_node
 
 MIB = 1 << 20
 REQUESTS = {64 << 10: 40, MIB: 20, 64 * MIB: 1}  # in each round, by size

@@ -24,7 +24,7 @@ import attrs
 from tests.bench.core import KIB, MIB, LoadedNode, coded
 from tests.bench.report import Row
 from tests.bench.stream import get_stream, put_stream
-from tests.e2e.cluster import Place, running_cluster
+from tests.support.e2e.cluster import Place, running_cluster
 
 NEAR, FAR = "10.77.0.1", "10.77.0.2"
 ROUND_TRIPS_MS = (0, 1, 20)

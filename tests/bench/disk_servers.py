@@ -8,11 +8,11 @@ from cluster.admin.api.drives import ReplaceDrive
 from cluster.admin.api.healing import GetScrubStatus, StartScrub
 from tests.bench.core import DRIVES
 from tests.bench.minio import choose_addresses, running_minio
-from tests.disks.bucket import BUCKET, Bucket
-from tests.disks.disk import mounted_disk
-from tests.disks.store import running_store
-from tests.e2e.client import Client
-from tests.waiting import block_until
+from tests.support.disks.bucket import BUCKET, Bucket
+from tests.support.disks.disk import mounted_disk
+from tests.support.disks.store import running_store
+from tests.support.e2e.client import Client
+from tests.support.waiting import block_until
 
 
 class Storectl:

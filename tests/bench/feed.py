@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.bench.core import KIB
-from tests.bench.measure import cpu_seconds, family
 from tests.bench.report import Row
-from tests.e2e.feed_follower import install_follower
+from tests.support.e2e.feed_follower import install_follower
+from tests.support.e2e.process_usage import cpu_seconds, family
 
 PAIRS = 10
 _AFTERMATH_SECONDS = 0.6  # in which the last changes are queued, dropped and delivered

@@ -6,9 +6,9 @@ import time
 
 from cli.serve.idle_memory import IDLE_POLL_SECONDS
 from storectl.testing import running_store
-from tests.bench.measure import cpu_seconds, family, peak_rss_mib, reset_peak_rss
 from tests.bench.report import Row
-from tests.e2e.client import Client
+from tests.support.e2e.client import Client
+from tests.support.e2e.process_usage import cpu_seconds, family, peak_rss_mib, reset_peak_rss
 
 
 def idle(bench):

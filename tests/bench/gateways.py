@@ -13,9 +13,9 @@ from functools import partial
 
 from cli.serve.supervisor import GATEWAY_NAME, STORAGE_NAME, find_children
 from tests.bench.core import KIB, MIB, coded
-from tests.bench.measure import cpu_seconds, main_thread_seconds, tcp_connections
 from tests.bench.report import Row
-from tests.e2e.client import Client
+from tests.support.e2e.client import Client
+from tests.support.e2e.process_usage import cpu_seconds, main_thread_seconds, tcp_connections
 
 WORKERS = 3  # the fewest with which the storage process serves no client
 CLIENTS = 6  # for bodies

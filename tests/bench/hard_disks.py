@@ -19,9 +19,9 @@ from tests.bench.core import KIB, MIB
 from tests.bench.disk_servers import SERVERS
 from tests.bench.load import run_load, signed
 from tests.bench.paired import format_figure
-from tests.disks.bucket import BUCKET, Bucket, hashed_keys
-from tests.disks.namespace import enter_mount_namespace
-from tests.waiting import block_until
+from tests.support.disks.bucket import BUCKET, Bucket, hashed_keys
+from tests.support.disks.namespace import enter_mount_namespace
+from tests.support.waiting import block_until
 
 _DATA_SHARDS = 4
 _CLIENTS = 16  # of the full load

@@ -7,9 +7,11 @@ import time
 import urllib.parse
 
 from tests.bench.core import GIB, KIB, MIB, Measured, coded
-from tests.bench.fill import body_of, key_of
 from tests.bench.load import Result
-from tests.bench.measure import (
+from tests.bench.report import Row
+from tests.bench.stream import get_stream, put_stream
+from tests.support.disks.fill import body_of, key_of
+from tests.support.e2e.process_usage import (
     cpu_seconds,
     disk_bytes,
     forget_pages,
@@ -17,8 +19,6 @@ from tests.bench.measure import (
     process_bytes,
     reset_peak_rss,
 )
-from tests.bench.report import Row
-from tests.bench.stream import get_stream, put_stream
 
 PAGE_KEYS = 1000
 FILLED_BYTES = 4 * KIB  # of a filled key on all six drives (measured: 2.3 KiB)
@@ -53,9 +53,9 @@ def restart(bench):
 
 
 def fill_stopped(node, bucket, count, *options):
-    """See tests.bench.fill."""
+    """See tests.support.disks.fill."""
     done = subprocess.run(
-        [sys.executable, "-m", "tests.bench.fill", f"{node.root}/drive{{1...{node.drives}}}",
+        [sys.executable, "-m", "tests.support.disks.fill", f"{node.root}/drive{{1...{node.drives}}}",
          str(node.state), bucket, str(count), *options],
         stdin=subprocess.DEVNULL, check=False, cwd=node.source,
     )  # fmt: skip

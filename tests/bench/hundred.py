@@ -33,9 +33,9 @@ from cluster.topology.formation import first_layout
 from cluster.topology.remaining import remaining_tolerance
 from cluster.transport.tls.identity import make_authority
 from storectl import __version__
-from tests.drives.memory.drive import MemoryDrive
-from tests.sim.content import put_request
-from tests.transport.networks import CLUSTER, Cluster, issue
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim.content import put_request
+from tests.support.transport.networks import CLUSTER, Cluster, issue
 
 DRIVES, PER_RACK, CODE = 12, 10, Profile(8, 4)
 OBJECTS = 20

@@ -15,7 +15,7 @@ import attrs
 
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import sign_request
-from tests.e2e.client import trusting_context
+from tests.support.e2e.client import trusting_context
 
 GRACE_SECONDS = 60.0  # for the answers that are under way when the time is over
 

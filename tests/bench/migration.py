@@ -17,11 +17,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-from tests.e2e.client import Client
-from tests.e2e.node import running_node
-from tests.interop.minio_server import running_minio
-from tests.migrate.stores import connect, migration, put_parts
-from tests.migrate.volumes import as_source, drives_in
+from tests.support.e2e.client import Client
+from tests.support.e2e.node import running_node
+from tests.support.migrate.stores import connect, migration, put_parts
+from tests.support.migrate.volumes import as_source, drives_in
+from tests.support.minio.server import running_minio
 
 # The name of a bucket, and the number and size of its objects.
 DATA = (("small", 1500, 8 << 10), ("medium", 200, 1 << 20), ("large", 4, 64 << 20))

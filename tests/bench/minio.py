@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 from tests.bench.core import DRIVES, LoadedNode
-from tests.certificates import make_files
-from tests.e2e.cluster import free_port
-from tests.interop.minio_process import MinioProcess
+from tests.support.certificates import make_files
+from tests.support.e2e.cluster import free_port
+from tests.support.minio.process import MinioProcess
 
 PROGRAM = Path(".cache/minio/bin/minio")  # `make bench PEER=minio` installs it
 ADDRESS = "198.18.0.1"  # of the range for benchmarks (RFC 2544)

@@ -1,7 +1,7 @@
 """One drive in PostgreSQL beside one drive in a directory, with the database on the same machine."""
 
 from tests.bench.core import KIB, MIB
-from tests.postgres.server import new_schema, running_postgres
+from tests.support.postgres.server import new_schema, running_postgres
 
 LOADS = (("4k", 4 * KIB, 3000, 16), ("64k", 64 * KIB, 1000, 16), ("1m", MIB, 200, 8), ("16m", 16 * MIB, 16, 4))  # fmt: skip
 

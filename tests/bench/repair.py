@@ -15,9 +15,9 @@ from cli.client import send_request
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.status import GetClusterStatus
 from tests.bench.core import KIB, MIB, coded
-from tests.bench.measure import cpu_seconds, forget_pages
 from tests.bench.report import Row
-from tests.e2e.node import lose_directory
+from tests.support.e2e.node import lose_directory
+from tests.support.e2e.process_usage import cpu_seconds, forget_pages
 
 DATA_SHARDS = 4
 MEMORY = Path("/dev/shm")

@@ -18,13 +18,13 @@ from cluster.admin.api.status import GetClusterStatus
 from cluster.admin.api.traffic import GetMetrics
 from cluster.engine.index.sqlite import INDEX_FILE
 from tests.bench.core import ALL, KIB, MIB
-from tests.bench.fill import SHARDED_EVERY, body_of, key_of
 from tests.bench.heavy import FILLED_BYTES, PAGE_KEYS, fill_stopped, page_query
-from tests.bench.measure import cpu_seconds, peak_rss_mib, read_bytes, reset_peak_rss
 from tests.bench.report import Row
-from tests.console.driver import Console, running_browser
-from tests.e2e.live_index import read_live_index
-from tests.e2e.node import lose_directory
+from tests.support.console.driver import Console, running_browser
+from tests.support.disks.fill import SHARDED_EVERY, body_of, key_of
+from tests.support.e2e.live_index import read_live_index
+from tests.support.e2e.node import lose_directory
+from tests.support.e2e.process_usage import cpu_seconds, peak_rss_mib, read_bytes, reset_peak_rss
 
 DRIVES = 3
 SMALL = 10_000  # objects

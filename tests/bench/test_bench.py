@@ -20,18 +20,18 @@ from tests.bench.aims import AIMS, CPU_AIMS, CPU_LIMITS, FLOORS, aim_text
 from tests.bench.chart import draw_chart
 from tests.bench.chunked import ChunkedBody
 from tests.bench.core import KIB, MIB, Bench, NoSpaceError
-from tests.bench.fill import body_of, key_of
 from tests.bench.heavy import _count_keys, fill_stopped
 from tests.bench.load import run_load, signed
-from tests.bench.measure import written_bytes
 from tests.bench.paired import REQUIREMENTS, Pair, check_out, other_pins, summary
 from tests.bench.report import COLUMNS, Row, json_line, table
 from tests.bench.stream import get_stream, put_stream
 from tests.bench.versus import Sample, cells_table, compare
-from tests.checkout import ROOT
-from tests.e2e.client import Client
-from tests.s3.signatures.examples import SECRET
-from tests.s3.signatures.trailer_example import CHECKSUM, DATA, SCOPE, SEED, TRAILER
+from tests.support.checkout import ROOT
+from tests.support.disks.fill import body_of, key_of
+from tests.support.e2e.client import Client
+from tests.support.e2e.process_usage import written_bytes
+from tests.support.s3.signature_examples import SECRET
+from tests.support.s3.trailer_example import CHECKSUM, DATA, SCOPE, SEED, TRAILER
 
 DISKSTATS = """\
    7       0 loop0 4923 90 41826 206 307886 1611363 20851976 94558 0 47776 130213 0 0 0 0 186465 35448

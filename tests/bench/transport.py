@@ -10,9 +10,9 @@ from cluster.transport.base import Traffic
 from cluster.transport.greeting import receive_exactly
 from cluster.transport.quic import path
 from tests.bench.core import MIB
-from tests.bench.measure import OtherWork, cpu_seconds
 from tests.bench.report import Row
-from tests.transport.peer_process import CALL, SERVER, open_client, peer
+from tests.support.e2e.process_usage import OtherWork, cpu_seconds
+from tests.support.transport.peer_process import CALL, SERVER, open_client, peer
 
 SHARD = bytes(MIB)
 WORKERS = 8

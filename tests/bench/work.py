@@ -18,7 +18,7 @@ from tests.bench import counted_node
 from tests.bench.core import KIB, MIB, Bench
 from tests.bench.paired import check_out
 from tests.bench.system_calls import counting_system_calls
-from tests.e2e.client import Client
+from tests.support.e2e.client import Client
 
 RECORDED = Path(__file__).with_name("work.toml")
 KINDS = ("calls", *counted_node.COUNTED, "system calls")

@@ -5,7 +5,7 @@ import tomllib
 
 from cluster.node.join.address import peer_address
 from cluster.state.config import load_config
-from tests.checkout import ROOT
+from tests.support.checkout import ROOT
 
 
 def test_the_image_has_all_extras_in_the_tested_versions():

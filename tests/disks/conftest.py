@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.disks.namespace import enter_mount_namespace
-from tests.e2e.forking import forks
+from tests.support.disks.namespace import enter_mount_namespace
+from tests.support.e2e.forking import forks
 
 
 @pytest.fixture(scope="session", autouse=True)

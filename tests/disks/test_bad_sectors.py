@@ -7,11 +7,11 @@ import pytest
 
 from cluster.admin.api.drives import ListDrives
 from cluster.engine.index.sqlite import INDEX_FILE
-from tests.disks.bucket import RequestFailedError, hashed_keys
-from tests.disks.disk import KIB, MIB, Disk
-from tests.disks.index_pages import leaf_with_keys, settle_index
-from tests.disks.model import Defect
-from tests.disks.store import Shape, Store, running_store
+from tests.support.disks.bucket import RequestFailedError, hashed_keys
+from tests.support.disks.disk import KIB, MIB, Disk
+from tests.support.disks.index_pages import leaf_with_keys, settle_index
+from tests.support.disks.model import Defect
+from tests.support.disks.store import Shape, Store, running_store
 
 KEYS = sorted(hashed_keys(300))
 LARGE = KEYS[::10]  # so that most leaves name shard files

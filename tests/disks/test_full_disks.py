@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.disks.bucket import RequestFailedError, hashed_keys
-from tests.disks.disk import GIB, KIB, MIB
-from tests.disks.store import Shape, Store, running_store
-from tests.waiting import block_until
+from tests.support.disks.bucket import RequestFailedError, hashed_keys
+from tests.support.disks.disk import GIB, KIB, MIB
+from tests.support.disks.store import Shape, Store, running_store
+from tests.support.waiting import block_until
 
 
 def try_put(store: Store, key: str, size: int) -> int | None:

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.api.healing import SetScrubWindow
-from tests.disks.bucket import hashed_keys
-from tests.disks.disk import KIB, MIB
-from tests.disks.store import Shape, running_store
-from tests.metrics.scraping import ADMIN_LISTENER, fetch
+from tests.support.disks.bucket import hashed_keys
+from tests.support.disks.disk import KIB, MIB
+from tests.support.disks.store import Shape, running_store
+from tests.support.metrics.scraping import ADMIN_LISTENER, fetch
 
 REST_SECONDS = 150
 SETTINGS = ADMIN_LISTENER | {"STORECTL_HEALING_SCRUB_DAYS": "0.01"}

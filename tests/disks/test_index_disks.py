@@ -12,13 +12,13 @@ from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.indexes import MoveIndexes
 from cluster.admin.api.status import GetClusterStatus
 from cluster.state.directory import StateDirectory
-from tests.disks.bucket import BUCKET, hashed_keys
-from tests.disks.disk import KIB, MIB
-from tests.disks.model import DefectKind
-from tests.disks.store import Shape, running_store
-from tests.e2e.commands import said
-from tests.e2e.fresh_client import client_of
-from tests.waiting import block_until
+from tests.support.disks.bucket import BUCKET, hashed_keys
+from tests.support.disks.disk import KIB, MIB
+from tests.support.disks.model import DefectKind
+from tests.support.disks.store import Shape, running_store
+from tests.support.e2e.commands import said
+from tests.support.e2e.fresh_client import client_of
+from tests.support.waiting import block_until
 
 SIZES = 100, 30 * KIB, 600 * KIB  # inline, with shards in the index, and with files
 IMPATIENT = {"STORECTL_HEALING_REBUILD_DRIVE_MINUTES": "0.5"}

@@ -8,9 +8,9 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from cluster.engine.index.rows import Batch
-from tests.disks.disk import GIB, KIB, mounted_disk
-from tests.drives.local.index_moves import Interrupted, move, opened
-from tests.waiting import block_until
+from tests.support.disks.disk import GIB, KIB, mounted_disk
+from tests.support.drives.index_moves import Interrupted, move, opened
+from tests.support.waiting import block_until
 
 
 @pytest.mark.parametrize(

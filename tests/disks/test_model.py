@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.disks.disk import GIB, MIB, SECTOR_BYTES, mounted_disk
-from tests.disks.model import DefectKind
-from tests.waiting import block_until
+from tests.support.disks.disk import GIB, MIB, SECTOR_BYTES, mounted_disk
+from tests.support.disks.model import DefectKind
+from tests.support.waiting import block_until
 
 CONTENT = random.Random(0).randbytes(MIB)
 OFFSET = 100 * SECTOR_BYTES
@@ -79,7 +79,7 @@ def test_a_random_read_takes_about_eight_milliseconds(disk):
 
 KILLED_RUN = """
 import os, pathlib, subprocess, sys
-from tests.disks.disk import mounted_disk
+from tests.support.disks.disk import mounted_disk
 with mounted_disk(pathlib.Path(sys.argv[1])) as disk:
     subprocess.Popen(["sleep", "1000"], cwd=disk.path)
     print(disk.device.name, pathlib.Path("/sys/block", disk.device.name, "diskseq").read_text(), flush=True)

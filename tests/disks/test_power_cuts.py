@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.disks.bucket import RequestFailedError
-from tests.disks.disk import KIB, MIB
-from tests.disks.store import Shape, Store, running_store
-from tests.waiting import block_until
+from tests.support.disks.bucket import RequestFailedError
+from tests.support.disks.disk import KIB, MIB
+from tests.support.disks.store import Shape, Store, running_store
+from tests.support.waiting import block_until
 
 SIZES = 100, 4 * KIB, 4 * KIB, 60 * KIB, 60 * KIB, 300 * KIB, MIB, 5 * MIB
 CLIENTS = 12

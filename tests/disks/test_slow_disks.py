@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.disks.bucket import hashed_keys
-from tests.disks.disk import KIB, MIB
-from tests.disks.store import Shape, running_store
+from tests.support.disks.bucket import hashed_keys
+from tests.support.disks.disk import KIB, MIB
+from tests.support.disks.store import Shape, running_store
 
 SPIN_UP_SECONDS = 12
 

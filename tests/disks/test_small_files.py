@@ -7,11 +7,11 @@ import time
 import pytest
 
 from cluster.admin.api.status import GetClusterStatus
-from tests.disks.disk import KIB, SECTOR_BYTES
-from tests.disks.model import DefectKind
-from tests.disks.store import Shape, running_store
-from tests.e2e.client import Client
-from tests.waiting import block_until
+from tests.support.disks.disk import KIB, SECTOR_BYTES
+from tests.support.disks.model import DefectKind
+from tests.support.disks.store import Shape, running_store
+from tests.support.e2e.client import Client
+from tests.support.waiting import block_until
 
 ON_A_DRIVE = ("format.json", "opened", "whereabouts.json", "node-key")
 IN_THE_STATE = (

@@ -8,8 +8,8 @@ import pytest
 from cluster.drives.drive import DriveState
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
-from tests.disks.disk import GIB, mounted_disk
-from tests.drives.local.index_moves import DRIVE, move, opened
+from tests.support.disks.disk import GIB, mounted_disk
+from tests.support.drives.index_moves import DRIVE, move, opened
 
 FS_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, struct.pack("I", 2)
 FORMAT = Format(

@@ -14,9 +14,9 @@ from cli.main import main
 from cluster.base.meters import METERS
 from cluster.state.config import Config, accepted_values
 from ext.loading import load_extensions
-from tests.checkout import ROOT
-from tests.disks.sweep.page import render_disk_faults
 from tests.docs.hardware import GUIDE
+from tests.support.checkout import ROOT
+from tests.support.disks.sweep.page import render_disk_faults
 
 load_extensions((), {})  # registers the meters of the built-in extensions
 

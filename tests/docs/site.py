@@ -11,7 +11,7 @@ import sys
 
 import yaml
 
-from tests.checkout import ROOT
+from tests.support.checkout import ROOT
 
 SOURCE, SITE = ROOT / ".cache/site-source", ROOT / ".cache/site"
 PUBLISHED = (":(glob)*.md", "docs", "deploy", "examples")

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.checkout import ROOT
 from tests.docs.generate import REFERENCE, render_pages
-from tests.docs.links import read_prose, resolves
+from tests.support.checkout import ROOT
+from tests.support.docs.links import read_prose, resolves
 
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*.md")])
 

@@ -9,14 +9,14 @@ from pathlib import Path
 import httpx2
 import pytest
 
-from tests.checkout import ROOT
-from tests.console.driver import running_browser
-from tests.e2e.client import Client
-from tests.e2e.cluster import free_port
-from tests.e2e.node import running_node
-from tests.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
-from tests.programs import require
-from tests.waiting import block_until
+from tests.support.checkout import ROOT
+from tests.support.console.driver import running_browser
+from tests.support.e2e.client import Client
+from tests.support.e2e.cluster import free_port
+from tests.support.e2e.node import running_node
+from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
+from tests.support.programs import require
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 EXAMPLES = ROOT / "examples"

@@ -10,10 +10,10 @@ import xml.etree.ElementTree as ET
 from s3.bodies.aws_chunked import SIGNED, SIGNED_TRAILER, UNSIGNED_TRAILER
 from s3.signatures.sigv2 import sign
 from s3.signatures.sigv4 import EMPTY_SHA256, parse, signing_key
-from tests.fuzz.store import FuzzedStore
-from tests.s3.client import Raw, etag
-from tests.s3.forms import BOUNDARY, encode as form
-from tests.s3.service import ACCESS, DATE, SECRET, request
+from tests.support.fuzz.store import FuzzedStore
+from tests.support.s3.client import Raw, etag
+from tests.support.s3.forms import BOUNDARY, encode as form
+from tests.support.s3.service import ACCESS, DATE, SECRET, request
 
 _TAG = "<Tag><Key>a</Key><Value>b</Value></Tag>"
 _TAGGING = f"<Tagging><TagSet>{_TAG}</TagSet></Tagging>"

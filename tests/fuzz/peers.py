@@ -20,9 +20,9 @@ from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.listener import QuicListener
 from cluster.transport.quic.path import MIN_DATAGRAM
 from cluster.transport.tls.identity import PeerName, make_authority
-from tests.rpc.requests import requests
-from tests.rpc.samples import HEADER, REPLIES, REQUESTS
-from tests.transport.networks import CLUSTER, NOW_MS, issue
+from tests.support.rpc.requests import requests
+from tests.support.rpc.samples import HEADER, REPLIES, REQUESTS
+from tests.support.transport.networks import CLUSTER, NOW_MS, issue
 
 ID = b"i" * 16
 SENDER = ("192.0.2.1", 4000)

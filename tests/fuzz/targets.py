@@ -1,7 +1,8 @@
 """The table of all fuzz targets."""
 
-from tests.fuzz import bodies, heads, identities, minio, peers, volumes
+from tests.fuzz import bodies, identities, minio, peers, volumes
 from tests.fuzz.harness import FuzzTarget
+from tests.support.fuzz import heads
 
 TARGETS = {
     "http": FuzzTarget(heads.serve_connection, heads.connection_seeds, 20 << 10),

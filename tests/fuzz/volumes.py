@@ -15,7 +15,7 @@ from cli.migrate.volume.identities import read_identities
 from cli.migrate.volume.opening import open_volume
 from cli.migrate.volume.survey import survey_volume
 from cluster.base.errors import ConfigError
-from tests.migrate.volumes import unpack_sample, with_checksum
+from tests.support.migrate.volumes import unpack_sample, with_checksum
 
 _OWN_OBJECTS = (
     "buckets/plain/.metadata.bin", "config/iam/users/ann/identity.json", "config/iam/groups/team/members.json",

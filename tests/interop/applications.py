@@ -4,7 +4,7 @@ import json
 import secrets
 from collections.abc import Sequence
 
-from tests.e2e.node import NodeProcess
+from tests.support.e2e.node import NodeProcess
 
 OBJECT_ACTIONS = ("s3:GetObject", "s3:PutObject", "s3:DeleteObject")
 

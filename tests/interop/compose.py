@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from tests.checkout import ROOT
 from tests.interop.containers import Container, Engine, find_program
+from tests.support.checkout import ROOT
 
 _MC = ROOT / ".cache/interop/bin/mc"
 

@@ -15,11 +15,11 @@ from pathlib import Path
 import attrs
 import pytest
 
-from tests.checkout import ROOT
-from tests.e2e.client import connect_to
-from tests.e2e.lan import Lan, NoNamespacesError, open_lan
-from tests.e2e.node import NO_RESERVE
 from tests.interop.image import Image, build_image
+from tests.support.checkout import ROOT
+from tests.support.e2e.client import connect_to
+from tests.support.e2e.lan import Lan, NoNamespacesError, open_lan
+from tests.support.e2e.node import NO_RESERVE
 
 USER = 10001
 _PROGRAMS = ROOT / ".cache" / "kubernetes" / "bin"

@@ -3,8 +3,8 @@
 import subprocess
 from pathlib import Path
 
-from tests.checkout import ROOT
 from tests.interop.containers import find_program
+from tests.support.checkout import ROOT
 
 CHART = str(ROOT / "deploy/helm/storectl")
 ALL_PARTS = f"--values={Path(__file__).with_name('chart-values.yaml')}"

@@ -19,7 +19,7 @@ from pathlib import Path
 import attrs
 import pytest
 
-from tests.checkout import ROOT
+from tests.support.checkout import ROOT
 
 _STORAGE = (ROOT / ".cache").resolve() / "image"
 _BASE = "localhost/base"

@@ -1,5 +1,5 @@
 """The place of the programs from conda-forge."""
 
-from tests.checkout import ROOT
+from tests.support.checkout import ROOT
 
 PROGRAMS = ROOT / ".cache" / "interop"

@@ -2,7 +2,7 @@
 
 from contextlib import closing
 
-from tests.e2e.client import Client
+from tests.support.e2e.client import Client
 
 
 def admin(minio, method, call, query="", body=b""):

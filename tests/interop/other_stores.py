@@ -14,11 +14,11 @@ from pathlib import Path
 import attrs
 import pytest
 
-from tests.checkout import ROOT
-from tests.e2e.cluster import free_port
-from tests.e2e.node import running_node
-from tests.interop.minio_server import running_minio
-from tests.waiting import block_until
+from tests.support.checkout import ROOT
+from tests.support.e2e.cluster import free_port
+from tests.support.e2e.node import running_node
+from tests.support.minio.server import running_minio
+from tests.support.waiting import block_until
 
 PROGRAMS = ROOT / ".cache/stores/bin"
 WEBSITE_DOMAIN = "sites.test"

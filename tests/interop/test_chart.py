@@ -8,9 +8,9 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from tests.e2e.cluster import free_port
 from tests.interop.containers import find_program, wait_until
 from tests.interop.helm import ALL_PARTS, CHART, call, succeed
+from tests.support.e2e.cluster import free_port
 
 pytestmark = pytest.mark.interop
 # The operator's own definition is not available, so the fields of the ServiceMonitor are not validated.

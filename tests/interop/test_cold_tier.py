@@ -12,12 +12,12 @@ import trio
 
 from ext.tier.copies import RemoteCopy
 from s3.remote import RemoteS3
-from tests.e2e.cluster import Place, running_cluster
-from tests.e2e.forking import ForkedProcess
-from tests.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
-from tests.interop.minio_server import running_minio
-from tests.tier.processes import QUICK, add_tier, ask, list_keys, run
-from tests.waiting import block_until
+from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.forking import ForkedProcess
+from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, in_environment
+from tests.support.minio.server import running_minio
+from tests.support.tier.processes import QUICK, add_tier, ask, list_keys, run
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.interop
 MIB = 1 << 20

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import running_cluster
-from tests.e2e.real_clients import CLEAN_ENVIRONMENT, ENVIRONMENTS, run
 from tests.interop.applications import OBJECT_ACTIONS, declare_application
-from tests.migrate.stores import connect
+from tests.support.e2e.cluster import running_cluster
+from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, ENVIRONMENTS, run
+from tests.support.migrate.stores import connect
 
 pytestmark = pytest.mark.interop
 PYTHON = ENVIRONMENTS / "deltalake" / "bin" / "python"

@@ -18,8 +18,8 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from tests.checkout import ROOT
 from tests.interop import other_stores
+from tests.support.checkout import ROOT
 
 pytestmark = pytest.mark.interop
 PAGE = ROOT / "docs/features.md"

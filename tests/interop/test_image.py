@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import make_files
-from tests.checkout import ROOT
-from tests.e2e.client import Client
 from tests.interop.compose import Project
 from tests.interop.containers import USER, Container, make_volume, open_engine
+from tests.support.certificates import make_files
+from tests.support.checkout import ROOT
+from tests.support.e2e.client import Client
 
 pytestmark = pytest.mark.interop
 BODY = secrets.token_bytes(100_000)

@@ -8,10 +8,10 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from tests.checkout import ROOT
-from tests.e2e.client import Client
 from tests.interop.containers import Container, open_engine
-from tests.interop.minio_server import running_minio
+from tests.support.checkout import ROOT
+from tests.support.e2e.client import Client
+from tests.support.minio.server import running_minio
 
 pytestmark = pytest.mark.interop
 MC = ROOT / ".cache/interop/bin/mc"

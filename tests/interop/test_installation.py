@@ -16,13 +16,13 @@ from packaging.requirements import Requirement
 from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.greeting import Hello, send_hello
 from cluster.transport.tls.contexts import PEER_ALPN, make_joining_context
-from tests.checkout import ROOT
-from tests.e2e.building import run
-from tests.e2e.cluster import Place, running_cluster
-from tests.e2e.node import NO_RESERVE
-from tests.tier.processes import ask
-from tests.transport.intruders import intrude
-from tests.transport.networks import ONE, TWO, Cluster, issue
+from tests.support.checkout import ROOT
+from tests.support.e2e.building import run
+from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.node import NO_RESERVE
+from tests.support.tier.processes import ask
+from tests.support.transport.intruders import intrude
+from tests.support.transport.networks import ONE, TWO, Cluster, issue
 
 pytestmark = [pytest.mark.interop, pytest.mark.e2e]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]

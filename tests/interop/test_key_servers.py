@@ -17,13 +17,13 @@ from joserfc import jwk, jwt
 from cli import exits
 from cluster.access.key_server import KeyServerError
 from ext.loading import load_extensions
-from tests.checkout import ROOT
-from tests.e2e.cluster import free_port, is_ready, running_cluster
-from tests.e2e.commands import said, wait_for
-from tests.e2e.key_commands import done
-from tests.e2e.node import running_node
-from tests.rotation.encrypted_store import fill, salvage
-from tests.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
+from tests.support.checkout import ROOT
+from tests.support.e2e.cluster import free_port, is_ready, running_cluster
+from tests.support.e2e.commands import said, wait_for
+from tests.support.e2e.key_commands import done
+from tests.support.e2e.node import running_node
+from tests.support.rotation.encrypted_store import fill, salvage
+from tests.support.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("passphrase")]
 PROGRAMS = ROOT / ".cache/key-servers/bin"

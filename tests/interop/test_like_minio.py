@@ -15,13 +15,13 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.e2e.real_clients import CLEAN_ENVIRONMENT
 from tests.interop.installed import PROGRAMS
-from tests.interop.minio_server import running_minio
-from tests.migrate.stores import LATER, connect
-from tests.notifications.receivers import Receiver
-from tests.waiting import block_until
+from tests.support.e2e.node import NO_RESERVE, NodeProcess
+from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT
+from tests.support.migrate.stores import LATER, connect
+from tests.support.minio.server import running_minio
+from tests.support.notifications.receivers import Receiver
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.interop
 SECRET = "the-secret-of-a-user"

@@ -8,9 +8,9 @@ import httpx2
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.e2e.node import running_node
-from tests.interop.minio_server import running_minio
-from tests.migrate.stores import connect, migrate, migration, run_to_end
+from tests.support.e2e.node import running_node
+from tests.support.migrate.stores import connect, migrate, migration, run_to_end
+from tests.support.minio.server import running_minio
 
 pytestmark = pytest.mark.interop
 ACTIONS = (

@@ -11,14 +11,21 @@ import pytest
 
 from cluster.admin.api import iam, ldap
 from ext.minio.policies import accept_policy
-from tests.e2e.client import Client
-from tests.e2e.node import running_node
-from tests.identity.clients import allowing
-from tests.identity.directory import ask_sts, assume, connected_node, may_write
-from tests.identity.slapd import GROUPS, PEOPLE, READER, READER_PASSWORD, group_dn, password_of
 from tests.interop.minio_admin import admin
-from tests.interop.minio_server import PROGRAM, running_minio
-from tests.migrate.stores import connect, migration, run_to_end
+from tests.support.e2e.client import Client
+from tests.support.e2e.node import running_node
+from tests.support.identity.clients import allowing
+from tests.support.identity.directory import ask_sts, assume, connected_node, may_write
+from tests.support.identity.slapd import (
+    GROUPS,
+    PEOPLE,
+    READER,
+    READER_PASSWORD,
+    group_dn,
+    password_of,
+)
+from tests.support.migrate.stores import connect, migration, run_to_end
+from tests.support.minio.server import PROGRAM, running_minio
 
 pytestmark = pytest.mark.interop
 CACHE, DATA = PROGRAM.parents[2], "arn:aws:s3:::data"

@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.e2e.client import Client
-from tests.e2e.node import running_node
 from tests.interop.minio_admin import admin
-from tests.interop.minio_server import running_minio
-from tests.migrate.stores import connect, migration, run_to_end
+from tests.support.e2e.client import Client
+from tests.support.e2e.node import running_node
+from tests.support.migrate.stores import connect, migration, run_to_end
+from tests.support.minio.server import running_minio
 
 pytestmark = pytest.mark.interop
 POLICIES, GROUPS, SERVICE_ACCOUNTS = 30, 5, 5

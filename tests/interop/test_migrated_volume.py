@@ -16,12 +16,12 @@ import pytest
 from cli.migrate.report import MigrationReport
 from cli.migrate.volume.opening import open_volume
 from cli.migrate.volume.survey import survey_volume
-from tests.e2e.client import Client
-from tests.e2e.node import running_node
-from tests.interop.minio_server import PROGRAM, running_minio
-from tests.migrate.sample_store import ERASURE, WITHOUT_KMS, call_admin, fill_store
-from tests.migrate.stores import connect, migrate, migration
-from tests.migrate.volumes import as_source, contents, drives_in, file_states
+from tests.interop.sample_volumes import ERASURE, WITHOUT_KMS, call_admin, fill_store
+from tests.support.e2e.client import Client
+from tests.support.e2e.node import running_node
+from tests.support.migrate.stores import connect, migrate, migration
+from tests.support.migrate.volumes import as_source, contents, drives_in, file_states
+from tests.support.minio.server import PROGRAM, running_minio
 
 pytestmark = pytest.mark.interop
 BUCKETS = "plain", "suspended", "versioned"

@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.e2e.node import running_node
-from tests.interop.minio_server import KMS_KEY, running_minio
-from tests.migrate.stores import connect, fill, migrate, migration, put_parts, snapshot
+from tests.support.e2e.node import running_node
+from tests.support.migrate.stores import connect, fill, migrate, migration, put_parts, snapshot
+from tests.support.minio.server import KMS_KEY, running_minio
 
 pytestmark = pytest.mark.interop
 OF_EVERY_MIGRATION = ["acl of every bucket", "policy of every bucket"]

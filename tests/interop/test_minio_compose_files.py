@@ -8,10 +8,10 @@ import botocore.session
 import pytest
 from botocore.config import Config
 
-from tests.console.driver import running_browser
-from tests.e2e.client import Client
 from tests.interop.compose import Project
 from tests.interop.containers import open_engine, wait_until
+from tests.support.console.driver import running_browser
+from tests.support.e2e.client import Client
 
 pytestmark = pytest.mark.interop
 FILES = Path(__file__).with_name("compose-files")

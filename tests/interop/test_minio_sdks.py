@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import make_files
-from tests.checkout import ROOT
-from tests.e2e.node import running_node
-from tests.interop.minio_server import running_minio
+from tests.support.certificates import make_files
+from tests.support.checkout import ROOT
+from tests.support.e2e.node import running_node
+from tests.support.minio.server import running_minio
 
 SDKS, SESSIONS = (
     ROOT / ".cache" / "minio-sdks",

@@ -14,14 +14,14 @@ import httpx2
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.checkout import ROOT
-from tests.e2e.cluster import free_port
-from tests.e2e.node import NO_RESERVE
-from tests.e2e.real_clients import CLEAN_ENVIRONMENT
 from tests.interop.installed import PROGRAMS
-from tests.interop.minio_server import running_minio
-from tests.migrate.stores import LATER, connect, snapshot
-from tests.waiting import block_until
+from tests.support.checkout import ROOT
+from tests.support.e2e.cluster import free_port
+from tests.support.e2e.node import NO_RESERVE
+from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT
+from tests.support.migrate.stores import LATER, connect, snapshot
+from tests.support.minio.server import running_minio
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.interop
 JOB = Path(__file__).with_name("init-job.sh").read_text()

@@ -8,11 +8,11 @@ import threading
 
 import pytest
 
-from tests.e2e.cluster import running_cluster
-from tests.e2e.real_clients import in_environment, run
 from tests.interop.installed import PROGRAMS
-from tests.notifications.receivers import Receiver
-from tests.waiting import block_until
+from tests.support.e2e.cluster import running_cluster
+from tests.support.e2e.real_clients import in_environment, run
+from tests.support.notifications.receivers import Receiver
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.interop
 ARN = "arn:storectl:sqs::hook:webhook"

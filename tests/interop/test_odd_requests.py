@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.e2e.node import running_node
-from tests.interop.minio_server import running_minio
 from tests.interop.odd_requests import CASES
 from tests.interop.raw_requests import RawSession, Sent
+from tests.support.e2e.node import running_node
+from tests.support.minio.server import running_minio
 
 pytestmark = pytest.mark.interop
 # The cases whose answers differ on purpose, by the reason.

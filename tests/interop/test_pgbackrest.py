@@ -12,12 +12,12 @@ from urllib.parse import urlsplit
 import attrs
 import pytest
 
-from tests.certificates import make_files
-from tests.e2e.cluster import READY_SECONDS
-from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.interop.applications import OBJECT_ACTIONS, declare_application
-from tests.postgres.server import OWNER
-from tests.programs import require
+from tests.support.certificates import make_files
+from tests.support.e2e.cluster import READY_SECONDS
+from tests.support.e2e.node import NO_RESERVE, NodeProcess
+from tests.support.postgres.server import OWNER
+from tests.support.programs import require
 
 pytestmark = pytest.mark.interop
 FINGERPRINT = "select count(*), md5(string_agg(id || note, '' order by id)) from notes"

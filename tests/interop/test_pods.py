@@ -10,13 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.certificates import make_files
-from tests.e2e.client import Client
-from tests.e2e.node import lose_directory
 from tests.interop.containers import open_engine, wait_until
 from tests.interop.helm import ALL_PARTS
 from tests.interop.image import build_image
 from tests.interop.pods import Release
+from tests.support.certificates import make_files
+from tests.support.e2e.client import Client
+from tests.support.e2e.node import lose_directory
 
 pytestmark = pytest.mark.interop
 APP_SECRET = secrets.token_hex(20)

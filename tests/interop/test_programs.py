@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.node import running_node
-from tests.e2e.real_clients import CLEAN_ENVIRONMENT, read, run
 from tests.interop.installed import PROGRAMS
+from tests.support.e2e.node import running_node
+from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, read, run
 
 pytestmark = pytest.mark.interop
 

@@ -18,10 +18,10 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api.nodes import ListNodes
 from cluster.admin.api.status import GetClusterStatus, InspectObject
-from tests.e2e.cluster import ClusterOfProcesses, running_cluster
-from tests.e2e.commands import said, wait_for
-from tests.e2e.lan import Lan, NoNamespacesError, Wire, open_lan
-from tests.e2e.node import NO_RESERVE, lose_directory
+from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
+from tests.support.e2e.commands import said, wait_for
+from tests.support.e2e.lan import Lan, NoNamespacesError, Wire, open_lan
+from tests.support.e2e.node import NO_RESERVE, lose_directory
 
 pytestmark = pytest.mark.interop
 NODES, PER_RACK, DRIVES = 12, 3, 3

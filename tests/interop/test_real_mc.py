@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from tests.checkout import ROOT
-from tests.interop.minio_server import running_minio
-from tests.minio_api.mc_session import replay_mc_session
+from tests.support.checkout import ROOT
+from tests.support.minio.mc_session import replay_mc_session
+from tests.support.minio.server import running_minio
 
 pytestmark = pytest.mark.interop
 MC = ROOT / ".cache/interop/bin/mc"

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import READY_SECONDS, free_port
-from tests.e2e.node import running_node
-from tests.e2e.real_clients import CLEAN_ENVIRONMENT, run
 from tests.interop.applications import OBJECT_ACTIONS, declare_application
-from tests.migrate.stores import connect
-from tests.programs import require
+from tests.support.e2e.cluster import READY_SECONDS, free_port
+from tests.support.e2e.node import running_node
+from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, run
+from tests.support.migrate.stores import connect
+from tests.support.programs import require
 
 pytestmark = pytest.mark.interop
 # These are the permissions that the documentation of the registry's S3 driver lists.

@@ -10,12 +10,12 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from cli.client import call_node
 from cluster.admin.api.replication import ResyncReplication
-from tests.e2e.cluster import running_cluster
-from tests.e2e.node import running_node
-from tests.interop.minio_server import KMS_KEY, running_minio
-from tests.migrate.stores import LATER, ODD_KEYS, connect, put_parts
-from tests.replication.guide import RESTORE, RESTORE_FROM_OTHER, Guide
-from tests.replication.sites import (
+from tests.support.e2e.cluster import running_cluster
+from tests.support.e2e.node import running_node
+from tests.support.migrate.stores import LATER, ODD_KEYS, connect, put_parts
+from tests.support.minio.server import KMS_KEY, running_minio
+from tests.support.replication.guide import RESTORE, RESTORE_FROM_OTHER, Guide
+from tests.support.replication.sites import (
     ON,
     Link,
     add_remote,

@@ -10,15 +10,15 @@ from contextlib import closing, contextmanager
 import pytest
 
 from storectl.__main__ import STORECTL_COMMAND
-from tests.e2e.client import Client
-from tests.identity.slapd import PEOPLE, READER, READER_PASSWORD, running_slapd
-from tests.interop.minio_server import PROGRAM, running_minio
-from tests.migrate.sample_store import WITHOUT_KMS, call_admin, fill_store
-from tests.migrate.stores import connect, migrate, put_parts
-from tests.migrate.volumes import as_source, contents, drives_in
-from tests.minio_api.importing import ImportingServer
-from tests.notifications.receivers import Receiver
-from tests.waiting import block_until
+from tests.interop.sample_volumes import WITHOUT_KMS, call_admin, fill_store
+from tests.support.e2e.client import Client
+from tests.support.identity.slapd import PEOPLE, READER, READER_PASSWORD, running_slapd
+from tests.support.migrate.stores import connect, migrate, put_parts
+from tests.support.migrate.volumes import as_source, contents, drives_in
+from tests.support.minio.importing import ImportingServer
+from tests.support.minio.server import PROGRAM, running_minio
+from tests.support.notifications.receivers import Receiver
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.interop
 KEYS = 150

@@ -10,8 +10,8 @@ from cluster.base.listening import bound_port, open_listeners
 from s3.answered import NO_RESPONSE, Answered
 from s3.http.server import HttpServer, ServerSettings
 from s3.protocol.messages import Response
-from tests.s3.fake_objects import FakeObjects
-from tests.s3.service import ACCESS, all_run, gateway, request
+from tests.support.s3.fake_objects import FakeObjects
+from tests.support.s3.service import ACCESS, all_run, gateway, request
 
 PIECE = 1 << 20
 

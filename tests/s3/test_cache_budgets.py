@@ -7,8 +7,8 @@ import tracemalloc
 from hypothesis import given, strategies as st
 
 from cluster.base.cache import MIB, SizedCache, memoize
-from tests.checkout import ROOT
-from tests.s3.accounts import Store, allow, policy
+from tests.support.checkout import ROOT
+from tests.support.s3.accounts import Store, allow, policy
 
 # Caches that count entries although their arguments are not numbers, each with the reason why that is enough.
 BOUNDED_OTHERWISE = {

@@ -1,9 +1,9 @@
 """The list of supported operations is what the server does."""
 
-from tests.s3.compatibility import FILE, NOTES, write
+from tests.support.s3.compatibility import FILE, NOTES, write
 
 
 def test_the_list_is_up_to_date():
     text = write()
-    assert FILE.read_text() == text, "run: python -m tests.s3.compatibility"
+    assert FILE.read_text() == text, "run: python -m tests.support.s3.compatibility"
     assert all(f"| {name} | yes; " in text for name in NOTES)

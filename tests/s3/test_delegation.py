@@ -16,9 +16,9 @@ from s3.policies.language import EVERYTHING, grants_of, limit_grants
 from s3.protocol.messages import Headers, RequestHead, Response
 from s3.request import Context, Identity
 from s3.service import S3Service, S3ServiceSettings
-from tests.s3.client import Raw, _read
-from tests.s3.fake_objects import FakeObjects
-from tests.s3.service import FixedHealth, OneKey
+from tests.support.s3.client import Raw, _read
+from tests.support.s3.fake_objects import FakeObjects
+from tests.support.s3.service import FixedHealth, OneKey
 
 LOCAL = local_caller("uid=0")
 

@@ -9,7 +9,15 @@ import s3
 from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
 from s3.errors import CODES
 from s3.http.rate_limits import RateLimit, RateLimits
-from tests.s3.service import Empty, FixedHealth, Untouchable, all_run, gateway, request, served
+from tests.support.s3.service import (
+    Empty,
+    FixedHealth,
+    Untouchable,
+    all_run,
+    gateway,
+    request,
+    served,
+)
 
 
 @pytest.mark.parametrize(

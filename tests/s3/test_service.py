@@ -25,8 +25,8 @@ from s3.protocol.messages import Headers, RequestHead, Response
 from s3.service import Failure
 from s3.signatures.sigv2 import SIGNED_PARAMETERS, sign
 from s3.signatures.sigv4 import EMPTY_SHA256
-from tests.s3.fake_objects import FakeObjects
-from tests.s3.service import (
+from tests.support.s3.fake_objects import FakeObjects
+from tests.support.s3.service import (
     ACCESS,
     NOW,
     SECRET,

@@ -4,8 +4,8 @@ import attrs
 import pytest
 
 from s3.errors import S3Error
-from tests.s3.client import Client, etag, md5_header
-from tests.s3.ops.multipart import BIG, begin, listing, part
+from tests.support.s3.client import Client, etag, md5_header
+from tests.support.s3.multipart import BIG, begin, listing, part
 
 TAG = etag(b"hello")
 PAST, FUTURE = "Thu, 01 Jan 1998 00:00:00 GMT", "Fri, 01 Jan 2038 00:00:00 GMT"

@@ -21,12 +21,12 @@ from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
 from cluster.register.keys import is_part, owner_row
 from cluster.register.records import decode_parts
-from tests.sim.checkers import ViolationError
-from tests.sim.content import content, part_request, put_request
-from tests.sim.shapes import CLUSTERS, Shape
-from tests.sim.spread import Plan, Spread
-from tests.sim.world import persist
-from tests.version_1 import bodies_leave_weak_sets
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import content, part_request, put_request
+from tests.support.sim.shapes import CLUSTERS, Shape
+from tests.support.sim.spread import Plan, Spread
+from tests.support.sim.world import persist
+from tests.support.version_1 import bodies_leave_weak_sets
 
 KEYS = (b"a", b"b", b"c")
 SIZES = (100, 20_000, 70_000, 150_000)

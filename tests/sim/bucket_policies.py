@@ -16,10 +16,10 @@ from s3.policies.language import EVERYTHING
 from s3.request import Context, Credential, Identity
 from s3.service import S3Service, S3ServiceSettings
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD
-from tests.s3.client import Raw
-from tests.s3.service import ACCESS, NOW, SECRET, FixedHealth, OneKey, request
-from tests.sim.checkers import Op, ViolationError, check_key
 from tests.sim.gateways import GatewayWorld
+from tests.support.s3.client import Raw
+from tests.support.s3.service import ACCESS, NOW, SECRET, FixedHealth, OneKey, request
+from tests.support.sim.checkers import Op, ViolationError, check_key
 
 LONG = 70_000  # the size of a body that is not buffered for a retry
 POLICIES = 6

@@ -26,12 +26,12 @@ from cluster.topology.changes.positions import (
     position_at,
 )
 from cluster.topology.changes.system_set import begin_system_change, cancel_system_change
-from tests.drives.memory.drive import MemoryDrive
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES, ClusterWorld, LocalFace
-from tests.sim.oracle import Oracle
-from tests.sim.shapes import Shape
-from tests.version_1 import add_pool, begin_move, bodies_leave_weak_sets
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES, ClusterWorld, LocalFace
+from tests.support.sim.oracle import Oracle
+from tests.support.sim.shapes import Shape
+from tests.support.version_1 import add_pool, begin_move, bodies_leave_weak_sets
 
 GUEST = NodeId(4)
 CHANGES = ("replace", "replace", "move", "system", "cancel", "guest", "guest", "pool")

@@ -14,9 +14,9 @@ from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
 from cluster.transport.base import PeerDownError, PeerRefusedError, Traffic
 from cluster.transport.claims import CopyError
-from tests.drives.memory.drive import MemoryDrive
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import ClusterWorld, Process
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import ClusterWorld, Process
 
 ELSEWHERE = 100  # added to a node's id, it gives the endpoint of its copy
 COPIED_INCARNATIONS = 1000  # a MemoryDrive counts them, where a real drive draws them

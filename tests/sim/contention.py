@@ -11,10 +11,10 @@ import attrs
 import trio
 
 from cluster.base.errors import ClusterError, NotFoundError
-from tests.sim.cluster import NODES
-from tests.sim.content import put_request
-from tests.sim.quiet import quiet_world
-from tests.sim.run import simulate
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import put_request
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
 
 SECONDS = 10
 

@@ -23,13 +23,14 @@ from cluster.objects.model import (
     VersionPosition,
 )
 from cluster.register.messages import CHANGES
-from tests.sim import changing, cluster, moving
+from tests.sim import changing, moving
 from tests.sim.changing import ChangingWorld
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import ClusterWorld
-from tests.sim.content import put_request
-from tests.sim.network import LinkSettings
-from tests.sim.world import persist
+from tests.support.sim import cluster
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import ClusterWorld
+from tests.support.sim.content import put_request
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.world import persist
 
 PREFIX = "sim:"
 STEADY, MOODY = "sim:steady", "sim:moody"  # the second one is often down, and defers changes

@@ -1,4 +1,4 @@
-"""The cluster of tests.sim.cluster with two gateways on each node, so that nine coordinators compete.
+"""The cluster of tests.support.sim.cluster with two gateways on each node, so that nine coordinators compete.
 
 There are no write locks between the processes of a node here: safety must not depend on them.
 """
@@ -10,7 +10,7 @@ import trio
 
 from cluster.node.gateways.core import GatewayCore
 from cluster.transport.base import PeerDownError, Traffic
-from tests.sim.cluster import ClusterWorld, Process, ProcessTransport, scenario
+from tests.support.sim.cluster import ClusterWorld, Process, ProcessTransport, scenario
 
 GATEWAYS = 2  # of each node
 
@@ -139,5 +139,5 @@ class GatewayWorld(ClusterWorld):
 
 
 async def gateway_scenario(rng, trace):
-    """Runs tests.sim.cluster.scenario with gateways."""
+    """Runs tests.support.sim.cluster.scenario with gateways."""
     return await scenario(rng, trace, make_world=GatewayWorld)

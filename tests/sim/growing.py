@@ -15,10 +15,10 @@ from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.tolerance import tolerates
 from tests.sim import changing
 from tests.sim.changing import ChangingWorld
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
-from tests.sim.shapes import Shape
-from tests.version_1 import begin_move
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.shapes import Shape
+from tests.support.version_1 import begin_move
 
 FIRST = NODES[0]
 SYSTEM_DRIVES = 3

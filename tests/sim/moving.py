@@ -22,18 +22,18 @@ from cluster.topology.changes.drive_list import set_drive_state, usable_drives
 from cluster.topology.changes.members import add_node, raise_feature_level, set_node_state
 from cluster.topology.changes.positions import PositionRef
 from cluster.topology.planner import assignment
-from tests.objects.local_store import read_all
 from tests.sim.changing import GUEST, ChangingWorld
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import LINKS, NODES
-from tests.sim.content import content, put_request
-from tests.sim.mutants import replaced
-from tests.sim.network import LinkSettings
-from tests.sim.partition_oracle import PartitionOracle
-from tests.sim.shapes import Shape
-from tests.sim.workload import STILL_BUCKET
-from tests.sim.world import persist
-from tests.topology.layouts import list_positions
+from tests.support.objects.local_store import read_all
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import LINKS, NODES
+from tests.support.sim.content import content, put_request
+from tests.support.sim.mutants import replaced
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.partition_oracle import PartitionOracle
+from tests.support.sim.shapes import Shape
+from tests.support.sim.workload import STILL_BUCKET
+from tests.support.sim.world import persist
+from tests.support.topology.layouts import list_positions
 
 PROFILES = (
     Profile(4, 2),

@@ -3,9 +3,9 @@
 import trio
 
 from tests.sim.changing import ChangingWorld
-from tests.sim.cluster import NODES
-from tests.sim.network import LinkSettings
-from tests.sim.quiet import QuietWorld, quiet_world
+from tests.support.sim.cluster import NODES
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.quiet import QuietWorld, quiet_world
 
 FIRST, SECOND, THIRD = NODES
 

@@ -2,10 +2,10 @@
 
 import trio
 
-from tests.sim.cluster import NODES
 from tests.sim.gateways import GatewayWorld
-from tests.sim.quiet import QuietWorld, quiet_world
-from tests.sim.run import simulate
+from tests.support.sim.cluster import NODES
+from tests.support.sim.quiet import QuietWorld, quiet_world
+from tests.support.sim.run import simulate
 
 FIRST, SECOND, THIRD = NODES
 

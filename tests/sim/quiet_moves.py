@@ -16,16 +16,16 @@ from cluster.register.messages import Accept, Learn
 from cluster.topology.changes.drive_list import list_drives, set_drive_state
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner import assignment
-from tests.drives.memory.drive import MemoryDrive
-from tests.objects.local_store import read_all
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
-from tests.sim.content import content, part_request, put_request
 from tests.sim.moving import MovingWorld, upgraded
-from tests.sim.mutants import replaced
-from tests.sim.oracle import holdings_of
-from tests.sim.quiet import quiet_world
-from tests.topology.layouts import list_positions
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.objects.local_store import read_all
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import content, part_request, put_request
+from tests.support.sim.mutants import replaced
+from tests.support.sim.oracle import holdings_of
+from tests.support.sim.quiet import quiet_world
+from tests.support.topology.layouts import list_positions
 
 FIRST = NODES[0]
 LARGE = (1, 70_000)

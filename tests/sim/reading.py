@@ -1,6 +1,6 @@
 """Reads a whole object from a simulated store."""
 
-from tests.sim.content import content
+from tests.support.sim.content import content
 
 SIZE = 600_000
 

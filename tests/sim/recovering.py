@@ -21,11 +21,11 @@ from cluster.topology.changes.forced_recovery import Risk
 from cluster.topology.changes.members import add_node
 from cluster.topology.changes.positions import PositionRef, begin_replacement
 from cluster.topology.changes.system_set import begin_system_change
-from tests.objects.local_store import read_all
-from tests.sim.checkers import ViolationError
-from tests.sim.content import content, put_request, value_of
-from tests.sim.shapes import Shape
-from tests.sim.spread import Plan, Spread
+from tests.support.objects.local_store import read_all
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import content, put_request, value_of
+from tests.support.sim.shapes import Shape
+from tests.support.sim.spread import Plan, Spread
 
 KEYS = [b"key%d" % number for number in range(8)]
 SIZES = (100, 100, 20_000)

@@ -5,8 +5,8 @@ docs/simulation.md lists the worlds.
 
 import sys
 
-from tests.sim.run import simulate
 from tests.sim.worlds import WORLDS
+from tests.support.sim.run import simulate
 
 
 def main():

@@ -30,11 +30,11 @@ from cluster.objects.model import (
 from cluster.register.spill import SpillMutation
 from s3.objects.merging import date_changes, merge_changes
 from s3.objects.metadata import decode, encode
-from tests.objects.local_store import read_range
-from tests.sim.checkers import ViolationError
-from tests.sim.content import content, part_request, put_request, tag_of, value_of
 from tests.sim.versions import VersionedNode, short_records
-from tests.sim.world import persist
+from tests.support.objects.local_store import read_range
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import content, part_request, put_request, tag_of, value_of
+from tests.support.sim.world import persist
 
 KEY = b"key"
 SIZES = (0, 100, 100, 5000)

@@ -35,15 +35,15 @@ from cluster.topology.outcome import expect_layout, plan_final_spaces
 from cluster.topology.planner import assignment
 from cluster.topology.remaining import remaining_tolerance
 from cluster.topology.tolerance import tolerates
-from tests.drives.memory.drive import MemoryDrive
-from tests.objects.local_store import read_all
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import CLUSTER, LocalFace, Process
-from tests.sim.content import content, put_request
-from tests.sim.mutants import replaced
-from tests.sim.network import LinkSettings, SimNetwork
-from tests.sim.run import Calendar, SimRuntime
 from tests.sim.tolerance_oracle import measure_tolerance
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.objects.local_store import read_all
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import CLUSTER, LocalFace, Process
+from tests.support.sim.content import content, put_request
+from tests.support.sim.mutants import replaced
+from tests.support.sim.network import LinkSettings, SimNetwork
+from tests.support.sim.run import Calendar, SimRuntime
 
 # The number of machines, the number of drives in each, and the code.
 SHAPES = ((1, 1, 1, 0), (1, 3, 2, 1), (1, 3, 2, 1), (3, 1, 2, 1), (3, 2, 2, 1), (3, 2, 4, 2), (3, 2, 4, 2), (4, 2, 3, 2))  # fmt: skip
@@ -65,7 +65,7 @@ SETTINGS = CoreSettings(
 
 
 class ReshapingWorld:
-    """The nodes, their drives and the stored objects. It has what tests.sim.cluster.Process needs of a world."""
+    """The nodes, their drives and the stored objects. It has what tests.support.sim.cluster.Process needs of a world."""
 
     settings = SETTINGS
 

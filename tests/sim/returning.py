@@ -3,7 +3,7 @@
 import trio
 
 from cluster.drives.drive import DriveState
-from tests.sim.cluster import ClusterWorld
+from tests.support.sim.cluster import ClusterWorld
 
 
 class ReturningWorld(ClusterWorld):

@@ -13,10 +13,11 @@ from cluster.layout.document import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_ALL, AFTER_SYSTEM
-from tests.sim import cluster, moving
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import ClusterWorld
+from tests.sim import moving
 from tests.sim.moving import MovingWorld
+from tests.support.sim import cluster
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import ClusterWorld
 
 HEALING_SECONDS = 400
 

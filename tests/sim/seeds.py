@@ -1,7 +1,7 @@
 """Runs a scenario over many seeds, to show that all pass or that one detects a mutant."""
 
-from tests.sim.checkers import ViolationError
-from tests.sim.run import simulate
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.run import simulate
 
 
 def sweep(scenario, seeds, world=""):

@@ -1,7 +1,7 @@
 """Scenarios in a store of version 1.0 that has several erasure sets."""
 
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, Spread, in_a_spread
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, Spread, in_a_spread
 
 SIZE = 200_000
 

@@ -12,11 +12,11 @@ from cluster.erasure.profile import Profile
 from cluster.metadata.table import Table
 from cluster.objects.sharing.spaces import read_savings
 from tests.sim.away_world import LIMITS, make_plan
-from tests.sim.content import put_request
-from tests.sim.mutants import replaced
 from tests.sim.sharing_world import create_sharing_bucket, read_and_verify
-from tests.sim.spread import Spread
-from tests.sim.world import persist
+from tests.support.sim.content import put_request
+from tests.support.sim.mutants import replaced
+from tests.support.sim.spread import Spread
+from tests.support.sim.world import persist
 
 SIZE = 5000
 VALUE = (1, SIZE)

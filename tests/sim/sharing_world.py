@@ -18,9 +18,9 @@ from cluster.objects.sharing.spaces import set_dedup
 from cluster.register.records import decode_state
 from cluster.register.shared import SpacePart, decode_body_status, is_shared, referrer_row
 from tests.sim.away_world import KEYS, SHAPES, AwayWorld
-from tests.sim.checkers import ViolationError
-from tests.sim.content import content, part_request, put_request, value_of
-from tests.sim.world import persist
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import content, part_request, put_request, value_of
+from tests.support.sim.world import persist
 
 VALUES = ((1, 20_000), (2, 20_000), (3, 150_000))
 KINDS = (

@@ -5,10 +5,10 @@ from random import Random
 import trio
 
 from cluster.objects.settings import ObjectSettings
-from tests.sim.content import Bytes, content
-from tests.sim.network import LinkSettings
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, in_a_spread
+from tests.support.sim.content import Bytes, content
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, in_a_spread
 
 KI, MI = 1 << 10, 1 << 20
 PAUSE = 10  # a socket becomes ready only after much of its buffer has drained

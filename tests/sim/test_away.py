@@ -5,8 +5,8 @@ import pytest
 from cluster.healing.gc import reference_checks
 from cluster.register.remote_bodies import BodyVerdict
 from tests.sim.away_world import scenario
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 TRIES = 40

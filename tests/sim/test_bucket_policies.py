@@ -13,13 +13,13 @@ from cluster.objects.buckets import catalog
 from cluster.objects.model import Quota, Versioning
 from s3.authorization import cached_buckets
 from tests.sim.bucket_policies import LONG, policy, scenario, send
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
-from tests.sim.content import put_request
-from tests.sim.mutants import edited
-from tests.sim.quiet import quiet_world
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, violation_of
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import put_request
+from tests.support.sim.mutants import edited
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 DELAY = 0.01

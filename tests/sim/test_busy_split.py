@@ -10,10 +10,10 @@ from cluster.engine.local.free_space import FreeSpace
 from cluster.engine.local.garbage import GarbageCollector
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.rows import partition_cleanup
-from tests.sim.content import put_request
-from tests.sim.oracle import holdings_of
 from tests.sim.quiet_moves import moves
-from tests.sim.run import simulate
+from tests.support.sim.content import put_request
+from tests.support.sim.oracle import holdings_of
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 

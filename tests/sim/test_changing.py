@@ -3,8 +3,8 @@
 import pytest
 
 from tests.sim.changing import scenario
-from tests.sim.run import simulate
 from tests.sim.seeds import see_all
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 

@@ -4,8 +4,8 @@ import attrs
 import pytest
 import trio
 
-from tests.sim.bucket_checker import check_buckets, check_refusals, seals, step_bucket
-from tests.sim.checkers import (
+from tests.support.sim.bucket_checker import check_buckets, check_refusals, seals, step_bucket
+from tests.support.sim.checkers import (
     FOREVER,
     PREFIX,
     ListPage,
@@ -16,7 +16,7 @@ from tests.sim.checkers import (
     check_linearizable,
     check_page,
 )
-from tests.sim.run import simulate
+from tests.support.sim.run import simulate
 
 
 def op(kind, value=None, start=0.0, end=1.0, outcome="ok", expected=None, key=b"k"):

@@ -9,14 +9,14 @@ from cluster.drives.drive import DriveState
 from cluster.engine.index.incarnations import Incarnations
 from cluster.node import copy_guard
 from cluster.node.join.copy_refusal import find_refusal
-from tests.sim.checkers import ViolationError
 from tests.sim.clones import FATES, CloneWorld, commit_alone, scenario
-from tests.sim.cluster import NODES
-from tests.sim.mutants import edited
-from tests.sim.network import LinkSettings
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
-from tests.sim.shapes import Shape
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.mutants import edited
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.run import simulate
+from tests.support.sim.shapes import Shape
 
 pytestmark = pytest.mark.sim
 

@@ -6,12 +6,12 @@ import pytest
 
 from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
 from cluster.membership.monitor import PeerChanged
-from tests.sim.cluster import FAULTS, LASTING, LINKS, PROFILE, scenario
-from tests.sim.mutants import Forgetful
-from tests.sim.nasty import Nasty
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
-from tests.sim.workload import Habits
+from tests.support.sim.cluster import FAULTS, LASTING, LINKS, PROFILE, scenario
+from tests.support.sim.mutants import Forgetful
+from tests.support.sim.nasty import Nasty
+from tests.support.sim.run import simulate
+from tests.support.sim.workload import Habits
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 WATCHED = 90  # the number of seeds within which every fault must occur

@@ -6,8 +6,8 @@ import trio.testing
 
 from cluster.base.ids import RowKey
 from cluster.metadata.write_locks import WriteLocks
-from tests.sim.cluster import NODES
 from tests.sim.contention import contend
+from tests.support.sim.cluster import NODES
 
 ROW = RowKey(b"row")
 

@@ -18,10 +18,10 @@ from cluster.rpc import messages as rpc
 from cluster.rpc.drive_requests import Caller
 from cluster.rpc.node import RemoteNode
 from tests.sim.bucket_policies import LONG, send
-from tests.sim.cluster import NODES
-from tests.sim.content import put_request
-from tests.sim.quiet import quiet_world
-from tests.sim.run import simulate
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import put_request
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
 
 DELAY, COMMIT, READ = 0.010, 0.003, 0.0
 TRIP = 2 * DELAY

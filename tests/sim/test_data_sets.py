@@ -23,13 +23,13 @@ from cluster.objects.model import PartChoice, Seal
 from cluster.objects.read.source import object_source
 from cluster.register.age_rule import Limits
 from cluster.topology.changes.positions import PositionRef, begin_replacement, position_at
-from tests.drives.memory.drive import MemoryDrive
-from tests.sim.content import content, part_request, put_request
 from tests.sim.reading import read
 from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
-from tests.sim.spread import Face, Plan
 from tests.sim.timed_puts import holders, timed_put
-from tests.version_1 import bodies_leave_weak_sets
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim.content import content, part_request, put_request
+from tests.support.sim.spread import Face, Plan
+from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 

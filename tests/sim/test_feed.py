@@ -23,16 +23,16 @@ from cluster.register.keys import AFTER_SYSTEM, is_segment, object_row
 from cluster.register.messages import Accept, Failed, Scan
 from cluster.register.records import decode_state
 from cluster.topology.changes.positions import PositionRef, begin_replacement
-from tests.drives.memory.drive import MemoryDrive
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
-from tests.sim.content import Bytes
 from tests.sim.feed import MOODY, PREFIX, STEADY, SUBSCRIBE, WithFeed
-from tests.sim.mutants import edited, replaced
-from tests.sim.quiet import quiet_world
 from tests.sim.quiet_changes import QuietChanges
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import Bytes
+from tests.support.sim.mutants import edited, replaced
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 LEADER, SECOND, THIRD = NODES

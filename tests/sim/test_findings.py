@@ -36,12 +36,12 @@ from cluster.register.messages import (
 )
 from cluster.register.records import BodyId, BodyRef, KeyState, Part, Version, encode_parts
 from cluster.topology.changes.system_set import begin_system_change
-from tests.drives.memory.drive import MemoryDrive
-from tests.sim.cluster import NODES
-from tests.sim.content import put_request
-from tests.sim.quiet import quiet_world
-from tests.sim.run import SimRuntime, simulate
-from tests.sim.single_node import SingleNode
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import put_request
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import SimRuntime, simulate
+from tests.support.sim.single_node import SingleNode
 
 pytestmark = pytest.mark.sim
 ROW, BALLOT = object_row(b"b" * 16, b"x"), Ballot(1, 0, 1)

@@ -9,10 +9,10 @@ from cluster.base.errors import NotFoundError, StorageFullError
 from cluster.drives.drive import DriveState
 from cluster.objects.model import PartChoice, Seal
 from cluster.objects.write import put
-from tests.sim.content import part_request, put_request
 from tests.sim.reading import read
 from tests.sim.several_sets import bucket_in_the_first_set, fill_up, run
-from tests.sim.spread import Plan
+from tests.support.sim.content import part_request, put_request
+from tests.support.sim.spread import Plan
 
 pytestmark = pytest.mark.sim
 SMALL, LARGE = 1_000, 200_000

@@ -10,8 +10,8 @@ from cluster.base.clock import MAX_SKEW_MS, Ballot
 from cluster.rpc.messages import Ping, Pong
 from cluster.rpc.replay import WINDOW
 from cluster.transport.base import Traffic
-from tests.sim.content import put_request
 from tests.sim.quiet_gateways import FIRST, SECOND, THIRD, in_quiet_world
+from tests.support.sim.content import put_request
 
 pytestmark = pytest.mark.sim
 

@@ -8,8 +8,8 @@ from cluster.objects.context import StoreContext
 from cluster.topology.changes.system_set import choose_system_drives
 from tests.sim import growing
 from tests.sim.growing import scenario
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 TRIES = 60

@@ -25,14 +25,8 @@ from cluster.register import acceptor, partitions
 from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import object_row
 from cluster.topology.planner import assignment
-from tests.objects.local_store import read_all
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
-from tests.sim.content import Bytes, content, put_request
 from tests.sim.feed import WithFeed, list_all
 from tests.sim.moving import STILL
-from tests.sim.mutants import edited, replaced
-from tests.sim.oracle import holdings_of
 from tests.sim.quiet_moves import (
     LARGE,
     QuietMoves,
@@ -42,8 +36,14 @@ from tests.sim.quiet_moves import (
     require_readable,
     without,
 )
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.support.objects.local_store import read_all
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import Bytes, content, put_request
+from tests.support.sim.mutants import edited, replaced
+from tests.support.sim.oracle import holdings_of
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 

@@ -10,8 +10,8 @@ from cluster.drives.scrub_window import ScrubWindow
 from cluster.healing.settings import HealingSettings
 from cluster.register.age_rule import Limits
 from tests.sim.quiet_moves import fill
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, in_a_spread
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, in_a_spread
 
 pytestmark = [pytest.mark.sim, pytest.mark.long]
 LIMITS = Limits(op_ttl_ms=20_000)

@@ -8,10 +8,10 @@ import trio
 from cluster.base.supervision import run_for_each
 from cluster.erasure.profile import Profile
 from cluster.metadata.scan import Scanner
-from tests.sim.content import put_request
-from tests.sim.network import LinkSettings
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, in_a_spread
+from tests.support.sim.content import put_request
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, in_a_spread
 
 pytestmark = pytest.mark.sim
 SETS = 8

@@ -13,8 +13,8 @@ from cluster.erasure.profile import Profile
 from cluster.register.anti_entropy import Sync, SyncPage
 from cluster.register.messages import Scan
 from tests.sim.quiet_moves import fill
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, in_a_spread
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, in_a_spread
 
 pytestmark = pytest.mark.sim
 

@@ -7,12 +7,12 @@ import trio
 
 from cluster.objects.model import Versioning
 from tests.sim.background_work import upkeep
-from tests.sim.content import content, put_request
 from tests.sim.quiet_moves import put_upload
 from tests.sim.reading import read
 from tests.sim.several_sets import SIZE, bucket_in_the_first_set, run
 from tests.sim.timed_puts import holders
-from tests.version_1 import move_body
+from tests.support.sim.content import content, put_request
+from tests.support.version_1 import move_body
 
 pytestmark = pytest.mark.sim
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.register import acceptor
-from tests.sim.mutants import MUTANTS, edited
+from tests.support.sim.mutants import MUTANTS, edited
 
 
 @pytest.mark.parametrize("name", MUTANTS)

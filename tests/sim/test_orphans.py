@@ -5,12 +5,12 @@ import trio
 
 from cluster.erasure.profile import Profile
 from cluster.objects.write.sharded_put import store_shards
-from tests.sim.content import put_request
 from tests.sim.moving import upgraded
-from tests.sim.oracle import holdings_of
-from tests.sim.quiet import quiet_world
 from tests.sim.quiet_moves import LARGE, QuietMoves, require_readable
-from tests.sim.run import simulate
+from tests.support.sim.content import put_request
+from tests.support.sim.oracle import holdings_of
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 

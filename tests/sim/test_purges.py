@@ -10,11 +10,11 @@ from cluster.engine.rows.registers import Registers
 from cluster.healing.anti_entropy import tombstones
 from cluster.objects.buckets.records import record_ref
 from cluster.topology.changes.system_set import begin_system_change
-from tests.sim.checkers import ViolationError
-from tests.sim.mutants import replaced
 from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.mutants import replaced
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 

@@ -11,9 +11,9 @@ from ext.notifications.reads import ReadEvents
 from ext.notifications.watching import RecentChanges
 from s3.answered import Answered
 from s3.protocol.messages import ReadVersion
-from tests.sim.cluster import NODES
-from tests.sim.quiet import quiet_world
-from tests.sim.run import simulate
+from tests.support.sim.cluster import NODES
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.long]
 QUEUE = "notify:hook"

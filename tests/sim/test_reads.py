@@ -8,11 +8,11 @@ import trio
 
 from cluster.erasure.profile import Profile
 from cluster.objects.settings import ObjectSettings
-from tests.sim.content import put_request
-from tests.sim.network import LinkSettings
 from tests.sim.reading import SIZE, read
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, Spread, in_a_spread
+from tests.support.sim.content import put_request
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, Spread, in_a_spread
 
 pytestmark = pytest.mark.sim
 HEDGED, PLAIN = ObjectSettings(), ObjectSettings(hedge_share=0.0)

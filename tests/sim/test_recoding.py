@@ -26,16 +26,16 @@ from cluster.register.keys import object_row
 from cluster.topology.changes import code as code_steps, resize
 from cluster.topology.changes.drive_list import set_drive_state
 from s3.buckets.key_pages import KeyPages
-from tests.drives.memory.drive import MemoryDrive
-from tests.objects.local_store import read_all
 from tests.sim import recoding
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
-from tests.sim.content import Bytes, content, part_request, put_request
-from tests.sim.mutants import edited, replaced
 from tests.sim.quiet_moves import LARGE, QuietMoves, missed_by, moves, put_upload, refused, without
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.objects.local_store import read_all
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import Bytes, content, part_request, put_request
+from tests.support.sim.mutants import edited, replaced
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 

@@ -20,13 +20,13 @@ from cluster.topology.changes.forced_recovery import Risk, resume_gc
 from cluster.topology.changes.members import change_node
 from cluster.topology.changes.positions import PositionRef, begin_replacement
 from cluster.topology.changes.system_set import begin_system_change
-from tests.sim.checkers import ViolationError
-from tests.sim.content import put_request
 from tests.sim.recovering import DISASTERS, KEYS, NEW_NODE, Recovering, scenario
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
-from tests.sim.spread import Plan
-from tests.version_1 import bodies_leave_weak_sets
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import put_request
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan
+from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 

@@ -18,9 +18,9 @@ from cluster.drives.drive import DriveError, DriveFullError
 from cluster.objects.model import Absent, Imported, Seal, Versioning
 from cluster.objects.write.refused import CommitWatch
 from tests.sim.away_world import LIMITS
-from tests.sim.content import put_request, tag_of
-from tests.sim.run import simulate
 from tests.sim.sharing_scenes import SIZE, scene
+from tests.support.sim.content import put_request, tag_of
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 KEPT, REFUSED = (1, SIZE), (2, SIZE)

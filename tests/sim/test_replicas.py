@@ -10,10 +10,10 @@ from cluster.register import order, spill
 from cluster.register.keys import is_spill
 from cluster.register.records import decode_state
 from s3.objects import merging
-from tests.sim.mutants import edited
 from tests.sim.replicas import Side, scenario
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.support.sim.mutants import edited
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 

@@ -8,11 +8,11 @@ import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.objects.stop_notices import NOTICE_SECONDS
-from tests.sim.content import Bytes, content, put_request
 from tests.sim.reading import read
-from tests.sim.spread import Spread
 from tests.sim.timed_puts import SIX, THREE, run
-from tests.version_1 import bodies_leave_weak_sets
+from tests.support.sim.content import Bytes, content, put_request
+from tests.support.sim.spread import Spread
+from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 SIZE, LARGE = 20_000, 5 << 20

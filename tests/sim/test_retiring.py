@@ -9,15 +9,15 @@ from cluster.layout.document import NodeEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.topology.changes.members import add_node, is_in_use, remove_node, set_node_state
 from cluster.topology.changes.positions import PositionRef
-from tests.objects.local_store import read_all
 from tests.sim.changing import GUEST
-from tests.sim.cluster import NODES
-from tests.sim.content import content, put_request
 from tests.sim.moving import upgraded
-from tests.sim.quiet import quiet_world
 from tests.sim.quiet_changes import QuietChanges
-from tests.sim.run import simulate
-from tests.topology.layouts import list_positions
+from tests.support.objects.local_store import read_all
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import content, put_request
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
+from tests.support.topology.layouts import list_positions
 
 pytestmark = pytest.mark.sim
 FIRST, SECOND, THIRD = NODES

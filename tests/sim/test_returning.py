@@ -10,14 +10,14 @@ from cluster.base.errors import UnavailableError
 from cluster.drives.drive import DriveState
 from cluster.layout.document import DriveRef
 from cluster.topology.changes.positions import PositionRef, begin_replacement
-from tests.drives.memory import drive as memory_drive
-from tests.objects import local_store
-from tests.sim.checkers import ViolationError
-from tests.sim.content import put_request, value_of
 from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
 from tests.sim.returning import scenario
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
+from tests.support.drives.memory import drive as memory_drive
+from tests.support.objects import local_store
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import put_request, value_of
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 

@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from tests.sim.run import simulate
-from tests.sim.seal import FORBIDDEN, LeakError
+from tests.support.sim.run import simulate
+from tests.support.sim.seal import FORBIDDEN, LeakError
 
 pytestmark = pytest.mark.sim
 

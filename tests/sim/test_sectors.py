@@ -23,15 +23,15 @@ from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import end_of, object_row
 from cluster.register.messages import Accept, Accepted, Done, Prepare, Promise, Query, Skip, Value
 from cluster.register.records import EMPTY, ChangeKind, KeyState, PendingChange, decode_state
-from tests.objects.local_store import read_all
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
-from tests.sim.content import content, put_request
-from tests.sim.mutants import edited
-from tests.sim.quiet import quiet_world
-from tests.sim.run import simulate
 from tests.sim.sectors import abstains
 from tests.sim.seeds import find_violation
+from tests.support.objects.local_store import read_all
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import content, put_request
+from tests.support.sim.mutants import edited
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 

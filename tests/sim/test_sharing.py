@@ -22,10 +22,6 @@ from cluster.objects.sharing.spaces import Savings
 from cluster.register.keys import object_key
 from cluster.register.shared import SpacePart
 from tests.sim.away_world import LIMITS
-from tests.sim.checkers import ViolationError
-from tests.sim.content import content, part_request, tag_of
-from tests.sim.mutants import edited
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
 from tests.sim.sharing_scenes import _STEPS, SIZE, VALUE, scene
 from tests.sim.sharing_world import (
@@ -35,7 +31,11 @@ from tests.sim.sharing_world import (
     live_rows,
     read_and_verify,
 )
-from tests.version_1 import move_body
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import content, part_request, tag_of
+from tests.support.sim.mutants import edited
+from tests.support.sim.run import simulate
+from tests.support.version_1 import move_body
 
 pytestmark = pytest.mark.sim
 

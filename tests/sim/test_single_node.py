@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.sim.checkers import ViolationError
-from tests.sim.mutants import MUTANTS, Forgetful
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
-from tests.sim.single_node import scenario
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.mutants import MUTANTS, Forgetful
+from tests.support.sim.run import simulate
+from tests.support.sim.single_node import scenario
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 

@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from cluster.objects.read.source import object_source
-from tests.sim.content import content, put_request
 from tests.sim.reading import read
 from tests.sim.slow_clients import KI, MI, PAUSE, SETTINGS, Slow, run, take_slowly
+from tests.support.sim.content import content, put_request
 
 pytestmark = pytest.mark.sim
 

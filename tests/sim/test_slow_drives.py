@@ -13,14 +13,14 @@ from cluster.metadata.commit import TableSettings
 from cluster.objects.model import PartChoice, Seal, VersionPosition
 from cluster.register.keys import is_object
 from cluster.register.messages import Query
-from tests.drives.memory.drive import MemoryDrive
-from tests.objects.local_store import read_all
-from tests.s3.client import Client
-from tests.sim.content import put_request
-from tests.sim.mutants import replaced
 from tests.sim.reading import SIZE, read
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, in_a_spread
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.objects.local_store import read_all
+from tests.support.s3.client import Client
+from tests.support.sim.content import put_request
+from tests.support.sim.mutants import replaced
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, in_a_spread
 
 pytestmark = pytest.mark.sim
 KEYS = [b"%02d/%d" % (folder, number) for folder in range(30) for number in range(2)]

@@ -17,14 +17,14 @@ from cluster.rpc import drive_requests, node
 from cluster.rpc.node import RemoteNode
 from cluster.rpc.transfers import store_small_shard
 from cluster.transport.base import Traffic
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES
-from tests.sim.content import content, put_request
-from tests.sim.mutants import edited, replaced
-from tests.sim.quiet import QuietWorld, quiet_world
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
-from tests.sim.workload import Workload
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import content, put_request
+from tests.support.sim.mutants import edited, replaced
+from tests.support.sim.quiet import QuietWorld, quiet_world
+from tests.support.sim.run import simulate
+from tests.support.sim.workload import Workload
 
 pytestmark = pytest.mark.sim
 DELAY, COMMIT = 0.010, 0.003

@@ -11,8 +11,8 @@ from cluster.objects.settings import ObjectSettings
 from tests.sim.quiet_moves import put_upload
 from tests.sim.reading import read
 from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
-from tests.sim.spread import Plan
 from tests.sim.timed_puts import timed_put
+from tests.support.sim.spread import Plan
 
 pytestmark = pytest.mark.sim
 STREAMED = 4_500_000  # more than a chunk: it cannot be coded again once it is under way

@@ -15,11 +15,11 @@ from cluster.rpc.messages import Ping
 from cluster.topology.changes.members import change_node
 from cluster.topology.changes.system_set import begin_system_change
 from cluster.transport.base import PeerDownError
-from tests.objects.local_store import Bytes, put_request
-from tests.sim.cluster import NODES
-from tests.sim.quiet import quiet_world
-from tests.sim.run import simulate
-from tests.topology.drive_reports import status
+from tests.support.objects.local_store import Bytes, put_request
+from tests.support.sim.cluster import NODES
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
+from tests.support.topology.drive_reports import status
 
 
 def in_quiet_world(test):

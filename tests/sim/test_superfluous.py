@@ -21,11 +21,11 @@ from cluster.register.eras import EVERY_BUCKET
 from cluster.register.keys import object_row
 from cluster.register.remote_bodies import ReferenceCheck
 from tests.sim.background_work import upkeep
-from tests.sim.content import content, part_request, put_request
 from tests.sim.reading import read
 from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
-from tests.sim.spread import Plan
-from tests.version_1 import bodies_leave_weak_sets
+from tests.support.sim.content import content, part_request, put_request
+from tests.support.sim.spread import Plan
+from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 QUICK = Limits(op_ttl_ms=2_000, max_put_ms=5_000, ceiling_lease_ms=1_000)

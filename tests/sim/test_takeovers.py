@@ -11,11 +11,11 @@ from cluster.layout.document import SYSTEM, DriveRef
 from cluster.objects.context import StoreContext
 from cluster.topology.changes import positions as changes, system_set as system_changes
 from cluster.topology.changes.positions import PositionRef, begin_replacement
-from tests.sim.checkers import ViolationError
-from tests.sim.content import put_request, value_of
 from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import put_request, value_of
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 

@@ -14,14 +14,14 @@ from cluster.objects.write import moved_shards, staging
 from cluster.register import acceptor
 from cluster.register.anti_entropy import GetBallots, HeldBallots
 from cluster.rpc.operations import OpenOperations
-from tests.drives.memory import drive
-from tests.drives.memory.drive import MemoryDrive
-from tests.sim import cluster, single_node
-from tests.sim.cluster import NODES
-from tests.sim.content import part_request, put_request
-from tests.sim.quiet import quiet_world
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation
+from tests.support.drives.memory import drive
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim import cluster, single_node
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import part_request, put_request
+from tests.support.sim.quiet import quiet_world
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 

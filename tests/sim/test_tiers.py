@@ -16,14 +16,14 @@ from cluster.register import tiering
 from cluster.register.keys import is_object, is_spill
 from cluster.register.messages import Accept, Failed
 from cluster.register.tiering import TaskQueue
-from tests.drives.memory.drive import MemoryDrive
-from tests.sim.content import content, value_of
-from tests.sim.mutants import edited, replaced
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
-from tests.sim.tier_storage import TIERS, SimStorage
 from tests.sim.tier_world import id_of, scenario, tier_world
-from tests.sim.world import persist
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim.content import content, value_of
+from tests.support.sim.mutants import edited, replaced
+from tests.support.sim.run import simulate
+from tests.support.sim.tier_storage import TIERS, SimStorage
+from tests.support.sim.world import persist
 
 pytestmark = pytest.mark.sim
 

@@ -12,11 +12,11 @@ from cluster.objects.model import NULL_VERSION, PartChoice, Seal, Versioning
 from cluster.objects.spill import registers as spilled
 from cluster.register import spill
 from cluster.register.spill import MoveVersions
-from tests.objects.local_store import read_range
-from tests.sim.content import content, part_request, put_request
-from tests.sim.mutants import replaced
-from tests.sim.run import simulate
-from tests.sim.single_node import SingleNode
+from tests.support.objects.local_store import read_range
+from tests.support.sim.content import content, part_request, put_request
+from tests.support.sim.mutants import replaced
+from tests.support.sim.run import simulate
+from tests.support.sim.single_node import SingleNode
 
 pytestmark = pytest.mark.sim
 KEY, VALUE = b"key", (1, 1700)

@@ -8,10 +8,10 @@ from cluster.objects.spill import listing as spilled_listing, registers as spill
 from cluster.objects.write import attributes
 from cluster.register import spill
 from s3.ops import acl, copying, delete_objects, object_lock, updates
-from tests.sim.mutants import edited
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all
 from tests.sim.version_requests import scenario
+from tests.support.sim.mutants import edited
+from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 UNEXPLAINED = "no order explains"

@@ -10,11 +10,11 @@ from cluster.objects.buckets import catalog as buckets
 from cluster.objects.model import Version, Versioning
 from cluster.register import mutations
 from cluster.register.proposer import Proposer
-from tests.sim.checkers import ViolationError
-from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, sweep
 from tests.sim.version_checker import ModeChange, Observations, modes_of
 from tests.sim.versions import VersionedNode, cluster_scenario, scenario
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.run import simulate
 
 MUTANT_SEEDS = 300
 

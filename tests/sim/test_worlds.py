@@ -8,12 +8,12 @@ import trio
 from cluster.layout.document import decode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.table import Table
-from tests.objects.local_store import open_store
-from tests.sim.mutants import replaced
-from tests.sim.run import simulate
 from tests.sim.seeds import sweep
-from tests.sim.spread import Plan, Spread, in_a_spread
 from tests.sim.worlds import CURRENT, RESHAPED, VERSION_1, WORLDS
+from tests.support.objects.local_store import open_store
+from tests.support.sim.mutants import replaced
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, Spread, in_a_spread
 
 pytestmark = pytest.mark.sim
 BATCH_SECONDS = 20  # so that the workers finish at about the same time

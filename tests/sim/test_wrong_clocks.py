@@ -6,11 +6,11 @@ import pytest
 import trio
 
 from cluster.node.clock_watch import ClockInDoubt, ClockTrusted
-from tests.sim.cluster import NODES
-from tests.sim.content import put_request
-from tests.sim.quiet import QuietWorld, quiet_world
-from tests.sim.run import simulate
 from tests.sim.wrong_clocks import DAY_MS, HOUR_MS, WrongClocksWorld
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import put_request
+from tests.support.sim.quiet import QuietWorld, quiet_world
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 FIRST, SECOND, THIRD = NODES

@@ -7,9 +7,9 @@ import trio
 from msgspec.structs import replace
 
 from cluster.drives.throttle import LIGHT_WAITING
-from tests.sim.content import content, put_request
 from tests.sim.quiet_gateways import FIRST, SECOND, in_quiet_world
 from tests.sim.slow_clients import MI, Slow, run, take_slowly
+from tests.support.sim.content import content, put_request
 
 pytestmark = pytest.mark.sim
 

@@ -13,12 +13,12 @@ from cluster.metadata.commit import TableSettings
 from cluster.topology.changes.members import add_node, change_node
 from cluster.topology.planner import assignment
 from cluster.topology.remaining import remaining_tolerance
-from tests.objects.local_store import read_all
-from tests.sim.cluster import NODES
-from tests.sim.content import content, put_request
 from tests.sim.moving import STILL, MovingWorld, upgraded
-from tests.sim.quiet import QuietWorld, quiet_world
-from tests.sim.run import simulate
+from tests.support.objects.local_store import read_all
+from tests.support.sim.cluster import NODES
+from tests.support.sim.content import content, put_request
+from tests.support.sim.quiet import QuietWorld, quiet_world
+from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 # Most machines are in one zone, so spreading over machines alone would not survive its loss.

@@ -14,12 +14,12 @@ from cluster.objects.model import NULL_VERSION, Cause, PartChoice, Seal, Version
 from cluster.register import spill
 from cluster.register.tiering import TaskQueue
 from tests.sim.away_world import LIMITS, SHAPES, AwayWorld
-from tests.sim.checkers import ViolationError
-from tests.sim.content import content, part_request, put_request, tag_of, value_of
-from tests.sim.mutants import replaced
-from tests.sim.shapes import Shape
-from tests.sim.tier_storage import FOREIGN, TIERS, SimStorage, SimTiers
-from tests.sim.world import persist
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.content import content, part_request, put_request, tag_of, value_of
+from tests.support.sim.mutants import replaced
+from tests.support.sim.shapes import Shape
+from tests.support.sim.tier_storage import FOREIGN, TIERS, SimStorage, SimTiers
+from tests.support.sim.world import persist
 
 KEYS = (b"a", b"b")
 TRANSFER = TransferSettings(block=8192, seconds=3.0, slowest_rate=1 << 30)

@@ -6,10 +6,10 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
-from tests.sim.content import Bytes, put_request
-from tests.sim.network import LinkSettings
-from tests.sim.run import simulate
-from tests.sim.spread import Plan, Spread, in_a_spread
+from tests.support.sim.content import Bytes, put_request
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.run import simulate
+from tests.support.sim.spread import Plan, Spread, in_a_spread
 
 LINKS = LinkSettings(jitter=0.0, bandwidth=1e9)
 # one drive on each node, so k + 1 shards are possible without one node

@@ -14,7 +14,7 @@ from cli.chaos.versions.checker import find_violation
 from cli.chaos.versions.model import MARKER, KeyOperation, Put
 from cluster.objects.model import Version, Versioning
 from s3.protocol.version_ids import NULL, version_text
-from tests.sim.checkers import ViolationError
+from tests.support.sim.checkers import ViolationError
 
 
 @attrs.define

@@ -17,13 +17,13 @@ from cluster.metadata.scan import Scanner
 from cluster.metadata.table import Table
 from cluster.register import spill
 from s3.errors import S3Error
-from tests.s3.client import Client
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import LINKS, NODES, ClusterWorld
-from tests.sim.mutants import replaced
-from tests.sim.network import LinkSettings
-from tests.sim.single_node import SingleNode
 from tests.sim.versions import short_records
+from tests.support.s3.client import Client
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import LINKS, NODES, ClusterWorld
+from tests.support.sim.mutants import replaced
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.single_node import SingleNode
 
 CLIENTS = 4
 PATIENCE = (0.01, *[30] * 30)  # seconds until a client gives up on a request

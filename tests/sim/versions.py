@@ -25,14 +25,14 @@ from cluster.objects.model import Absent, PartChoice, Seal, Versioning, VersionP
 from cluster.register import spill
 from cluster.register.messages import Learn
 from s3.protocol.version_ids import NULL, parse_version_id, version_text
-from tests.objects.local_store import read_range
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import LINKS, NODES, ClusterWorld
-from tests.sim.content import content, part_request, put_request, tag_of
-from tests.sim.network import LinkSettings
-from tests.sim.single_node import SingleNode
 from tests.sim.version_checker import ModeChange, Observations, check_versions
-from tests.sim.world import persist
+from tests.support.objects.local_store import read_range
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import LINKS, NODES, ClusterWorld
+from tests.support.sim.content import content, part_request, put_request, tag_of
+from tests.support.sim.network import LinkSettings
+from tests.support.sim.single_node import SingleNode
+from tests.support.sim.world import persist
 
 SIZES = (0, 1, 100, 4096, 4097, 20_000, 70_000, 300_000)
 KEYS = (b"a", b"b/1", b"c")

@@ -4,13 +4,11 @@ from collections.abc import Callable, Sequence
 
 import attrs
 
-from tests.access import revocation
 from tests.sim import (
     away_world,
     bucket_policies,
     changing,
     clones,
-    cluster,
     feed,
     gateways,
     growing,
@@ -20,14 +18,15 @@ from tests.sim import (
     replicas,
     reshaping,
     returning,
+    revocation,
     sectors,
     sharing_world,
-    single_node,
     tier_world,
     version_requests,
     versions,
     wrong_clocks,
 )
+from tests.support.sim import cluster, single_node
 
 
 @attrs.frozen

@@ -5,8 +5,8 @@ from collections import defaultdict
 import trio
 
 from cluster.base.clock import BALLOT_ZERO
-from tests.sim.checkers import ViolationError
-from tests.sim.cluster import ClusterWorld
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import ClusterWorld
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 ERRORS_MS = (100_000, 2 * HOUR_MS, 400 * DAY_MS, 3650 * DAY_MS)

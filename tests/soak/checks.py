@@ -13,7 +13,6 @@ from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.register.age_rule import OP_TTL_MS
 from s3.signatures.sigv4 import MAX_SKEW_SECONDS
-from tests.replication.sites import catch_up
 from tests.soak.resources import MIB, disk_use
 from tests.soak.stores import (
     COLD,
@@ -26,6 +25,7 @@ from tests.soak.stores import (
     TIERED,
     WEBSITE,
 )
+from tests.support.replication.sites import catch_up
 
 _PATIENCE_SECONDS = 240  # for background work
 # The copy of an interrupted transition is kept until that can no longer take effect: for the time limit of a transfer

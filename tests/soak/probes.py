@@ -13,9 +13,9 @@ import grpc
 from cli.chaos.clients import ClientConnection
 from cli.chaos.records import Wrong, body_of
 from cli.demo.local_cluster import make_connection
-from tests.grpc_api.client import ObjectsClient
-from tests.metrics.scraping import fetch
 from tests.soak.stores import DAY_SECONDS, EXPIRING, LIMITED, PAGE, QUOTA_BYTES, WEBSITE_HOST
+from tests.support.grpc.client import ObjectsClient
+from tests.support.metrics.scraping import fetch
 
 _PAUSE_SECONDS = 0.7
 _SIZE = 50_000

@@ -23,15 +23,15 @@ from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.admin.api.tiers import AddTier, TierLocation
 from cluster.state.secrets import KeyPair
 from ext.notifications.api import AddTarget, TargetSettings, target_arn
-from tests.certificates import make_files
-from tests.checkout import ROOT
-from tests.e2e.cluster import free_port
-from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.grpc_api.client import new_token
-from tests.metrics.scraping import fetch
-from tests.notifications.receivers import Receiver
-from tests.replication.sites import ON, add_remote, create_versioned, rule, set_rules
 from tests.soak.changes import change_code_and_back, rotate_secrets
+from tests.support.certificates import make_files
+from tests.support.checkout import ROOT
+from tests.support.e2e.cluster import free_port
+from tests.support.e2e.node import NO_RESERVE, NodeProcess
+from tests.support.grpc.client import new_token
+from tests.support.metrics.scraping import fetch
+from tests.support.notifications.receivers import Receiver
+from tests.support.replication.sites import ON, add_remote, create_versioned, rule, set_rules
 
 ENCRYPTED, TIERED, REPLICATED, EXPIRING = "encrypted", "tiered", "replicated", "expiring"
 LIMITED, WEBSITE, LOGS = "limited", "website", "logs"

@@ -10,9 +10,9 @@ import tempfile
 from pathlib import Path
 
 from cluster.layout.levels import SUPPORTED_LEVEL
-from tests.checkout import ROOT
-from tests.upgrade.frozen_stores import FROZEN
-from tests.upgrade.sample_store import make_sample_store
+from tests.support.checkout import ROOT
+from tests.support.upgrade.frozen_stores import FROZEN
+from tests.support.upgrade.sample_store import make_sample_store
 
 
 def read_formats(level: int) -> set[str]:

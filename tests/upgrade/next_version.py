@@ -8,7 +8,7 @@ from pathlib import Path
 
 from cluster.layout.levels import SUPPORTED_LEVEL
 from storectl import __version__
-from tests.checkout import ROOT
+from tests.support.checkout import ROOT
 
 NEXT_VERSION, NEXT_LEVEL = "99.0.0", SUPPORTED_LEVEL + 1
 _EDITS = (

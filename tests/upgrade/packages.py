@@ -7,9 +7,9 @@ import tempfile
 from pathlib import Path
 
 from storectl import __version__
-from tests.checkout import ROOT
-from tests.e2e.node import NO_RESERVE, NodeProcess
-from tests.tier.processes import ask
+from tests.support.checkout import ROOT
+from tests.support.e2e.node import NO_RESERVE, NodeProcess
+from tests.support.tier.processes import ask
 
 
 def try_package(python: str, package: Path, root: Path) -> None:

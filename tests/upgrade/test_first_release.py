@@ -7,18 +7,18 @@ import pytest
 
 from cli import exits
 from cluster.layout.levels import SUPPORTED_LEVEL
-from tests.checkout import ROOT
-from tests.e2e.cluster import Place, running_cluster
-from tests.e2e.commands import holds_shards, said, wait_for
-from tests.e2e.ledger import filled_ledger
-from tests.e2e.moves import (
+from tests.support.checkout import ROOT
+from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.commands import holds_shards, said, wait_for
+from tests.support.e2e.ledger import filled_ledger
+from tests.support.e2e.moves import (
     begin_retirement,
     finish_retirement,
     remove,
     wait_settled,
     wait_until,
 )
-from tests.tier.processes import ask, run
+from tests.support.tier.processes import ask, run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 RELEASES = {1: "18a588ed", 2: "4970029b"}  # the commits of 1.0.0 and 1.1.0, by their feature levels

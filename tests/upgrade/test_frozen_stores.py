@@ -7,8 +7,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
-from tests.upgrade.frozen_stores import assert_unchanged, running_frozen_store
-from tests.upgrade.sample_store import (
+from tests.support.upgrade.frozen_stores import assert_unchanged, running_frozen_store
+from tests.support.upgrade.sample_store import (
     CONTENTS,
     USER_KEYS,
     connect_s3,

@@ -11,15 +11,15 @@ from cluster.layout.levels import SUPPORTED_LEVEL, FeatureLevelError
 from cluster.topology.changes.members import add_node, change_node, raise_feature_level
 from cluster.topology.changes.refusals import WrongStepError
 from storectl import __version__
-from tests.e2e.cluster import Place, free_port
-from tests.e2e.forking import ForkedProcess
-from tests.e2e.node import running_node
-from tests.metrics.scraping import Scraper, becomes
-from tests.tier.processes import ask, run
-from tests.topology.layouts import make_layout
+from tests.support.e2e.cluster import Place, free_port
+from tests.support.e2e.forking import ForkedProcess
+from tests.support.e2e.node import running_node
+from tests.support.metrics.scraping import Scraper, becomes
+from tests.support.tier.processes import ask, run
+from tests.support.topology.layouts import make_layout
+from tests.support.waiting import block_until
 from tests.upgrade.next_version import NEXT_LEVEL, NEXT_VERSION, make_next_version
 from tests.upgrade.refused_start import start_refused
-from tests.waiting import block_until
 
 
 def test_the_level_rises_when_the_last_member_supports_it():

@@ -10,13 +10,13 @@ from cli import exits
 from cli.client import exchange
 from cluster.layout.levels import SUPPORTED_LEVEL
 from storectl import __version__
-from tests.e2e.cluster import running_cluster
-from tests.e2e.commands import said
-from tests.e2e.steady_load import Load
-from tests.tier.processes import ask, list_keys, run
+from tests.support.e2e.cluster import running_cluster
+from tests.support.e2e.commands import said
+from tests.support.e2e.steady_load import Load
+from tests.support.tier.processes import ask, list_keys, run
+from tests.support.waiting import block_until
 from tests.upgrade.next_version import NEXT_LEVEL, NEXT_VERSION, make_next_version
 from tests.upgrade.refused_start import start_refused
-from tests.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

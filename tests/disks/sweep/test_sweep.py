@@ -9,11 +9,11 @@ import re
 
 import pytest
 
-from tests.checkout import ROOT
-from tests.disks.sweep.specimen import Moment, new_specimen
-from tests.disks.sweep.targets import CLUSTER, NODE, TARGETS, Fault, PageTarget
-from tests.disks.sweep.trial import REPORTS, Trial
-from tests.disks.sweep.verdicts import NEVER_WRITTEN, NOT_SWEPT, deviations_of
+from tests.support.checkout import ROOT
+from tests.support.disks.sweep.specimen import Moment, new_specimen
+from tests.support.disks.sweep.targets import CLUSTER, NODE, TARGETS, Fault, PageTarget
+from tests.support.disks.sweep.trial import REPORTS, Trial
+from tests.support.disks.sweep.verdicts import NEVER_WRITTEN, NOT_SWEPT, deviations_of
 
 FORMATS = ROOT / "docs/formats"
 KNOWN_FILES = {target.file.partition("/")[0] for target in TARGETS}.union(*NOT_SWEPT.values())

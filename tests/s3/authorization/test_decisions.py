@@ -7,7 +7,8 @@ import pytest
 
 from s3.http.rate_limits import RateLimit, RateLimits
 from s3.operations import OBJECT, S3_OPERATIONS
-from tests.s3.authorization.samples import (
+from tests.support.s3.client import Client, etag
+from tests.support.s3.sample_requests import (
     CONTENT,
     EVERYBODY,
     SAMPLES,
@@ -17,7 +18,6 @@ from tests.s3.authorization.samples import (
     rule,
     user_with,
 )
-from tests.s3.client import Client, etag
 
 ALL = rule("Allow", "s3:*")
 BUCKET = ["arn:aws:s3:::bkt", "arn:aws:s3:::bkt/*"]

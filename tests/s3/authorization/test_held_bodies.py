@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from s3.request import Credential
-from tests.s3.authorization.samples import SAMPLES, Store, form, rule, user_with
-from tests.s3.client import Raw
+from tests.support.s3.client import Raw
+from tests.support.s3.sample_requests import SAMPLES, Store, form, rule, user_with
 
 WITH_BODY = {name: sample for name, sample in SAMPLES.items() if sample.body}
 ALL = rule("Allow", "s3:*")

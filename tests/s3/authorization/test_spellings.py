@@ -11,7 +11,8 @@ from s3.authorization.facts import ARGUMENT_KEYS
 from s3.policies.decision import UnknownFactError
 from s3.policies.language import EXISTING_TAG, KEYS, REQUEST_TAG, Grants, Statement
 from s3.policies.patterns import compile_pattern
-from tests.s3.authorization.samples import (
+from tests.support.s3.client import etag
+from tests.support.s3.sample_requests import (
     CONTENT,
     CUSTOMER_KEY,
     EVERYBODY,
@@ -21,7 +22,6 @@ from tests.s3.authorization.samples import (
     form,
     tagging,
 )
-from tests.s3.client import etag
 
 # How a request is signed is a difference that policies are meant to see.
 ALL_KEYS = sorted(

@@ -13,7 +13,7 @@ from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import Verified, signing_key
-from tests.s3.raw_body import Raw, drain
+from tests.support.s3.raw_body import Raw, drain
 
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
 DAY = dt.datetime(2013, 5, 24, tzinfo=dt.UTC)

@@ -12,9 +12,9 @@ from s3.browsers.forms import MAX_FIELD_BYTES, Form, boundary_of
 from s3.browsers.post_policy import check_policy
 from s3.errors import S3Error
 from s3.signatures.sigv2 import sign
-from tests.s3.client import Client
-from tests.s3.forms import BOUNDARY, Trickle, encode, post
-from tests.s3.service import ACCESS, NOW, SECRET
+from tests.support.s3.client import Client
+from tests.support.s3.forms import BOUNDARY, Trickle, encode, post
+from tests.support.s3.service import ACCESS, NOW, SECRET
 
 ANOTHER = f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="x"\r\n\r\nignored\r\n'.encode()
 FAN_OUT = {"x-minio-fanout-list": '{"key": "in/a"}\n{"key": "in/b"}'}

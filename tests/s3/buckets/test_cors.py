@@ -6,9 +6,9 @@ import trio
 from s3.buckets.cors import CorsRule, cors_xml, parse_cors
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
-from tests.s3.client import Client
-from tests.s3.fake_objects import FakeObjects
-from tests.s3.service import Empty, Untouchable, gateway, request
+from tests.support.s3.client import Client
+from tests.support.s3.fake_objects import FakeObjects
+from tests.support.s3.service import Empty, Untouchable, gateway, request
 
 RULES = b"""<CORSConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/">
 <CORSRule><ID>pages</ID><AllowedMethod>GET</AllowedMethod><AllowedMethod>PUT</AllowedMethod>

@@ -30,10 +30,10 @@ from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
 from s3.objects.imports import ChangeTimes
 from s3.objects.metadata import ObjectMeta, ReplicaState, encode
-from tests.s3.buckets.lifecycle_rules import NEWER, OLD, TAG, document, expirer, rule
-from tests.s3.client import Client
-from tests.s3.fake_objects import START_MS, FakeObjects
-from tests.s3.ops.versioning import configuration
+from tests.support.s3.client import Client
+from tests.support.s3.fake_objects import START_MS, FakeObjects
+from tests.support.s3.lifecycle_rules import NEWER, OLD, TAG, document, expirer, rule
+from tests.support.s3.versioning import configuration
 
 NOON = 1_700_000_000 // 86_400 * 86_400 + 43_200
 BELOW = "<ObjectSizeLessThan>9</ObjectSizeLessThan>"

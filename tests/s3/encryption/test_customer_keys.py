@@ -3,10 +3,10 @@
 import pytest
 
 from s3.encryption.segments import SEGMENT, TAG
-from tests.objects.local_store import noise
-from tests.s3.client import Client, etag
 from tests.s3.encryption.customer_keys import OTHER, SENT, sent
-from tests.s3.encryption.keys import BIG, Keys, stored
+from tests.support.objects.local_store import noise
+from tests.support.s3.client import Client, etag
+from tests.support.s3.keys import BIG, Keys, stored
 
 MIB5 = 5 << 20
 

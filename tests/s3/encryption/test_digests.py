@@ -7,11 +7,11 @@ import pytest
 
 from s3.errors import S3Error
 from s3.ops import complete_upload
-from tests.s3.client import Client, etag
 from tests.s3.encryption.customer_keys import SENT
-from tests.s3.encryption.digests import stored_digests
-from tests.s3.encryption.keys import AES, NAMED, NamedKeys
-from tests.s3.ops.checksums import CHECK_VALUES, NINE, complete, upload_parts
+from tests.support.s3.checksums import CHECK_VALUES, NINE, complete, upload_parts
+from tests.support.s3.client import Client, etag
+from tests.support.s3.digests import stored_digests
+from tests.support.s3.keys import AES, NAMED, NamedKeys
 
 KINDS = pytest.mark.parametrize("how", [AES, NAMED, SENT], ids=["SSE-S3", "SSE-KMS", "SSE-C"])
 ENABLED = {"x-amz-checksum-mode": "ENABLED"}

@@ -18,10 +18,10 @@ from s3.encryption.segments import (
     unwrap,
     wrap,
 )
-from tests.objects.local_store import noise
-from tests.s3.client import Client, etag
-from tests.s3.encryption.keys import AES, BIG, KEY, MIB5, Keys, stored
-from tests.s3.ops.multipart import begin, crc32, listing, part
+from tests.support.objects.local_store import noise
+from tests.support.s3.client import Client, etag
+from tests.support.s3.keys import AES, BIG, KEY, MIB5, Keys, stored
+from tests.support.s3.multipart import begin, crc32, listing, part
 
 
 @pytest.fixture

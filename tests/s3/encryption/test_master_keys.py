@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from s3.objects.metadata import decode, encode
-from tests.objects.local_store import noise
-from tests.s3.client import Client, etag
-from tests.s3.encryption.keys import KEY_ID, KMS, MIB5, NAMED, NamedKeys, stored
+from tests.support.objects.local_store import noise
+from tests.support.s3.client import Client, etag
+from tests.support.s3.keys import KEY_ID, KMS, MIB5, NAMED, NamedKeys, stored
 
 CONTEXT = "x-amz-server-side-encryption-context"
 

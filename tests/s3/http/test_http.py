@@ -28,8 +28,8 @@ from s3.http.server import (
     ServerSettings,
 )
 from s3.protocol.messages import EarlyStart, Response
-from tests.certificates import make_files
-from tests.waiting import until
+from tests.support.certificates import make_files
+from tests.support.waiting import until
 
 GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"
 

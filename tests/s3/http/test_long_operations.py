@@ -6,8 +6,8 @@ import attrs
 import pytest
 
 from s3.protocol.messages import http_date
-from tests.s3.client import Client, Raw, etag
-from tests.s3.service import NOW, gateway, request
+from tests.support.s3.client import Client, Raw, etag
+from tests.support.s3.service import NOW, gateway, request
 
 PARTS = f"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag(b'x')}</ETag></Part></CompleteMultipartUpload>"
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"

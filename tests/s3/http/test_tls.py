@@ -16,8 +16,8 @@ from cluster.objects.read.get import ReadyBytes
 from s3.http.certificate import Certificate, CertificateExpires, CertificateRead, CertificateRefused
 from s3.http.server import HttpServer, ServerSettings
 from s3.protocol.messages import Response
-from tests.certificates import make_files
-from tests.waiting import until
+from tests.support.certificates import make_files
+from tests.support.waiting import until
 
 BODY = bytes(range(256)) * 40_000  # 10 MB
 

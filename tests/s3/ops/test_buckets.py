@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.s3.client import Client
+from tests.support.s3.client import Client
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ import pytest
 from s3.errors import S3Error
 from s3.ops import complete_upload
 from s3.protocol.checksums import ALGORITHMS
-from tests.s3.client import Client
-from tests.s3.ops.checksums import CHECK_VALUES, NINE, complete, upload_parts
+from tests.support.s3.checksums import CHECK_VALUES, NINE, complete, upload_parts
+from tests.support.s3.client import Client
 
 ENABLED = {"x-amz-checksum-mode": "ENABLED"}
 

@@ -11,8 +11,8 @@ from cluster.base.errors import UnavailableError
 from cluster.objects.model import Bucket, PutRequest, Version
 from s3.errors import S3Error
 from s3.ops.copying import parse_source
-from tests.s3.client import Client, etag, md5_header
-from tests.s3.fake_objects import FakeObjects
+from tests.support.s3.client import Client, etag, md5_header
+from tests.support.s3.fake_objects import FakeObjects
 
 
 @pytest.fixture

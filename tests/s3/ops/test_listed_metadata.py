@@ -5,7 +5,7 @@ import json
 import pytest
 
 from s3.policies.language import grants_of
-from tests.s3.client import Client
+from tests.support.s3.client import Client
 
 LISTINGS = ["list-type=2", "versions", "prefix="]
 HEADERS = {

@@ -8,7 +8,7 @@ from hypothesis import given, strategies as st
 
 from s3.errors import S3Error
 from s3.ops.listing import decode_continuation, encode_continuation
-from tests.s3.client import Client, etag
+from tests.support.s3.client import Client, etag
 
 NAMES = st.text(alphabet="ab/-é", min_size=1, max_size=5)
 

@@ -5,8 +5,8 @@ import hashlib
 
 import pytest
 
-from tests.s3.client import Answer, Client, etag
-from tests.s3.ops.multipart import BIG, begin, crc32, listing, part
+from tests.support.s3.client import Answer, Client, etag
+from tests.support.s3.multipart import BIG, begin, crc32, listing, part
 
 
 @pytest.fixture

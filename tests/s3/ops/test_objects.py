@@ -5,7 +5,7 @@ import zlib
 
 import pytest
 
-from tests.s3.client import Client, etag
+from tests.support.s3.client import Client, etag
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from cluster.register import mutations
-from tests.objects.local_store import noise, open_store
-from tests.s3.client import Client, md5_header
+from tests.support.objects.local_store import noise, open_store
+from tests.support.s3.client import Client, md5_header
 
 MIB = 1 << 20
 

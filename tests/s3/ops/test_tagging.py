@@ -6,8 +6,8 @@ import pytest
 
 from s3.objects.tags import parse_tagging_header
 from s3.policies.language import grants_of
-from tests.s3.client import Client, etag
-from tests.s3.ops.versioning import configuration
+from tests.support.s3.client import Client, etag
+from tests.support.s3.versioning import configuration
 
 BOTH = {"x-amz-tagging": "colour=red%20wine&empty"}
 

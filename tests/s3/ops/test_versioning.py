@@ -3,9 +3,9 @@
 import pytest
 
 from s3.ops.bucket_settings import parse_versioning
-from tests.s3.client import Answer, Client, md5_header
-from tests.s3.ops.multipart import begin, listing, part
-from tests.s3.ops.versioning import configuration
+from tests.support.s3.client import Answer, Client, md5_header
+from tests.support.s3.multipart import begin, listing, part
+from tests.support.s3.versioning import configuration
 
 VERSION = "x-amz-version-id"
 MARKER = "x-amz-delete-marker"

@@ -4,7 +4,7 @@ import pytest
 
 from s3.errors import S3Error
 from s3.signatures.presigned import with_headers_of_query
-from tests.s3.signatures.examples import head_of
+from tests.support.s3.signature_examples import head_of
 
 # As the SDK for JavaScript 3.1178 makes it for a PutObject with metadata.
 BY_JAVASCRIPT = (

@@ -11,9 +11,9 @@ from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import parse, verify
-from tests.s3.raw_body import Raw, drain
-from tests.s3.signatures.examples import ACCESS, DAY, SECRET
-from tests.s3.signatures.trailer_example import (
+from tests.support.s3.raw_body import Raw, drain
+from tests.support.s3.signature_examples import ACCESS, DAY, SECRET
+from tests.support.s3.trailer_example import (
     CHECKSUM,
     CHUNKS,
     DATA,

@@ -9,10 +9,15 @@ import pytest
 from s3.errors import MAX_ECHO_CHARACTERS
 from s3.http.guard import parse_head
 from s3.signatures import sigv4
-from tests.fuzz.heads import verify_version_2, verify_version_4, version_2_seeds, version_4_seeds
-from tests.s3.client import Raw
-from tests.s3.service import Untouchable, gateway
-from tests.s3.signatures.examples import ACCESS, SECRET, check, head_of
+from tests.support.fuzz.heads import (
+    verify_version_2,
+    verify_version_4,
+    version_2_seeds,
+    version_4_seeds,
+)
+from tests.support.s3.client import Raw
+from tests.support.s3.service import Untouchable, gateway
+from tests.support.s3.signature_examples import ACCESS, SECRET, check, head_of
 
 VERSIONS = [(verify_version_4, version_4_seeds), (verify_version_2, version_2_seeds)]
 

@@ -17,7 +17,7 @@ from s3.protocol.router import (
 )
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv2 import parse_v2, verify_v2
-from tests.s3.signatures.examples import ACCESS, SECRET, head_of
+from tests.support.s3.signature_examples import ACCESS, SECRET, head_of
 
 PATH_HOST = "s3.us-west-1.amazonaws.com"
 BUCKET_HOST = f"awsexamplebucket1.{PATH_HOST}"

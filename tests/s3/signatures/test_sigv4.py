@@ -21,7 +21,7 @@ from s3.signatures.sigv4 import (
     sign_request,
     signing_key,
 )
-from tests.s3.signatures.examples import ACCESS, DAY, SECRET, check, head_of
+from tests.support.s3.signature_examples import ACCESS, DAY, SECRET, check, head_of
 
 PRESIGNED = (
     "/?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Signature={}&X-Amz-SignedHeaders=host"

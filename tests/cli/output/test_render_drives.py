@@ -1,0 +1,77 @@
+"""The list of drives fits into 80 columns, and the effects of a replacement are explained."""
+
+import pytest
+from msgspec.structs import replace
+
+from cli.output import drives as output
+from cluster.admin.api.drives import ReplacementPlan, ReplacementPlans
+from cluster.admin.api.nodes import DegradedSet, NodeRetirement
+from tests.cli.output.drive_rows import ROW
+from tests.cli.output.terminal import on_terminal
+
+OTHER = replace(
+    ROW, node=5, node_name="storage-5", machine="node 5", set=None, state="missing", total_bytes=None,
+    missing_shards=None,
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("is_summary", [False, True])
+def test_the_list_of_drives_fits_80_columns(monkeypatch, is_summary):
+    lines = on_terminal(
+        monkeypatch, lambda: output.print_drives([ROW, OTHER], is_summary=is_summary)
+    )
+    assert max(map(len, lines)) <= 80
+    assert lines[1].split()[:4] == ["79d8b4c0", "storage-12", "12/11", "rebuilding"]
+    assert lines[1].endswith("drive3")
+
+
+@pytest.mark.parametrize(
+    ("changes", "says", "units"),
+    [
+        ({}, "copying object metadata", None),
+        ({"votes": True, "missing_shards": None}, "looking for missing shards", None),
+        ({"votes": True, "missing_shards": 0}, "looking for missing shards", None),
+        ({"votes": True}, "shards to rebuild: 12,345", 12345),
+        ({"state": "missing", "reason": "mount it"}, "waiting, because the new drive is missing: mount it", None),
+    ],
+)  # fmt: skip
+def test_a_rebuild_says_how_far_it_is(changes, says, units):
+    assert output.describe_rebuild(replace(ROW, **changes)) == (says, units)
+
+
+@pytest.mark.parametrize(
+    ("now", "then", "says"),
+    [
+        (1, 2, "the affected data can lose 1 more drive; afterwards 2"),
+        (0, 1, "can lose no other drive; afterwards 1"),
+        (-1, 1, "cannot be written until the new drive votes"),
+    ],
+)
+def test_the_fault_tolerance_during_a_replacement_is_shown(capsys, now, then, says):
+    plan = ReplacementPlan(
+        old=ROW, new=None, directory="/mnt/new", node=5, node_name="storage-5", renews_index=False,
+        tolerates_drives=now, tolerates_drives_then=then,
+    )  # fmt: skip
+    output.print_replacement_plans(ReplacementPlans([plan], []), may_lose_data=False)
+    said = capsys.readouterr().out
+    assert says in said
+    assert "/mnt/new of node storage-5" in said
+
+
+def test_the_fault_tolerance_during_a_node_retirement_is_shown(capsys):
+    plan = NodeRetirement(
+        node=7, name="7", positions=2, is_draining=False, is_empty=False, degraded_sets=[DegradedSet(3, 0, 2)]
+    )  # fmt: skip
+    output.print_node_retirement("7", [plan])
+    assert "the affected data can lose no other drive; afterwards 2." in capsys.readouterr().out
+    output.print_node_retirement("7", [replace(plan, degraded_sets=[])])
+    assert "serve their data until the others have all of it" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("is_fixed", [False, True])
+def test_only_a_fixed_position_is_shown(capsys, is_fixed):
+    row = replace(ROW, has_fixed_position=is_fixed)
+    output.print_drives([row])
+    assert ("set/pos" in capsys.readouterr().out) == is_fixed
+    output.print_drive(row)
+    assert ("11 of set 12" in capsys.readouterr().out) == is_fixed

@@ -1,0 +1,151 @@
+"""The master key and the root key pair of nodes over the same drives, each with a state directory, in virtual time."""
+
+import json
+import tempfile
+from pathlib import Path
+
+import pytest
+import trio
+
+from cluster.access.keyring import ClusterKeys
+from cluster.base.errors import ConfigError, SealedError, UnavailableError
+from cluster.state.directory import CREDENTIALS_FILE, KEY_FILE, StateDirectory
+from cluster.state.secrets import KeyPair
+from tests.support.access.world import over_drives, refuse_drives, restore_drives
+
+GIVEN = KeyPair(access_key="AKGIVEN", secret_key="given-secret")
+
+
+def with_keyrings(test):
+    """The test gets the world and a maker of keyrings, each of another node whose state directory is of that name."""
+
+    @over_drives()
+    async def run(world, make):
+        with tempfile.TemporaryDirectory() as root:
+
+            def keyring(name, given=None, secret=None):
+                node, directory = make(), StateDirectory(Path(root) / name)
+                directory.path.mkdir(exist_ok=True)
+                node.vault._keys = None
+                return ClusterKeys(
+                    directory, given, node.table, node.vault, node.credentials, node.directory, node.runtime,
+                    members_secret=lambda: secret,
+                )  # fmt: skip
+
+            await test(world, keyring)
+
+    run.__name__ = test.__name__
+    return run
+
+
+def file_of(keyring):
+    fields = json.loads((keyring.directory.path / CREDENTIALS_FILE).read_text())
+    return KeyPair(**fields)
+
+
+def share_key(one, two):
+    two.directory.write_key(one.directory.read_key())
+
+
+@with_keyrings
+async def test_the_first_start_makes_a_key_and_a_pair_and_the_next_finds_them(world, keyring):
+    first = keyring("a")
+    await first.open()
+    pair = file_of(first)
+    again = keyring("a")
+    await again.open()
+    assert file_of(again) == pair
+    assert (await again._credentials.find(pair.access_key)).secret == pair.secret_key
+
+
+@with_keyrings
+async def test_without_the_key_a_node_waits_and_says_what_to_do(world, keyring):
+    await keyring("a").open()
+    other = keyring("b")
+    with pytest.raises(SealedError, match="cluster restore"):
+        await other.open()
+    other.directory.write_key(b"w" * 32)
+    with pytest.raises(SealedError, match="replace-key"):
+        await other.open()
+    assert not (other.directory.path / CREDENTIALS_FILE).exists()
+
+
+@with_keyrings
+async def test_what_another_node_rotates_reaches_this_ones_directory(world, keyring):
+    one, two = keyring("a"), keyring("b")
+    await one.open()
+    share_key(one, two)
+    await two.open()
+    old = file_of(two)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(two.follow)
+        assert await two._credentials.find(old.access_key) is not None
+        new = await one.rotate_root()
+        assert file_of(one) == new
+        await trio.sleep(2.1)
+        assert await two._credentials.find(old.access_key) is None
+        await trio.sleep(0.1)
+        assert file_of(two) == new
+        nursery.cancel_scope.cancel()
+
+
+@with_keyrings
+async def test_only_a_key_that_is_lost_is_replaced(world, keyring):
+    one = keyring("a")
+    with pytest.raises(ConfigError):
+        await one.replace_key()
+    await one.open()
+    pair = file_of(one)
+    for state in (one, keyring("a")):  # while the node serves, and before it has come up
+        assert await state.replace_key() is None
+    assert file_of(one) == pair
+    one.directory.key_path.write_text("0" * 64)
+    locked = keyring("a")
+    new = await locked.replace_key()
+    assert new != pair
+    assert file_of(locked) == new
+    assert (one.directory.path / f"{KEY_FILE}.old").read_text() == "0" * 64
+    assert await locked._credentials.find(pair.access_key) is None
+    await keyring("a").open()
+
+
+@with_keyrings
+async def test_a_replaced_key_reaches_the_other_members_and_nobody_else(world, keyring):
+    secret = b"m" * 32
+    await keyring("a").open()
+    await keyring("b", secret=secret).replace_key()
+    pair = file_of(keyring("b"))
+    for name in ("a", "c"):  # one with the old key, one with none
+        await keyring(name, secret=secret).open()
+        assert file_of(keyring(name)) == pair
+    for other in (None, b"x" * 32):
+        with pytest.raises(SealedError):
+            await keyring("d", secret=other).open()
+
+
+@with_keyrings
+async def test_without_a_quorum_no_key_is_replaced(world, keyring):
+    one = keyring("a")
+    await one.open()
+    key = one.directory.read_key()
+    one.directory.key_path.unlink()
+    locked = keyring("a")
+    await refuse_drives(world)
+    with pytest.raises(UnavailableError):
+        await locked.replace_key()
+    restore_drives(world)
+    assert not locked.directory.has_key
+    locked.directory.write_key(key)
+    await locked.open()
+
+
+@with_keyrings
+async def test_a_given_pair_is_taken_at_first_and_must_agree_afterwards(world, keyring):
+    one = keyring("a", GIVEN)
+    await one.open()
+    assert file_of(one) == GIVEN
+    await keyring("a").open()
+    with pytest.raises(ConfigError, match="not this cluster's"):
+        await keyring("a", KeyPair(access_key="AKGIVEN", secret_key="another-one")).open()
+    one.directory.key_path.unlink()
+    assert await keyring("a", GIVEN).replace_key() == GIVEN

@@ -1,0 +1,46 @@
+"""Every test of this directory runs on every kind of drive. `make postgres` runs them on PostgreSQL."""
+
+import pytest
+
+from tests.support.drives.benches import LocalBench, MemoryBench, SucceedingBench
+from tests.support.drives.gateway_bench import GatewayBench
+from tests.support.drives.postgres_bench import PostgresBench
+from tests.support.drives.remote_bench import RealRemoteBench, RemoteBench
+
+
+@pytest.fixture(
+    params=[
+        "local",
+        "local without cache",
+        "memory",
+        "memory without cache",
+        "remote",
+        "gateway",
+        "succeeding",
+        pytest.param("remote over QUIC", marks=pytest.mark.long),
+        pytest.param("postgres", marks=pytest.mark.long),
+        pytest.param("postgres without cache", marks=pytest.mark.long),
+    ]
+)
+def bench(request, tmp_path):
+    match request.param:
+        case "local":
+            return LocalBench(tmp_path)
+        case "local without cache":
+            return LocalBench(tmp_path, cache_bytes=0)
+        case "memory":
+            return MemoryBench()
+        case "memory without cache":
+            return MemoryBench(cache_bytes=0)
+        case "postgres":
+            return PostgresBench()
+        case "postgres without cache":
+            return PostgresBench(cache_bytes=0)
+        case "succeeding":
+            return SucceedingBench()
+        case "gateway":
+            return GatewayBench(tmp_path)
+        case "remote":
+            return RemoteBench()
+        case _:
+            return RealRemoteBench()

@@ -1,0 +1,55 @@
+"""Free drives form no sets, and get no position if they hold old rows."""
+
+import contextlib
+from random import Random
+
+import trio
+
+from cluster.healing.rebalance.growth import ClusterGrowth
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import encode_layout
+from tests.cluster.healing.changing_world import ME, World
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.sim.run import SimRuntime
+from tests.support.topology.layouts import drive_ref
+
+
+@contextlib.asynccontextmanager
+async def growing():
+    async with trio.open_nursery() as nursery:
+        world = World(nursery)
+        await world.table.write_document(b"layout", encode_layout(world.layout))
+        settings = HealingSettings(round_seconds=0.5)
+        driver = ClusterGrowth(
+            ME, world.agreement, world.table, world.layout_drives, ME.__eq__, settings
+        )
+        yield world, driver, nursery
+        nursery.cancel_scope.cancel()
+
+
+async def add_drives(world, nursery, *numbers):
+    """Adds new drives that hold the layout in force."""
+    runtime = SimRuntime(Random(2))
+    for number in numbers:
+        drive = MemoryDrive(drive_ref(1, number).drive, runtime, nursery)
+        world.drives[drive.drive_id] = drive
+        await drive.layout.keep(world.layout.epoch, world.agreement.encoded)
+
+
+async def test_no_set_forms_by_itself(autojump_clock):
+    async with growing() as (world, driver, nursery):
+        assert world.layout.auto_grow  # as in the stores of version 1.0
+        nursery.start_soon(driver.run)
+        await add_drives(world, nursery, 10, 11, 12)
+        await trio.sleep(120)
+        assert len(world.layout.partitions) == 1
+
+
+async def test_a_drive_that_has_held_rows_is_left_alone(autojump_clock):
+    async with growing() as (world, driver, nursery):
+        await add_drives(world, nursery, 10, 11, 12)
+        world.drives[drive_ref(1, 12).drive].disk.index = world.drives[
+            world.layout.system[0].drive
+        ].disk.index
+        fresh = [await driver.is_fresh(drive_ref(1, number)) for number in (10, 11, 12)]
+        assert fresh == [True, True, False]

@@ -1,0 +1,132 @@
+"""Shards are collected when no state refers to them or ever will, and no others."""
+
+import pytest
+import trio
+
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import OutcomeUnknownError
+from cluster.engine.index.rows import CheckKind
+from cluster.healing.gc.homeless_bodies import find_garbage
+from cluster.metadata.table import Table
+from cluster.register.messages import Accept, Nack, Prepare
+from cluster.register.records import encode_parts
+from tests.cluster.healing.reference_checks import DAY, places_of, run
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.healing.world import world
+from tests.support.sim.mutants import replaced
+
+
+async def test_a_body_that_was_staged_and_never_committed_goes_after_a_day(autojump_clock):
+    async with world() as w:
+        part = await w.stage()
+        kept = await w.stage(b"kept")
+        await w.put(b"kept", parts=(kept,))
+        await trio.sleep(DAY / 2)
+        await run(w)
+        assert len(places_of(w, part)) == 4
+        await trio.sleep(DAY / 2 + 600)
+        before = w.clock.tick()
+        await run(w)
+        assert places_of(w, part) == []
+        assert len(places_of(w, kept)) == 4
+        # The owner was fenced: no proposal from before can introduce the body any more.
+        assert (await w.table.read(w.ref())).ballot > before
+
+
+async def test_a_body_whose_commit_is_open_is_kept_or_fenced_out(autojump_clock):
+    """An ACCEPT reached only one drive: the write-back either completes it, or excludes it for good."""
+    async with world() as w:
+        part = await w.stage()
+        with w.hung(1, 2, 3):
+            with trio.move_on_after(1):
+                await w.put(parts=(part,))
+        await trio.sleep(DAY)
+        await run(w)
+        is_there = bool((await w.table.read(w.ref())).state.versions)
+        assert len(places_of(w, part)) == (4 if is_there else 0)
+
+
+async def test_parts_of_open_uploads_and_of_long_lists_are_kept(autojump_clock):
+    async with world() as w:
+        await w.open_upload()
+        part = await w.stage()
+        listed = await w.stage(b"long")
+        await w.put(b"long", listed=encode_parts((listed,)))
+        await trio.sleep(DAY)
+        await run(w, rounds=2)
+        assert len(places_of(w, part)) == len(places_of(w, listed)) == 4
+
+
+async def test_without_a_quorum_nothing_goes(autojump_clock):
+    async with world() as w:
+        part = await w.stage()
+        await trio.sleep(DAY)
+        with w.hung(1, 2):
+            await run(w)
+        assert len(places_of(w, part)) == 4
+        await trio.sleep(600)
+        await run(w)
+        assert places_of(w, part) == []
+
+
+async def test_a_register_is_read_once_for_all_of_its_bodies(autojump_clock, monkeypatch):
+    reads, read = [], Table.read
+
+    async def count(self, ref, **options):
+        reads.append(ref.row)
+        return await read(self, ref, **options)
+
+    async with world() as w:
+        await w.open_upload()
+        for _ in range(20):
+            await w.stage()
+        await trio.sleep(DAY)
+        monkeypatch.setattr(Table, "read", count)
+        await run(w)
+        assert reads == [w.ref().row]
+        assert not await w.drives[0].reference_checks.due(CheckKind.OWN)
+
+
+async def is_homeless_garbage(w, part):
+    return bool(await find_garbage(w.table, w.ref().row, [part.data_id], w.copier.settings))
+
+
+async def test_a_homeless_body_is_garbage_once_all_drives_refuse_its_commit(autojump_clock):
+    async with world() as w:
+        part = await w.stage()
+        assert not await is_homeless_garbage(w, part)
+        late = Prepare(row=w.ref().row, ballot=w.clock.tick(), epoch=1, bucket_epoch=1)
+        await trio.sleep(DAY)
+        assert await is_homeless_garbage(w, part)
+        for position in range(4):
+            assert isinstance(await w.ask(position, late), Nack)
+            assert (await w.held(position)).register.ballot == BALLOT_ZERO
+
+
+async def test_a_homeless_body_stays_while_one_drive_is_silent_or_has_its_record(autojump_clock):
+    async with world() as w:
+        part, submit = await w.stage(), MemoryDrive.submit
+
+        def lose_accepts(drive, request, reply):
+            if drive is w.drives[3] or not isinstance(request, Accept):
+                submit(drive, request, reply)
+
+        with (
+            replaced(MemoryDrive, "submit", lambda _: lose_accepts),
+            pytest.raises(OutcomeUnknownError),
+        ):
+            await w.put(parts=(part,))
+        assert (await w.held(3)).register.state.versions
+        await trio.sleep(DAY)
+        with w.hung(3):
+            assert not await is_homeless_garbage(w, part)
+        assert not await is_homeless_garbage(w, part)
+
+
+async def test_a_homeless_body_whose_key_exists_is_decided_by_its_record(autojump_clock):
+    async with world() as w:
+        orphan, kept = await w.stage(), await w.stage()
+        await w.put(parts=(kept,))
+        await trio.sleep(DAY)
+        assert await is_homeless_garbage(w, orphan)
+        assert not await is_homeless_garbage(w, kept)

@@ -1,0 +1,65 @@
+"""What a node needs to be a member: a layout that it can read, and an address that others can reach."""
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.drive_lifecycle.start_plan import Plan
+from cluster.layout.document import encode_layout
+from cluster.node.initial_layout import find_layout
+from cluster.node.join.address import check_address
+from cluster.node.join.messages import JoinError
+from cluster.node.startup import open_node
+from cluster.state.config import Config
+from cluster.state.key_shares import KEY_SHARE_FILE
+from tests.cluster.node.join.bootstrap import bootstrap, joining
+from tests.support.node.shifted_clock import ShiftedRuntime
+
+
+def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():
+    formed = bootstrap()
+    formed.add(joining(2))
+    formed.add(joining(3))
+    old = formed.layout()
+    new = replace(old, epoch=2)
+    copies = [b"SCLY", b"", encode_layout(old), encode_layout(new)]
+    drives = [SimpleNamespace(layout=SimpleNamespace(data=copy)) for copy in copies]
+    slots = SimpleNamespace(drives=[SimpleNamespace(layout=None), *drives])
+    plan = Plan(cluster=old.cluster, node=1, code="4+2", slots=(), forming=False, directories=())
+    assert find_layout(plan, slots, None, Config()) == new
+
+
+@pytest.mark.parametrize("address", ["node7", "node7:port", "a..b:1", "a" * 200 + ":1"])
+async def test_an_address_that_is_none_is_refused_with_advice(address):
+    with pytest.raises(JoinError, match="--peer-address"):
+        await check_address(address, bytes(32))
+
+
+async def test_nodes_that_join_after_the_master_key_was_replaced_get_the_new_one(tmp_path):
+    config = Config(
+        drives=(f"{tmp_path}/d{{1...2}}",), state=f"{tmp_path}/state", peer_listen="127.0.0.1:0"
+    )
+    async with open_node(config, ShiftedRuntime(), {}) as node:
+        directory, join_server = node.keyring.directory, node.member.join_server
+        assert join_server.secrets.master_key == directory.read_key()
+        directory.key_path.unlink()
+        for share in tmp_path.glob(f"*/{KEY_SHARE_FILE}"):  # which would give the key back
+            share.unlink()
+        assert await node.replace_master_key() is not None
+        assert node.member.join_server is join_server  # the one that answers
+        assert join_server.secrets.master_key == directory.read_key()
+
+
+async def test_a_node_that_others_could_not_reach_says_so_at_its_start(tmp_path):
+    config = Config(
+        drives=(f"{tmp_path}/d{{1...2}}",), state=f"{tmp_path}/state", peer_listen="0.0.0.0:0"
+    )
+    said = ""
+    try:
+        async with open_node(config, ShiftedRuntime(), {}):
+            pass
+    except* ConfigError as group:
+        said = repr(group)
+    assert "--peer-address" in said

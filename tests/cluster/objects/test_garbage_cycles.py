@@ -1,0 +1,33 @@
+"""Requests leave nothing to the cycle collector, whose pauses would hold up all others."""
+
+import gc
+
+import pytest
+import trio
+
+from tests.support.objects.local_store import noise, open_store, put_request, read_all
+
+REQUESTS = 50
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+async def test_what_a_request_used_is_freed_at_its_end(tmp_path, size):
+    async with open_store(tmp_path) as local:
+        store = local.store
+        bucket = await store.create_bucket("bucket", "me", b"")
+        data = noise(size)
+        gc.collect()
+        gc.disable()
+        try:
+            for number in range(REQUESTS):
+                key = b"%d" % number
+                await store.put(bucket, key, put_request(data))
+                assert await read_all(store, bucket, key) == data
+                await store.delete(bucket, key)
+            late = local.table.timer._calls  # which wait a second for slow drives
+            with trio.fail_after(60):
+                while late:  # noqa: ASYNC110
+                    await trio.sleep(0.05)
+            assert gc.collect() < 10 * REQUESTS  # one alone used to leave fifty objects
+        finally:
+            gc.enable()

@@ -1,0 +1,33 @@
+"""Tests how a node tracks its outstanding operations on peers."""
+
+from cluster.base.ids import DriveId
+from cluster.register.messages import Failed
+from cluster.rpc.operations import OpenOperations
+from tests.support.transport.pair import QUERY
+
+DRIVE = DriveId(b"d" * 16)
+
+
+def test_after_a_failure_nothing_is_left_to_be_sent():
+    operations, answers = OpenOperations(lambda *_: None), []
+    operations.add(DRIVE, QUERY, answers.append, 0.0)
+    operations.take()
+    operations.add(DRIVE, QUERY, answers.append, 0.0)
+    operations.tell(DRIVE, QUERY)
+    operations.fail("the node stops")
+    assert answers == [Failed("the node stops")] * 2
+    assert not operations.has_unsent
+    assert not operations.take()
+
+
+def test_a_message_that_needs_no_reply_is_sent_with_the_next_request():
+    operations, answers = OpenOperations(lambda *_: None), []
+    operations.tell(DRIVE, QUERY)
+    assert operations.has_unsent
+    assert not operations.is_urgent
+    assert not operations.is_idle()
+    operations.add(DRIVE, QUERY, answers.append, 0.0)
+    assert operations.is_urgent
+    (call,) = operations.take()
+    assert call.drives == ((DRIVE, None), (DRIVE, 0))
+    assert not operations.has_unsent

@@ -1,0 +1,242 @@
+"""The forced layout: when it is refused, what it admits to risk, and that its quorums find what survived."""
+
+from itertools import combinations
+
+import pytest
+from hypothesis import given, strategies as st
+from msgspec.structs import replace
+
+from cluster.admin.handlers.recovery import describe_risks
+from cluster.base.ids import NodeId
+from cluster.erasure.profile import Profile
+from cluster.layout.document import SYSTEM, NodeEntry, decode_layout, encode_layout
+from cluster.layout.votes import voters_of
+from cluster.node.recovery_advice import list_remaining_steps, list_stall_warnings
+from cluster.topology.changes.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
+from cluster.topology.changes.members import add_node
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
+from cluster.topology.changes.refilling import refill_sources
+from cluster.topology.changes.refusals import LayoutRefusedError, NotSyncedError
+from cluster.topology.changes.system_set import begin_system_change, switch_system_set
+from cluster.topology.formation import first_layout
+from cluster.topology.growth import find_system_size
+from tests.support.topology.layouts import CLUSTER, activate, complete_data, drive_ref, make_layout
+from tests.support.version_1 import begin_move
+
+NOW_MS = 1_800_000_000_000
+
+
+def without(layout, *, nodes=(), drives=(), rolled_back=()):
+    """The survivors when these nodes, and the drives at these (set, position), are gone."""
+
+    def at(places):
+        return frozenset(layout.partitions[s].positions[p].drive for s, p in places)
+
+    left = {ref.drive for ref in layout.all_drives() if ref.node not in nodes} - at(drives)
+    return Survivors(
+        nodes=frozenset(layout.members) - set(nodes), drives=frozenset(left), rolled_back=at(rolled_back)
+    )  # fmt: skip
+
+
+def force(layout, **losses):
+    return plan_recovery(layout, without(layout, **losses), NOW_MS, NOW_MS)
+
+
+def half(set_id):
+    return [(set_id, position) for position in range(3)]
+
+
+ONE, TWO_SETS = make_layout(3, 2, 4, 2), make_layout(6, 2, 4, 2, sets=2, system=3)
+
+
+@pytest.mark.parametrize(
+    ("layout", "losses", "why"),
+    [
+        (ONE, {}, "no write quorum is lost"),
+        (ONE, {"nodes": [3]}, "no write quorum is lost"),
+        (TWO_SETS, {"drives": half(1)}, "without force"),
+        (
+            TWO_SETS,
+            {"drives": half(0)},
+            "none of the drives that knew the buckets, users and keys is left.*salvage",
+        ),
+    ],
+)
+def test_a_recovery_that_is_needless_or_impossible_is_refused(layout, losses, why):
+    with pytest.raises(LayoutRefusedError, match=why):
+        force(layout, **losses)
+
+
+@pytest.mark.parametrize(
+    ("layout", "losses", "risks"),
+    [
+        (ONE, {"drives": half(0)}, [Risk.NONE, Risk.NONE]),
+        (ONE, {"nodes": [2, 3]}, [Risk.WRITES, Risk.WRITES]),
+        (ONE, {"rolled_back": half(0)}, [Risk.DELETIONS, Risk.DELETIONS]),
+        (ONE, {"rolled_back": half(0), "drives": [(0, 3)]}, [Risk.WRITES, Risk.WRITES]),
+        (TWO_SETS, {"nodes": [4, 5, 6]}, [Risk.NONE, Risk.NONE, Risk.NONE]),
+        (TWO_SETS, {"drives": [*half(1), (1, 3)]}, [Risk.NONE, Risk.NONE, Risk.WRITES]),
+        (TWO_SETS, {"rolled_back": half(1)}, [Risk.NONE, Risk.NONE, Risk.DELETIONS]),
+        (TWO_SETS, {"nodes": [1, 2]}, [Risk.WRITES, Risk.NONE, Risk.NONE]),
+    ],
+)
+def test_the_risk_follows_from_the_read_quorum(layout, losses, risks):
+    planned, survivors = force(layout, **losses), without(layout, **losses)
+    assert list(planned.risks.values()) == risks
+    assert decode_layout(encode_layout(planned.layout)) == planned.layout
+    for set_id in planned.risks:
+        voters = voters_of(planned.layout, set_id)
+        assert voters.electorate.have_accepted(voters.bitmap(survivors.drives))
+        assert voters.electorate.read.is_met(voters.bitmap(survivors.drives))
+
+
+def test_excluded_nodes_stay_so_and_later_recoveries_have_higher_epochs():
+    first = force(TWO_SETS, nodes=[4, 5, 6]).layout
+    assert first.is_gc_paused
+    assert "forced recovery; node 4 was excluded" in first.history[-1].text
+    second = force(resume_gc(first), nodes=[3, 4, 5, 6]).layout
+    assert (second.members, second.is_gc_paused) == ([1, 2], True)
+    assert second.epoch > first.epoch + 1000 > NOW_MS
+    with pytest.raises(LayoutRefusedError, match="excluded"):
+        add_node(second, NodeEntry(NodeId(4), "again"))
+
+
+def test_a_forced_system_set_is_read_in_full_and_becomes_a_regular_one():
+    layout = begin_system_change(make_layout(6, 1, 4, 2, system=3), 5)
+    forced = force(layout, nodes=[1, 2, 6]).layout
+    assert [ref.node for ref in forced.system] == [3, 4, 5]
+    assert voters_of(forced, SYSTEM).electorate.read.needed == 3
+    assert begin_system_change(forced, find_system_size(forced)).system_next == forced.system
+
+
+def test_a_position_that_was_moving_keeps_the_drive_that_has_its_shards():
+    place, new = PositionRef(0, 0), drive_ref(1, 7)
+    moving = switch_move(begin_move(ONE, place, new), place)
+    forced = force(moving, drives=half(0)).layout
+    refilling = begin_replacement(forced, place, drive_ref(1, 8))
+    old = ONE.partitions[0].positions[0].ref
+    assert refilling.partitions[0].positions[0].previous == old
+    assert old not in refill_sources(refilling.partitions[0], 0)[0]
+
+
+def test_a_drive_that_votes_is_not_replaced_under_reduced_quorums():
+    forced = force(ONE, drives=half(0)).layout
+    with pytest.raises(LayoutRefusedError, match="reduced quorums"):
+        begin_replacement(forced, PositionRef(0, 5), drive_ref(3, 7))
+
+
+def best_evidence(layout, survivors):
+    drives = survivors.drives
+    return Evidence(
+        epochs=dict.fromkeys(drives, layout.epoch), synced=dict.fromkeys(drives, drives)
+    )
+
+
+def warnings_of(layout, survivors):
+    down = {ref.drive for ref in layout.all_drives()} - survivors.drives
+    return list_stall_warnings(layout, down, survivors.dropped)
+
+
+def overtaken_rebuild(others):
+    """Position 0 of a 3+3 set is still rebuilding on node 6, after these positions got new drives that vote."""
+    layout = make_layout(6, 1, 3, 3)
+    layout = begin_replacement(layout, PositionRef(0, 0), drive_ref(6, 7))
+    for number in others:
+        place = PositionRef(0, number)
+        layout = begin_replacement(layout, place, drive_ref(number + 1, 7))
+        layout = activate(layout, place, best_evidence(layout, without(layout)))
+        layout = complete_data(layout, place)
+    return layout
+
+
+@pytest.mark.parametrize(("others", "nodes"), [((1, 2), [1]), ((1, 2, 3), [])])
+def test_a_rebuild_that_cannot_end_is_reported_and_a_recovery_ends_it(others, nodes):
+    layout, place = overtaken_rebuild(others), PositionRef(0, 0)
+    survivors = without(layout, nodes=nodes)
+    with pytest.raises(LayoutRefusedError, match="cluster recover"):
+        activate(layout, place, best_evidence(layout, survivors))
+    (warning,) = warnings_of(layout, survivors)
+    assert "the rebuild in set 0 cannot end" in warning
+    planned = force(layout, nodes=nodes)
+    assert set(planned.risks.values()) == {Risk.NONE}
+    assert not warnings_of(planned.layout, survivors)
+    ended = activate(planned.layout, place, best_evidence(planned.layout, survivors))
+    assert all(position.voting for position in ended.partitions[0].positions)
+
+
+def test_a_rebuild_that_can_end_is_no_reason_for_a_recovery():
+    layout = overtaken_rebuild((1, 2))
+    survivors, old = without(layout), frozenset({drive_ref(1, 0).drive})
+    for left in (survivors, replace(survivors, drives=survivors.drives - old, dropped=old)):
+        assert not warnings_of(layout, left)
+        with pytest.raises(LayoutRefusedError, match="no write quorum is lost"):
+            plan_recovery(layout, left, NOW_MS, NOW_MS)
+
+
+def test_a_recovery_ends_a_change_of_the_system_set_that_has_lost_a_new_drive_with_its_node():
+    layout = begin_system_change(make_layout(6, 1, 4, 2, system=3), 5)
+    layout = switch_system_set(layout, best_evidence(layout, without(layout)))
+    (warning,) = warnings_of(layout, without(layout, nodes=[5]))
+    assert "the change of the system set cannot end" in warning
+    assert not force(layout, nodes=[5]).layout.system_previous
+    with pytest.raises(LayoutRefusedError, match="no write quorum is lost"):
+        force(layout, drives=[(0, 4)])  # its node can replace it
+
+
+def quorums(voters, group):
+    drives = [ref.drive for ref in voters.members_of(group)]
+    return [set(some) for some in combinations(drives, group.needed)]
+
+
+@given(st.data(), st.sampled_from([(1, 1), (2, 1), (2, 2), (3, 2), (4, 2), (4, 4)]))
+def test_every_read_finds_every_value_that_has_survived(data, code):
+    """A value is the set of the drives that hold it. Values are written in every epoch, to the fewest drives."""
+    layout, n = make_layout(1, sum(code), *code), sum(code)
+    places = st.lists(st.integers(0, n - 1), min_size=(n + 1) // 2, max_size=n - 1, unique=True)
+    lost = data.draw(places)
+    survivors = without(layout, drives=[(0, position) for position in lost])
+    values = [
+        some & survivors.drives
+        for some in quorums(voters_of(layout, 0), voters_of(layout, 0).electorate.accept[0])
+    ]
+    planned = plan_recovery(layout, survivors, NOW_MS, NOW_MS)
+    assert all(values) == (planned.risks[0] is Risk.NONE)
+    layout, values, copied = planned.layout, [set(value) for value in values if value], {}
+    for position in data.draw(st.permutations(lost * 2)):
+        place, new = PositionRef(0, position), drive_ref(1, 100 + position)
+        if new.drive in copied:
+            evidence = Evidence(
+                epochs=dict.fromkeys(copied[new.drive], layout.epoch), synced=copied
+            )
+            try:
+                layout = activate(layout, place, evidence)
+            except NotSyncedError:  # other drives have come since it copied
+                continue
+        else:
+            layout = begin_replacement(layout, place, new)
+            sources, needed = refill_sources(layout.partitions[0], position)
+            chosen = data.draw(st.permutations(sources))[:needed]
+            copied[new.drive] = {ref.drive for ref in chosen}
+            values = [v | {new.drive} if v & copied[new.drive] else v for v in values]
+        voters = voters_of(layout, 0)
+        values += quorums(voters, voters.electorate.accept[0])
+        assert all(v & read for read in quorums(voters, voters.electorate.read) for v in values)
+
+
+def lose_three_of_seven_drives():
+    """Returns a store with many partitions, and its recovery from the loss of half the drives of the first one."""
+    drives = [drive_ref(1, number).drive for number in range(7)]
+    node = NodeEntry(NodeId(1), "", supported_level=2)
+    layout = first_layout(CLUSTER, {node: drives}, Profile(4, 2))
+    assert len(layout.partitions) > 1
+    return layout, force(layout, drives=half(0))
+
+
+def test_a_plan_has_one_row_for_each_set_so_that_lost_objects_are_listed_once():
+    rows = describe_risks(*lose_three_of_seven_drives())
+    assert [(row.set, row.surviving) for row in rows] == [("system", 3), (0, 3)]
+
+
+def test_the_advice_counts_each_lost_drive_once():
+    _, planned = lose_three_of_seven_drives()
+    assert list_remaining_steps(planned.layout)[0].startswith("3 drives were ")

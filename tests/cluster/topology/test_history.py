@@ -1,0 +1,51 @@
+"""Changes of the layout are described in words."""
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.base.ids import NodeId
+from cluster.layout.document import MAX_HISTORY, NodeEntry, decode_layout, encode_layout
+from cluster.topology.changes.history import add_to_history, describe_change
+from cluster.topology.changes.members import add_node, change_node, remove_node
+from cluster.topology.changes.positions import PositionRef, switch_move
+from cluster.topology.changes.system_set import begin_system_change, cancel_system_change
+from tests.support.topology.layouts import drive_ref, make_layout
+from tests.support.version_1 import add_pool, begin_move, cancel_move
+
+LAYOUT = make_layout(6, 1, 4, 2)
+JOINED = add_node(LAYOUT, NodeEntry(NodeId(9), "n9:1"))
+MOVING = begin_move(LAYOUT, PositionRef(0, 2), drive_ref(3, 8))
+SYSTEM = begin_system_change(LAYOUT, 3)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "says"),
+    [
+        (LAYOUT, JOINED, "node 9 joined"),
+        (JOINED, remove_node(JOINED, NodeId(9)), "node 9 was removed"),
+        (JOINED, change_node(JOINED, NodeId(9), address="n9:2"), "node 9 has the address n9:2"),
+        (JOINED, change_node(JOINED, NodeId(9), state="draining"), "node 9 is being retired"),
+        (JOINED, change_node(JOINED, NodeId(9), name="b", fingerprint=bytes(32)), "node 9 was renamed to b and has a new key"),
+        (LAYOUT, add_pool(LAYOUT, "pool-2", {NodeId(i): [drive_ref(i, 7).drive] for i in range(1, 7)}), "set 1 was formed"),
+        (LAYOUT, MOVING, "position 2 of set 0 is about to move"),
+        (MOVING, cancel_move(MOVING, PositionRef(0, 2)), "position 2 of set 0 is no longer moving"),
+        (MOVING, switch_move(MOVING, PositionRef(0, 2)), "position 2 of set 0 went to drive 00000000 of node 3"),
+        (LAYOUT, SYSTEM, "the system set begins to move to 3 drives"),
+        (SYSTEM, cancel_system_change(SYSTEM), "the system set stays where it is"),
+        (LAYOUT, replace(SYSTEM, nodes=JOINED.nodes), "node 9 joined; the system set begins to move to 3 drives"),
+    ],
+)  # fmt: skip
+def test_each_change_has_its_words(old, new, says):
+    assert describe_change(old, new) == says
+
+
+def test_the_layout_remembers_its_last_changes_and_no_more():
+    layout = LAYOUT
+    for number in range(MAX_HISTORY + 5):
+        nodes = (*LAYOUT.nodes, NodeEntry(NodeId(9), f"n9:{number}"))
+        changed = replace(layout, epoch=layout.epoch + 1, nodes=nodes)
+        layout = add_to_history(layout, changed, at_ms=number)
+    assert decode_layout(encode_layout(layout)) == layout
+    assert [change.epoch for change in layout.history] == list(range(7, MAX_HISTORY + 7))
+    assert layout.history[-1].at_ms == MAX_HISTORY + 4
+    assert layout.history[-1].text == f"node 9 has the address n9:{MAX_HISTORY + 4}"

@@ -1,0 +1,173 @@
+"""The layout document: consistent, versioned, bounded."""
+
+import msgspec
+import pytest
+from hypothesis import given, strategies as st
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId, NodeId
+from cluster.layout.document import (
+    LAYOUT_MAGIC,
+    MAX_LAYOUT_BYTES,
+    SYSTEM,
+    DriveRef,
+    LayoutError,
+    NodeEntry,
+    Partition,
+    Pool,
+    check_layout,
+    decode_layout,
+    encode_layout,
+)
+from cluster.layout.levels import FeatureLevelError
+from tests.support.topology.layouts import drive, drive_ref, make_layout
+
+LAYOUT = make_layout(3, 4, 2, 1, sets=2, system=3)
+CHANGING = replace(
+    LAYOUT,
+    epoch=7,
+    nodes=(*LAYOUT.nodes, NodeEntry(NodeId(9), "n9:9001", b"f" * 32, "draining")),
+    pools=(Pool("first", (0,)), Pool("second", (1,))),
+    system_next=(drive_ref(1, 0),),
+    system_since=6,
+    partitions=(
+        Partition(
+            0,
+            (
+                replace(LAYOUT.partitions[0].positions[0], learner=drive_ref(9, 0)),
+                replace(
+                    LAYOUT.partitions[0].positions[1],
+                    voting=False, data_complete=False, since=5, vote_since=5, previous=drive_ref(9, 1),
+                ),
+                LAYOUT.partitions[0].positions[2],
+            ),
+        ),
+        LAYOUT.partitions[1],
+    ),
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("layout", [LAYOUT, CHANGING, make_layout(1, 6, 4, 2)])
+def test_what_is_written_is_read_back(layout):
+    assert decode_layout(encode_layout(layout)) == layout
+
+
+def test_the_stored_bytes_are_pinned():
+    layout = make_layout(1, 1, 1, 0)
+    start = b"\x01\xc4\x10" + b"c" * 16
+    node = b"\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00\xa0\x01"
+    position = b"\xc4\x10" + drive(1000) + b"\x01\xc3\xc3\x01\xc0\xc0\x01\xa0"
+    rest = (
+        b"\x00\x01\x00\xb1isa_l_rs_cauchy/8\xce\x00\x01\x00\x00\xce\x00\x40\x00\x00"
+        b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00\x01"
+    )
+    fields = (
+        start + b"\x91\x9b" + node + b"\xa0\xc2"
+        + b"\x91\x97\x00\x91\x9d" + position + b"\xa0\x00\x00\xc2" + b"\xc0\xc3\x00\x00\xc0"
+        + rest + b"\x90\x90\x90\x00\xc0\x01"
+    )  # fmt: skip
+    assert encode_layout(layout) == b"SCLY\x01\xdc\x00\x1f" + fields + b"\x90\x90\x90"
+    assert decode_layout(b"SCLY\x01\xdc\x00\x1c" + fields) == layout  # as version 1.1 wrote it
+    fields = start + b"\x91\x99" + node + b"\x91\x94\x00\x91\x99" + position + b"\xc0\xc3" + rest
+    assert decode_layout(b"SCLY\x01\xdc\x00\x16" + fields) == layout  # as version 1.0 wrote it
+
+
+@given(st.data())
+def test_damaged_bytes_are_refused_or_mean_something_whole(data):
+    good = encode_layout(CHANGING)
+    at = data.draw(st.integers(0, len(good) - 1))
+    damaged = bytearray(good)
+    damaged[at] ^= 1 << data.draw(st.integers(0, 7))
+    cut = bytes(damaged[: data.draw(st.sampled_from([len(good), at]))])
+    try:
+        read = decode_layout(cut)
+    except (LayoutError, FeatureLevelError):
+        return
+    assert decode_layout(encode_layout(read)) == read
+
+
+@given(st.binary(max_size=64))
+def test_any_other_bytes_are_refused_by_name(junk):
+    for prefix in (b"", LAYOUT_MAGIC, LAYOUT_MAGIC + b"\x01", LAYOUT_MAGIC + b"\x01\xdc\x00\x10"):
+        with pytest.raises((LayoutError, FeatureLevelError)):
+            decode_layout(prefix + junk)
+
+
+def test_unknown_levels_and_long_documents_are_refused():
+    good = encode_layout(LAYOUT)
+    with pytest.raises(FeatureLevelError, match="feature level 99"):
+        decode_layout(LAYOUT_MAGIC + bytes([99]) + b"whatever that level defines")
+    with pytest.raises(LayoutError, match="two feature levels"):
+        decode_layout(LAYOUT_MAGIC + b"\x00" + good[5:])
+    with pytest.raises(LayoutError, match="limit"):
+        decode_layout(bytes(MAX_LAYOUT_BYTES + 1))
+
+
+def test_a_field_that_a_later_version_appends_is_skipped():
+    later = msgspec.msgpack.encode((*msgspec.structs.astuple(LAYOUT), None))
+    assert decode_layout(encode_layout(LAYOUT)[:5] + later) == LAYOUT
+
+
+TWICE = replace(
+    LAYOUT.partitions[1],
+    positions=(LAYOUT.partitions[0].positions[0], *LAYOUT.partitions[1].positions[1:]),
+)
+
+
+@pytest.mark.parametrize(
+    ("changes", "why"),
+    [
+        ({"epoch": 0}, "epoch"),
+        ({"cluster": b"short"}, "cluster"),
+        ({"k": 1, "m": 2}, "code"),
+        ({"codec": ""}, "codec"),
+        ({"block": 4096}, "blocks of 4096"),
+        ({"chunk": 0}, "chunks of 0"),
+        ({"partitions": ()}, "0 partitions"),
+        ({"partitions": LAYOUT.partitions[1:]}, "out of order"),
+        ({"k": 3}, "positions"),
+        ({"partitions": (LAYOUT.partitions[0], TWICE)}, "appear twice"),
+        ({"nodes": LAYOUT.nodes[:2]}, "unknown node"),
+        ({"nodes": (*LAYOUT.nodes, LAYOUT.nodes[0])}, "twice"),
+        ({"pools": (Pool("a", (0,)),)}, "pool"),
+        ({"pools": (Pool("a", (0,)), Pool("a", (1,)))}, "the same name"),
+        ({"system": ()}, "system drives"),
+        ({"system": LAYOUT.system[:2]}, "system drives"),
+        ({"system": LAYOUT.system[:1] * 3}, "twice in the system set"),
+        ({"system_set": 0}, "both"),
+        ({"system_set": 2, "system": ()}, "system set 2"),
+        ({"system_next": LAYOUT.system[:1]}, "beginning"),
+        ({"system_next": LAYOUT.system[:2], "system_since": 1}, "size"),
+        (
+            {"system_next": LAYOUT.system[:1], "system_previous": LAYOUT.system, "system_since": 1},
+            "at once",
+        ),
+        (
+            {
+                "system": (),
+                "system_set": 0,
+                "system_previous": LAYOUT.system,
+                "system_since": 1,
+            },
+            "was left",
+        ),
+    ],
+)
+def test_a_layout_that_does_not_hold_together_is_refused(changes, why):
+    bad = replace(LAYOUT, **changes)
+    with pytest.raises(LayoutError, match=why):
+        check_layout(bad)
+    with pytest.raises(LayoutError):
+        encode_layout(bad)
+
+
+def test_every_drive_is_named_once():
+    assert len(LAYOUT.all_drives()) == 6
+    assert set(CHANGING.all_drives()) == set(LAYOUT.all_drives()) | {
+        drive_ref(9, 0),
+        drive_ref(9, 1),
+    }
+    assert CHANGING.system_drives == LAYOUT.system
+    assert not CHANGING.partitions[0].positions[1].data_complete
+    assert LAYOUT.system_set == SYSTEM
+    assert DriveRef(DriveId(drive(1000)), NodeId(1)) in LAYOUT.system_drives

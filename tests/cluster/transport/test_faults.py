@@ -1,0 +1,234 @@
+"""Real transports over a network with faults: bytes arrive whole, and a silent peer is known to be dead."""
+
+import socket
+from itertools import count
+from random import Random
+
+import pytest
+import trio
+
+from cluster.base.clock import HybridClock
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.register.messages import Value
+from cluster.rpc.drive import RemoteDrive
+from cluster.rpc.node import CallerIdentity, RemoteNode
+from cluster.rpc.server import DriveServer
+from cluster.transport import acceptor, dialling, peer_transport
+from cluster.transport.base import Medium, Traffic
+from cluster.transport.quic import link, path
+from tests.cluster.transport.relay import open_relay
+from tests.cluster.transport.relayed_nodes import over_relay
+from tests.support.drives.memory.drive import MemoryDrive
+from tests.support.transport import pair
+from tests.support.transport.calls import (
+    ask,
+    in_three_tries,
+    in_time,
+    read_all,
+    serving,
+    wait_until,
+)
+from tests.support.transport.networks import CLUSTER, ONE, TWO, Cluster, RealRuntime
+
+pytestmark = pytest.mark.slow  # these tests wait for real timers
+
+
+@in_time
+async def test_loss_reorder_and_duplicates_change_nothing_of_what_arrives():
+    data = Random(1).randbytes(1_000_000)
+    faults = {"loss": 0.02, "duplicate": 0.05, "late": 0.05, "largest": 1500}
+
+    async def send(stream):
+        await stream.send_all(data)
+        await stream.send_eof()
+
+    async with over_relay(prefer="quic", **faults) as (nodes, _):
+        for traffic in Traffic:
+            ours, theirs = await nodes.connect(traffic)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(send, ours)
+                nursery.start_soon(send, theirs)
+                assert await read_all(theirs) == data
+                assert await read_all(ours) == data
+
+
+@pytest.mark.parametrize("largest", [1200, 1472, 9000])
+@in_time
+async def test_datagrams_are_as_large_as_the_path_takes(largest):
+    async with over_relay(prefer="quic", largest=largest) as (nodes, _):
+        ours, theirs = await nodes.connect(Traffic.SHARDS)
+        for stream in (ours, theirs):
+            size = stream._carrier._pipe.core.configuration.max_datagram_size
+            assert size == {1200: 1200, 1472: 1452, 9000: 8900}[largest]
+
+
+@in_time
+async def test_where_udp_does_not_get_through_tcp_does():
+    async with over_relay(udp=False) as (nodes, _):
+        await nodes.connect()
+        await nodes.connect(Traffic.SHARDS)
+        assert {status.medium for status in nodes.one.statuses()} == {Medium.TCP}
+
+
+@in_time
+async def test_register_operations_return_to_quic_without_a_pause_or_a_failure(monkeypatch):
+    monkeypatch.setattr(peer_transport, "_RETURN_SECONDS", 0.2)
+    monkeypatch.setattr(peer_transport, "SWEEP_SECONDS", 0.05)
+    monkeypatch.setattr(path, "_ATTEMPT_SECONDS", (0.15,))
+    async with over_relay(loss=1.0) as (nodes, relay), trio.open_nursery() as nursery:
+        runtime = RealRuntime()
+        clock = HybridClock(runtime.wall_ms, 1)
+        drive = MemoryDrive(DriveId(bytes(16)), runtime, nursery)
+        server = DriveServer(
+            cluster=CLUSTER,
+            node=TWO,
+            epoch=lambda: 1,
+            drives=lambda: {drive.drive_id: drive},
+            clock=clock,
+            runtime=runtime,
+        )
+        me = CallerIdentity(cluster=CLUSTER, node=ONE, epoch=lambda: 1, start=1)
+        peer = RemoteNode(nodes.one, TWO, me=me, clock=clock, runtime=runtime, numbers=count())
+        nursery.start_soon(nodes.two.serve, server.handle)
+        nursery.start_soon(peer.run)
+        await peer.wait_up()
+        assert [status.medium for status in nodes.one.statuses()] == [Medium.TCP]
+        relay.loss = 0.0
+        while [status.medium for status in nodes.one.statuses()] != [Medium.QUIC]:
+            assert isinstance(await pair.ask(RemoteDrive(peer, drive.drive_id, position=0)), Value)
+        nursery.cancel_scope.cancel()
+
+
+@in_time
+async def test_acknowledgements_travel_with_requests_and_replies(monkeypatch):
+    monkeypatch.setattr(link, "_ACK_DELAY_SECONDS", 5.0)  # the machine may be busy
+    async with over_relay(prefer="quic") as (nodes, relay):
+        ends = await nodes.connect()
+        before = relay.datagrams
+        for _ in range(20):
+            for end in ends:  # the messages cross, so each arrives while another is unacknowledged
+                await end.send_all(b"!")
+            for end in ends:
+                await end.receive_some()
+            await trio.sleep(0.006)
+        assert relay.datagrams - before < 60
+
+
+@in_time
+async def test_where_tcp_does_not_get_through_quic_does(monkeypatch):
+    monkeypatch.setattr(dialling, "GREETING_SECONDS", 2.0)  # the relay accepts the connection
+    async with over_relay(tcp=False) as (nodes, _):
+        await nodes.connect()
+        await nodes.connect(Traffic.SHARDS)
+        assert {status.medium for status in nodes.one.statuses()} == {Medium.QUIC}
+
+
+@pytest.mark.parametrize("prefer", ["auto", "quic", "tcp"])
+@in_time
+@in_three_tries
+async def test_a_peer_that_falls_silent_is_dead_within_two_seconds_and_found_again(prefer):
+    """It neither answers nor closes, as a machine without power; the machine of the tests may be busy."""
+    async with over_relay(prefer=prefer) as (nodes, relay), trio.open_nursery() as nursery:
+        streams = [(await nodes.connect(traffic))[0] for traffic in Traffic]
+        runtime = RealRuntime()
+        clock = HybridClock(runtime.wall_ms, 1)
+        server = DriveServer(
+            cluster=CLUSTER, node=TWO, epoch=lambda: 1, drives=dict, clock=clock, runtime=runtime
+        )
+        me = CallerIdentity(cluster=CLUSTER, node=ONE, epoch=lambda: 1, start=1)
+        peer = RemoteNode(nodes.one, TWO, me=me, clock=clock, runtime=runtime, numbers=count())
+        nursery.start_soon(nodes.two.serve, server.handle)
+        nursery.start_soon(peer.run)
+        await peer.wait_up()
+        relay.is_silent, began = True, trio.current_time()
+        for stream in streams:
+            with pytest.raises(trio.BrokenResourceError, match="silent"):
+                await stream.receive_some()
+        seconds, was_up = trio.current_time() - began, peer.is_up
+        relay.is_silent = False
+        await peer.wait_up()
+        nursery.cancel_scope.cancel()
+    assert 1.2 < seconds < 4
+    assert not was_up
+
+
+@pytest.mark.parametrize("prefer", ["auto", "quic", "tcp"])
+@in_time
+@in_three_tries
+async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_silent(prefer):
+    """Its machine reports that the port is closed."""
+    cluster = Cluster()
+    async with cluster.open(ONE, prefer=prefer) as one, cluster.open(TWO, prefer=prefer) as two:
+        async with serving(two):
+            async with open_relay(cluster.addresses[TWO]) as relay:
+                cluster.addresses[TWO] = relay.address
+                for traffic in Traffic:
+                    assert await ask(one, TWO, traffic) == b"hello"
+            began = trio.current_time()
+            for entry in one._links:
+                entry.link.ping()  # as the next call would
+            await wait_until(lambda: not one.statuses())
+            assert trio.current_time() - began < 1.5
+
+
+@in_time
+async def test_a_node_answers_from_the_address_that_it_was_asked_at():
+    """Its machine has several addresses."""
+    cluster = Cluster()
+    async with cluster.open(ONE, prefer="quic") as one:
+        async with cluster.open(TWO, listen="0.0.0.0:0") as two, serving(two):
+            assert two.address.startswith("0.0.0.0:")
+            for host in ("127.0.0.1", "127.0.0.2"):
+                cluster.addresses[TWO] = two.address.replace("0.0.0.0", host)
+                assert await ask(one, TWO) == b"hello"
+                for entry in one._links:
+                    entry.link.close("to dial again")
+
+
+@pytest.mark.skipif(not socket.has_ipv6, reason="needs IPv6")
+@pytest.mark.parametrize("prefer", ["quic", "tcp"])
+@in_time
+async def test_addresses_may_be_of_ipv6(prefer):
+    cluster = Cluster()
+    listen = "[::1]:0"
+    try:
+        async with cluster.open(ONE, prefer=prefer, listen=listen) as one:
+            async with cluster.open(TWO, prefer=prefer, listen=listen) as two, serving(two):
+                assert await ask(one, TWO) == b"hello"
+                assert [status.address for status in one.statuses()] == [two.address]
+    except ConfigError as error:
+        pytest.skip(str(error))
+
+
+@pytest.mark.parametrize("prefer", ["quic", "tcp"])
+@in_time
+async def test_a_reader_that_does_not_read_is_not_taken_for_dead(prefer):
+    async with over_relay(prefer=prefer) as (nodes, _):
+        ours, theirs = await nodes.connect(Traffic.SHARDS)
+        with trio.move_on_after(4):
+            while True:
+                await ours.send_all(bytes(1 << 20))
+        await trio.sleep(1)
+        assert nodes.one.statuses()
+        got = await theirs.receive_some()
+        assert got
+        await wait_until(lambda: len(nodes.two.statuses()) == 1)
+
+
+@pytest.mark.parametrize("prefer", ["quic", "tcp"])
+@in_time
+async def test_a_peer_that_is_busy_with_handshakes_gets_more_time_than_a_silent_one(
+    prefer, monkeypatch
+):
+    """Otherwise nodes that start together repeat their handshakes for ever."""
+    read_hello = acceptor.read_hello
+
+    async def read_late(stream):
+        await trio.sleep(dialling.DIAL_SECONDS + 0.1)
+        return await read_hello(stream)
+
+    monkeypatch.setattr(acceptor, "read_hello", read_late)
+    monkeypatch.setattr(dialling, "DIAL_SECONDS", 1.0)
+    async with over_relay(prefer=prefer) as (nodes, _):
+        await nodes.connect()

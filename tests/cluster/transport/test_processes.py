@@ -1,0 +1,74 @@
+"""A peer in a process of its own, which is killed or stopped."""
+
+import os
+import signal
+
+import pytest
+import trio
+
+from cluster.transport.base import PeerDownError, Traffic
+from tests.support.transport.calls import in_three_tries, in_time, wait_until
+from tests.support.transport.peer_process import CALL, SERVER, open_client, peer
+
+both_ways = pytest.mark.parametrize("prefer", ["quic", "tcp"])
+pytestmark = pytest.mark.slow
+
+
+async def call(transport):
+    stream = await transport.open_stream(SERVER)
+    await stream.send_all(CALL)
+    answer = await stream.receive_some()
+    await stream.aclose()
+    return answer
+
+
+async def open_waiting(transport):
+    """A stream whose answer will never come."""
+    stream = await transport.open_stream(SERVER, Traffic.SHARDS)
+    await stream.send_all(b"more is to come")
+    return stream
+
+
+@both_ways
+@in_time
+@in_three_tries
+async def test_the_death_of_a_process_is_noticed_by_who_waits_for_it(prefer):
+    with peer(prefer) as (process, address, credentials):
+        async with open_client(credentials, prefer, {SERVER: address}) as transport:
+            assert await call(transport) == CALL
+            stream = await open_waiting(transport)
+            os.kill(process.pid, signal.SIGKILL)
+            began = trio.current_time()
+            with pytest.raises(trio.BrokenResourceError):
+                await stream.receive_some()
+            assert trio.current_time() - began < 2
+            await wait_until(lambda: not transport.statuses())
+            with pytest.raises(PeerDownError):
+                await call(transport)
+
+
+@both_ways
+@in_time
+@in_three_tries
+async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefer):
+    with peer(prefer) as (process, address, credentials):
+        async with open_client(credentials, prefer, {SERVER: address}) as transport:
+            assert await call(transport) == CALL
+            stream = await open_waiting(transport)
+            os.kill(process.pid, signal.SIGSTOP)
+            await trio.sleep(0.8)
+            os.kill(process.pid, signal.SIGCONT)
+            assert await call(transport) == CALL
+            with trio.move_on_after(0.2) as patience:
+                await stream.receive_some()
+            assert patience.cancelled_caught
+            os.kill(process.pid, signal.SIGSTOP)
+            began = trio.current_time()
+            with pytest.raises(trio.BrokenResourceError, match="timed out"):
+                await stream.receive_some()
+            assert trio.current_time() - began < 7.5  # 6 seconds, and what a busy machine adds
+            await wait_until(
+                lambda: not transport.statuses()
+            )  # the link for RPCs may end a second later
+            os.kill(process.pid, signal.SIGCONT)
+            assert await call(transport) == CALL

@@ -1,0 +1,58 @@
+"""A peer over QUIC must prove its identity, and a node does not start with an aioquic that would not check that."""
+
+import pytest
+from aioquic import tls
+from aioquic.quic.connection import QuicConnection
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from cluster.base.errors import ConfigError
+from cluster.transport.base import PeerDownError
+from cluster.transport.quic.connection import MutualTlsConnection
+from tests.cluster.transport.places import place
+from tests.support.transport.calls import ask, in_time, serving
+from tests.support.transport.intruders import intrude
+from tests.support.transport.networks import ONE, TWO, Cluster, issue
+
+NO_REQUEST = (MutualTlsConnection, "_initialize", QuicConnection._initialize)
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"certificate": None, "private_key": None}, "a certificate is required"),
+        ({"private_key": ec.generate_private_key(ec.SECP256R1())}, ""),
+    ],
+    ids=["no certificate", "a member's certificate without its key"],
+)
+@in_time
+async def test_a_client_that_proves_no_identity_is_refused(changes, reason):
+    cluster = Cluster()
+    async with cluster.open(TWO):
+        found = await intrude(*place(cluster, TWO), issue(cluster.authority, ONE), **changes)
+    assert reason in found
+    assert "greeting" not in found
+
+
+@pytest.mark.parametrize(
+    ("change", "fault"),
+    [
+        (NO_REQUEST, "certificates of both sides"),
+        ((tls.Context, "_check_certificate_verify_signature", lambda *_: None), "not have its key"),
+        ((MutualTlsConnection, "buffered", property(lambda self: self._gone)), "has changed"),
+        ((MutualTlsConnection, "buffered", 0), "state of a connection"),
+    ],
+)
+async def test_a_transport_does_not_open_if_aioquic_has_changed(monkeypatch, change, fault):
+    monkeypatch.setattr(*change)
+    with pytest.raises(ConfigError, match=f"aioquic .* cannot be used .*{fault}"):
+        async with Cluster().open(ONE):
+            pass
+
+
+@in_time
+async def test_a_server_that_requests_no_certificate_accepts_nobody(monkeypatch):
+    cluster = Cluster()
+    async with cluster.open(ONE, prefer="quic") as one, cluster.open(TWO) as two, serving(two):
+        monkeypatch.setattr(*NO_REQUEST)
+        with pytest.raises(PeerDownError, match="a certificate is required"):
+            await ask(one, TWO)

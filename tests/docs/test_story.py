@@ -1,0 +1,131 @@
+"""Runs the commands of the tutorial, which include those of the README, as they are written but on other ports."""
+
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+import httpx2
+import pytest
+
+from tests.docs.tutorials import SECONDS, move, settings
+from tests.support.checkout import ROOT
+from tests.support.e2e.callers import CONSOLE
+from tests.support.e2e.cluster import free_port
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+
+
+def commands_of(page: str) -> list[str]:
+    """What a reader would type: the lines behind a dollar sign."""
+    return re.findall(r"^    \$ (.*)$", (ROOT / page).read_text(), re.MULTILINE)
+
+
+TUTORIAL = commands_of("docs/tutorial.md")
+CLUSTER_BEGINS = TUTORIAL.index("make cluster")
+
+
+@contextlib.contextmanager
+def started(command: str, clone: Path, environment: Mapping[str, str]) -> Iterator[Path]:
+    """Runs a command that stays until Ctrl-C; gives the file with what it says, once it has said everything."""
+    said = clone / "said"
+    with said.open("wb") as output:
+        process = subprocess.Popen(
+            ["bash", "-c", command], cwd=clone, env=environment, stdout=output, stderr=output, start_new_session=True,
+        )  # fmt: skip
+    try:
+        deadline = time.monotonic() + SECONDS
+        while "Ctrl-C stops" not in said.read_text():
+            assert process.poll() is None, said.read_text()
+            assert time.monotonic() < deadline, said.read_text()
+            time.sleep(0.1)
+        yield said
+    finally:
+        os.killpg(process.pid, signal.SIGINT)  # as Ctrl-C does
+        process.wait(timeout=120)
+    assert not list(clone.glob("storectl-*/**/endpoint.json")), "a node still runs"
+
+
+def shell(script: str, clone: Path, environment: Mapping[str, str]) -> str:
+    """What the commands print. What they have started in the background is ended."""
+    ending = "set -euo pipefail; trap 'kill $(jobs -p) && wait || true' EXIT\n"
+    told = subprocess.run(
+        ["bash", "-c", ending + script], cwd=clone, env=environment, timeout=SECONDS,
+        capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert told.returncode == 0, told.stdout + told.stderr
+    return told.stdout
+
+
+def sign_in_as_printed(said: str) -> None:
+    url = re.findall(r"console +(http://\S+)", said)[-1]
+    user, password = re.search(r"sign in as (\S+) with the password (\S+)", said).groups()
+    form = {"user": user, "password": password}
+    response = httpx2.post(
+        f"{url}/api/v1/session", json=form, headers=CONSOLE, timeout=SECONDS, trust_env=False
+    )
+    assert "admin:ReplaceDrive" in response.json()["actions"]
+
+
+def test_the_commands_of_the_readme_are_steps_of_the_tutorial():
+    commands, remaining = commands_of("README.md"), iter(TUTORIAL)
+    assert {"make start", "make cluster"} <= set(commands)
+    assert [command for command in commands if command not in remaining] == []
+
+
+def test_the_readme_says_how_to_run_the_tests():
+    assert "`make test`" in (ROOT / "README.md").read_text()
+
+
+def test_the_story_of_one_node_is_true(clone):
+    start, *others = TUTORIAL[:CLUSTER_BEGINS]
+    environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")
+    with started(start, clone, environment) as said:
+        sign_in_as_printed(said.read_text())
+        output = shell("\n".join(others), clone, environment)
+        assert (
+            "writes: yes; can tolerate the loss of 2 more directories, but not of a shared disk"
+            in output
+        )
+        assert "the object is intact" in output
+        assert "the new drive has all its data" in output
+
+
+def test_the_story_of_a_cluster_is_true(clone):
+    start, *others = TUTORIAL[CLUSTER_BEGINS:]
+    s3 = free_port(6)
+    peers = s3 + 3
+    environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(peers))
+    script = move(move("\n".join(others), "900", s3), "400", peers)
+    with started(start, clone, environment) as said:
+        sign_in_as_printed(said.read_text())
+        pids = {path: path.read_text() for path in clone.glob("storectl-cluster/node*/pid")}
+        second = shell(f"! {start} 2>&1", clone, environment)
+        assert "already running (node1, node2, node3)" in second
+        assert {path: path.read_text() for path in pids} == pids
+        told = shell(script, clone, environment)
+        assert told.endswith("node 2 has not seen this\n")
+        assert "node 2 was killed" in said.read_text()
+    with started(start, clone, environment):  # takes the data up again
+        again = f". storectl-cluster/env\naws --endpoint-url http://127.0.0.1:{s3 + 1} s3 cp s3://story/news -"
+        assert shell(again, clone, environment) == "node 2 has not seen this\n"
+
+
+@pytest.mark.long
+def test_a_port_that_is_taken_ends_the_whole_cluster_and_is_named(clone):
+    s3 = free_port(6)
+    environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(s3 + 3))
+    with socket.create_server(("127.0.0.1", s3 + 1)):
+        told = subprocess.run(
+            ["make", "cluster"], cwd=clone, env=environment, timeout=SECONDS, capture_output=True, text=True, check=False,
+        )  # fmt: skip
+    assert told.returncode != 0
+    assert "node 2 did not start" in told.stderr
+    assert f"cannot listen at 127.0.0.1, port {s3 + 1}" in told.stderr
+    assert "STORECTL_FIRST_PORT=" in told.stderr
+    assert not list(clone.glob("storectl-cluster/**/endpoint.json")), "a node still runs"

@@ -1,0 +1,124 @@
+"""Real nodes whose clocks are wrong by more than a year, and then corrected."""
+
+import json
+import sys
+import time
+from contextlib import closing
+
+import pytest
+
+from cli import exits
+from cli.chaos.faults import shift_clock
+from cluster.state.directory import CLOCK_JUMP_FILE
+from tests.support.e2e.client import Client
+from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.node import READY_SECONDS, running_node
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+DAY_MS = 86_400_000
+# Runs the rest of its line with a wall clock that is ahead by the milliseconds in a file.
+WRONG_CLOCK = """
+import pathlib, sys, time
+file, now = pathlib.Path(sys.argv[1]), time.time_ns
+time.time_ns = lambda: now() + int(file.read_text()) * 10**6
+time.time = lambda: time.time_ns() / 10**9
+from cli.main import main
+main(sys.argv[5:])  # what follows `python -m cli.main`
+"""
+
+
+class Clock:
+    """The wall clock of the nodes that are started with `wrapper`."""
+
+    def __init__(self, file, error_ms):
+        self._file, self.wrapper = file, (sys.executable, "-c", WRONG_CLOCK, str(file))
+        self.set(error_ms)
+
+    def set(self, error_ms):
+        self._file.with_suffix(".new").write_text(str(error_ms))
+        self._file.with_suffix(".new").replace(self._file)
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + READY_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.2)
+
+
+def status_of(node):
+    return json.loads(node.storectl("cluster", "status", "--json").stdout)
+
+
+def clock_warnings(node):
+    return [line for line in status_of(node)["warnings"] if line.startswith("the clock of")]
+
+
+@pytest.mark.long
+def test_a_cluster_that_was_formed_in_the_future_survives_the_correction(tmp_path):
+    clock = Clock(tmp_path / "clock", 400 * DAY_MS)
+    with running_cluster(tmp_path, place_of=lambda _: Place(wrapper=clock.wrapper)) as cluster:
+        first, second, third = cluster.nodes
+        name = next(row["name"] for row in status_of(third)["nodes"] if row["is_asked"])
+        clock.set(0)
+        for node in cluster.nodes:
+            node.wait_logged("CertificateRenewed")
+        with closing(cluster.client(0)) as client:
+            assert client.ask("PUT", "/bucket")[0] == 200
+            assert client.ask("PUT", "/bucket/key", b"x" * 100_000)[0] == 200
+
+        # One node starts in the future again. No connection to it can be made, and yet all name it.
+        third.stop()
+        own = Clock(tmp_path / "own", 400 * DAY_MS)
+        third.wrapper = own.wrapper
+        third.start()
+        says = f"the clock of node {name} is 400 days ahead"
+        for node in cluster.nodes:
+            wait_until(lambda node=node: any(says in line for line in clock_warnings(node)))
+        assert third.storectl("node", "accept-clock").returncode == exits.CONFIG
+        third.wait_logged("CertificateRenewed")
+        own.set(0)
+        cluster.wait_ready()
+        with closing(cluster.client(2)) as client:
+            assert client.ask("GET", "/bucket/key")[2] == b"x" * 100_000
+
+        assert first.storectl("node", "accept-clock").returncode == 0
+        wait_until(lambda: not clock_warnings(second))
+        assert not any(" bug " in node.log.read_text() for node in cluster.nodes)
+
+
+@pytest.mark.long
+def test_a_jump_outlasts_a_restart_until_the_operator_accepts_it(tmp_path):
+    clock = Clock(tmp_path / "clock", 0)
+    with running_node(tmp_path, arguments=("--workers=3",), wrapper=clock.wrapper) as node:
+        client = Client(node.endpoint, node.access_key, node.secret_key)
+        with closing(client):
+            locking = {"x-amz-bucket-object-lock-enabled": "true"}
+            assert client.ask("PUT", "/bucket", headers=locking)[0] == 200
+            until = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 300))
+            lock = {
+                "x-amz-object-lock-mode": "COMPLIANCE",
+                "x-amz-object-lock-retain-until-date": until,
+            }
+            version = client.ask("PUT", "/bucket/key", headers=lock)[1]["x-amz-version-id"]
+
+        def delete():
+            with closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
+                status, _, body = client.ask("DELETE", "/bucket/key", query=f"versionId={version}")
+                return status, b"storectl node accept-clock" in body
+
+        clock.set(600_000)  # clients' signatures are still accepted
+        assert delete() == (403, True)
+        wait_until((node.state / CLOCK_JUMP_FILE).exists)
+        node.stop()
+        node.start()
+        assert delete() == (403, True)
+        assert "has jumped forward by 10 minutes" in clock_warnings(node)[0]
+        assert node.storectl("node", "accept-clock").returncode == 0
+        assert delete() == (204, False)
+        assert not list(node.state.rglob(CLOCK_JUMP_FILE))
+
+        shift_clock(node.state, -DAY_MS)  # the fault of `storectl chaos`
+        assert "has jumped back by 24 hours" in clock_warnings(node)[0]
+        shift_clock(node.state, 0)
+        wait_until(lambda: not clock_warnings(node))

@@ -1,0 +1,126 @@
+"""Real nodes with the same secret and the same seeds form one cluster, without --bootstrap or a token."""
+
+import contextlib
+import itertools
+import json
+import secrets
+import shutil
+import time
+
+import pytest
+
+from tests.support.e2e.client import Client
+from tests.support.e2e.cluster import free_port, is_ready
+from tests.support.e2e.node import NO_RESERVE, READY_SECONDS, NodeProcess
+
+pytestmark = pytest.mark.e2e
+SECRET = secrets.token_hex(32)
+
+
+def share(secret: str) -> dict[str, str]:
+    return NO_RESERVE | {"STORECTL_CLUSTER_SECRET": secret}
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    """Four nodes that have not been started. The first three are the seeds."""
+    addresses = sorted(f"127.0.0.1:{free_port()}" for _ in range(4))
+    seeds = [f"--seed={address}" for address in addresses[:3]]
+    made = []
+    for number, address in enumerate(addresses):
+        root = tmp_path / f"node{number}"
+        root.mkdir()
+        arguments = (f"--name=node{number}", f"--peer-listen={address}", *seeds)
+        made.append(NodeProcess(root, 2, "root", SECRET[:20], arguments, share(SECRET)))
+    yield made
+    for node in made:
+        if node.process is not None:
+            node.kill()
+
+
+def wait_for_one_cluster(*nodes: NodeProcess) -> str:
+    deadline = time.monotonic() + READY_SECONDS
+    for node in nodes:
+        node.wait_ready()
+        while not is_ready(node):
+            assert time.monotonic() < deadline, node.log.read_text()
+            time.sleep(0.1)
+    (cluster,) = {json.loads((node.state / "node.json").read_text())["cluster"] for node in nodes}
+    return cluster
+
+
+def ask(node: NodeProcess, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
+    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
+        status, _, received = client.ask(method, path, body)
+        return status, received
+
+
+def erase(node: NodeProcess) -> None:
+    for directory in node.state, node.drive(1), node.drive(2):
+        shutil.rmtree(directory)
+
+
+@pytest.mark.long
+def test_a_first_seed_that_has_lost_its_volumes_never_forms_a_second_cluster(nodes):
+    first, second, third, _ = nodes
+    for node in first, second, third:
+        node.start(wait=False)
+    cluster, body = wait_for_one_cluster(first, second, third), secrets.token_bytes(100_000)
+    assert ask(first, "PUT", "/bucket")[0] == ask(second, "PUT", "/bucket/key", body)[0] == 200
+    second.wait_for_shards("/bucket/key")
+    for node in first, second, third:
+        node.kill()
+    erase(first)
+    first.start(wait=False)
+    first.wait_logged("a new cluster needs all seeds")
+    second.start(wait=False)
+    third.start(wait=False)
+    assert wait_for_one_cluster(first, second, third) == cluster
+    assert ask(first, "GET", "/bucket/key") == (200, body)
+    assert "BootstrapWaits" not in first.log.read_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", list(itertools.permutations(range(3))), ids=str)
+def test_the_seeds_may_start_in_any_order_and_a_further_node_waits_for_them(nodes, order):
+    for number in 3, *order[:2]:
+        nodes[number].start(wait=False)
+        nodes[number].wait_logged("a new cluster needs all seeds")
+    nodes[order[2]].start(wait=False)
+    wait_for_one_cluster(*nodes)
+    (first_set,) = json.loads(nodes[0].storectl("layout", "show", "--json").stdout)["sets"]
+    assert {one["node_name"] for one in first_set["positions"]} == {"node0", "node1", "node2"}
+
+
+@pytest.mark.long
+def test_a_removed_node_stays_out_and_its_return_with_new_volumes_is_reported(nodes):
+    *seeds, extra = nodes
+    for node in nodes:
+        node.start(wait=False)
+    wait_for_one_cluster(*nodes)
+    extra.kill()
+    assert seeds[0].storectl("node", "remove", "node3", "--yes").returncode == 0
+    extra.start(wait=False)
+    extra.wait_logged("this node was removed")
+    extra.kill()
+    erase(extra)
+    extra.start(wait=False)
+    wait_for_one_cluster(*nodes)
+    assert sum(seed.log.read_text().count("NodeAdmitted node=node3") for seed in seeds) == 2
+
+
+def test_a_wrong_secret_and_a_weak_one_are_named(nodes):
+    first, second, third, _ = nodes
+    second.settings, third.settings = share(secrets.token_hex(32)), share("password")
+    for node in first, second, third:
+        node.start(wait=False)
+    first.wait_logged("it has another cluster secret")
+    second.wait_logged("it has another cluster secret")
+    third.wait_logged("the cluster secret is too weak")
+
+
+def test_a_node_that_is_its_only_seed_forms_a_store(nodes):
+    node = nodes[0]
+    node.arguments = node.arguments[:3]
+    node.start()
+    assert ask(node, "PUT", "/bucket")[0] == 200

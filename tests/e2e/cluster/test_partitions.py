@@ -1,0 +1,73 @@
+"""Real nodes on a network that delays, loses and drops packets: a minority refuses writes, the others go on."""
+
+import contextlib
+import time
+from operator import itemgetter
+
+import pytest
+
+from tests.e2e.cluster.recorded_load import RecordedLoad
+from tests.support.e2e.cluster import running_cluster
+from tests.support.e2e.commands import wait_for
+from tests.support.e2e.lan import NoNamespacesError, Wire, open_lan
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+REFUSED_SECONDS = 25.0  # two seconds until the others are missed, on a busy machine
+SERVED_AGAIN_SECONDS = 120.0
+SEVERED = Wire(loss=1)
+
+
+@pytest.fixture
+def lan():
+    with contextlib.ExitStack() as made:
+        try:
+            network = made.enter_context(open_lan(3))
+        except NoNamespacesError as error:
+            pytest.skip(f"network namespaces cannot be made here: {error}")
+        yield network
+
+
+def check_refusal(cluster, node, method):
+    """A node that cannot ask a majority says so in time, and that another try may help."""
+    with contextlib.closing(cluster.client(node)) as client:
+        begun = time.monotonic()
+        status, headers, answer = client.ask(method, "/shared/from-the-minority", b"x")
+        assert (status, headers["retry-after"]) == (503, "1"), answer
+        assert time.monotonic() - begun < REFUSED_SECONDS
+
+
+@pytest.mark.long
+def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path):
+    with running_cluster(tmp_path, place_of=lan.place) as cluster:
+        with RecordedLoad(cluster) as load:
+            load.go_on(20)
+            lan.set_all(Wire(delay=0.005, loss=0.01))
+            load.go_on(40)
+            lan.set_all(Wire())
+            lan.set(0, 1, SEVERED)  # drops the packets from node 0 to node 1 only
+            load.go_on(40)
+            lan.set_all(Wire())
+            load.go_on(20)
+            assert not load.errors
+            # What was written meanwhile lies on two nodes, and survives the loss of one only after its repair.
+            backlog = itemgetter("missing_shards", "catching_up")
+            wait_for(lambda: backlog(cluster.nodes[0].status()) == (0, 0))
+
+            lan.cut_off(2)
+            for method in ("PUT", "GET", "PUT"):
+                check_refusal(cluster, 2, method)
+            load.go_on(40)
+
+            lan.set_all(Wire())
+            healed = time.monotonic()
+            while not any(
+                answer.node == 2 and answer.status == 200 and answer.start > healed
+                for answer in load.answers
+            ):
+                assert time.monotonic() < healed + SERVED_AGAIN_SECONDS
+                time.sleep(0.1)
+            load.go_on(20)
+            assert {(tries[0].node, tries[0].status) for tries in load.errors} <= {(2, 503)}
+        load.judge()
+        for log in tmp_path.glob("node*/log-*.txt"):
+            assert "Traceback" not in log.read_text(), log

@@ -1,0 +1,75 @@
+"""The rolling restart of the operator's guide fails no request of a client that does not retry."""
+
+import contextlib
+import random
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from cli import exits
+from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
+from tests.support.e2e.commands import refused, said, wait_for
+from tests.support.e2e.steady_load import BODY, Load, ask
+
+pytestmark = pytest.mark.e2e
+LARGE = random.Random(2).randbytes(20 << 20)  # its shards wait for dedicated connections
+
+
+def test_a_rolling_restart_fails_no_request(tmp_path):
+    with running_cluster(tmp_path) as cluster, ThreadPoolExecutor() as pool:
+        first, second, _ = cluster.nodes
+        assert ask(cluster, 0, "PUT", "/data")[0] == 200
+        load = Load(cluster)
+        running = pool.submit(load.run)
+        try:
+            said(first, "node", "maintenance", "on", "--wait")
+            load.avoid(0)
+            assert [ask(cluster, 0, "GET", path)[0] for path in ("/-/ready", "/-/cluster")] == [503, 200]  # fmt: skip
+            assert ask(cluster, 1, "GET", "/-/cluster", query="maintenance=true")[0] == 412
+            status, why = refused(second, "node", "maintenance", "on", "--timeout=0")
+            assert (status, "is in maintenance" in why) == (exits.FAILED, True)
+            first.kill()
+            missed = load.written + 5
+            wait_for(lambda: load.written > missed or running.done())
+            assert second.storectl("node", "ok-to-stop").returncode == exits.FAILED
+            warnings = " ".join(second.status()["warnings"])
+            assert "Check that it is running" in warnings
+            assert "drive replace" not in warnings
+            first.start()
+
+            said(second, "node", "maintenance", "on", "--wait")
+            load.avoid(1)
+            assert second.stop() == exits.OK
+            for key in range(missed - 5, missed):
+                assert ask(cluster, 2, "GET", f"/data/{key}") == (200, BODY)
+            second.start()
+            said(first, "node", "ok-to-stop", f"127.0.0.1:{cluster.peer_ports[2]}", "--wait")
+        finally:
+            load.is_over.set()
+        running.result()
+        stop_during_a_large_upload(cluster)
+
+        cluster.nodes[1].kill()
+        wait_for(lambda: ask(cluster, 0, "GET", "/-/cluster/read")[0] == 503)
+        assert ask(cluster, 0, "GET", "/-/cluster")[0] == 503
+
+
+@pytest.mark.long
+def test_the_gateways_of_a_stopping_node_finish_the_uploads_of_other_nodes(tmp_path):
+    with running_cluster(tmp_path, workers=2) as cluster:
+        assert ask(cluster, 0, "PUT", "/data")[0] == 200
+        stop_during_a_large_upload(cluster)
+
+
+def stop_during_a_large_upload(cluster: ClusterOfProcesses) -> None:
+    """Without the drives of the third node the upload would have too few shards."""
+    third = cluster.nodes[2]
+    with contextlib.closing(cluster.client(0)) as client:
+        upload = client.begin("PUT", "/data/large", LARGE, len(LARGE) - 1000)
+        third.process.send_signal(signal.SIGTERM)
+        wait_for(lambda: "about to stop" in cluster.nodes[1].storectl("node", "ok-to-stop").stdout)
+        upload.send(LARGE[-1000:])
+        assert upload.getresponse().status == 200
+    assert third.process.wait(timeout=120) == exits.OK
+    assert ask(cluster, 1, "GET", "/data/large") == (200, LARGE)

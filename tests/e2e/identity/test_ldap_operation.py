@@ -1,0 +1,104 @@
+"""LDAP in a cluster, through an upgrade, over a month, and with a server that hangs."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from cli.chaos.faults import shift_clock
+from cluster.admin.api import iam, ldap
+from cluster.admin.api.base import AdminError
+from ext.identity.ldap.sync import KEPT_MS
+from tests.support.e2e.client import Client
+from tests.support.e2e.cluster import running_cluster
+from tests.support.e2e.outcomes import done
+from tests.support.identity.clients import allowing
+from tests.support.identity.directory import Connected, ask_sts, assume, connected_node, may_write
+from tests.support.identity.slapd import running_slapd
+from tests.support.upgrade.frozen_stores import running_frozen_store
+from tests.support.waiting import block_until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+
+def test_the_other_nodes_go_on_synchronizing_after_a_rotation_and_the_loss_of_one(tmp_path):
+    with running_slapd(tmp_path / "slapd") as slapd, running_cluster(tmp_path) as cluster:
+        first, second, third = cluster.nodes
+        with closing(cluster.client(0)) as client:
+            assert client.ask("PUT", "/data")[0] == 200
+        world = Connected(first, slapd)
+        world.connect(sync_seconds=2)
+        dn = world.add_writer("ann")
+        with ThreadPoolExecutor(3) as pool:
+            sessions = list(pool.map(lambda node: assume(node, "ann"), cluster.nodes))
+        key = world.new_key("ann")
+        assert world.sync() == {"ldap:ann": "active"}
+        assert all(may_write(third, one) for one in (key, *sessions))
+
+        (tmp_path / "passphrase").write_text("a passphrase for the backup")
+        backup = (
+            "--backup",
+            str(tmp_path / "backup"),
+            "--passphrase-file",
+            str(tmp_path / "passphrase"),
+        )
+        done(first, "cluster", "rotate", "master-key", *backup, "--yes")
+        first.kill()
+        session = assume(second, "ann")
+        slapd.delete(dn)
+        block_until(lambda: not may_write(third, key))
+        block_until(lambda: not may_write(second, session))
+
+
+def test_nothing_of_ldap_is_stored_before_the_upgrade(tmp_path):
+    of_ann = {"StringEquals": {"ldap:username": "ann"}}
+    for_bucket = allowing("s3:GetObject", "arn:aws:s3:::new/*", Principal="*", Condition=of_ann)
+    with (
+        running_slapd(tmp_path / "slapd") as slapd,
+        running_frozen_store(tmp_path, 1) as node,
+        closing(Client(node.endpoint, node.access_key, node.secret_key)) as client,
+    ):
+        world = Connected(node, slapd)
+        policy = iam.SetPolicy("of-ann", allowing("s3:*", Condition=of_ann))
+        for attempt in world.connect, lambda: world.send(policy):
+            with pytest.raises(AdminError, match="storectl cluster upgrade"):
+                attempt()
+        assert client.ask("PUT", "/new")[0] == 200
+        assert b"cluster upgrade" in client.ask("PUT", "/new", for_bucket.encode(), "policy")[2]
+        assert "no LDAP directory" in ask_sts(node, "ann")["Message"]
+        done(node, "cluster", "upgrade", "--yes")
+        assert world.connect() is None
+        world.send(policy)
+
+
+def test_a_user_is_removed_a_month_after_its_person_has_left(tmp_path):
+    with connected_node(tmp_path) as world:
+        people = {name: world.add_writer(name) for name in ("barred", "gone", "resting")}
+        for name in people:
+            world.new_key(name)
+        world.send(iam.DisableUser("ldap:barred"))
+        world.slapd.delete(people["barred"]), world.slapd.delete(people["gone"])
+        world.slapd.change(people["resting"], userAccountControl=["514"])
+        states = world.sync()
+        shift_clock(world.node.state, KEPT_MS + 60_000)
+        assert world.sync() == states  # the clock is in doubt
+        done(world.node, "node", "accept-clock")
+        assert world.sync() == {"ldap:barred": "left", "ldap:resting": "disabled"}
+        keys = json.loads(done(world.node, "key", "list", "--json"))
+        assert sorted(key["user"] for key in keys) == ["ldap:barred", "ldap:resting"]
+
+
+def test_a_server_that_hangs_holds_up_only_the_sign_ins(tmp_path):
+    with connected_node(tmp_path) as world, running_slapd(tmp_path / "other") as other:
+        world.add_writer("ann")
+        key = world.new_key("ann")
+        with world.slapd.hanging(), ThreadPoolExecutor(16) as pool:
+            waiting = [pool.submit(ask_sts, world.node, "ann") for _ in range(16)]
+            assert may_write(world.node, key)
+            assert not all(one.done() for one in waiting)
+            assert {one.result()["status"] for one in waiting} == {503}
+            with pytest.raises(AdminError, match="timed out"):
+                world.send(ldap.SyncLdap())
+            assert may_write(world.node, key)
+            assert world.connect(urls=(world.slapd.url, other.url), allow_plaintext=True) is None

@@ -1,0 +1,130 @@
+"""A store of one node becomes a cluster: two nodes join, and the data spreads to them."""
+
+import contextlib
+import os
+import re
+
+import pytest
+
+from cli import exits
+from cluster.layout.document import REMOVED
+from cluster.state.config import Config
+from tests.support.e2e.cluster import ClusterOfProcesses, free_port, is_ready
+from tests.support.e2e.commands import holds_shards, id_of, refused, said, wait_for
+from tests.support.e2e.forking import ForkedProcess
+from tests.support.e2e.node import running_node
+from tests.support.e2e.retries import ask, body
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+
+
+@contextlib.contextmanager
+def grown_cluster(root, *, drives, erasure):
+    """A store of one node with an object in it, which two others with two drives each have joined."""
+    port = free_port()
+    arguments = (f"--peer-listen=127.0.0.1:{port}", f"--erasure={erasure}")
+    with running_node(root / "node0", drives=drives, arguments=arguments) as first:
+        cluster = ClusterOfProcesses([first], [port])
+        try:
+            with contextlib.closing(cluster.client(0)) as client:
+                assert ask(client, "PUT", "/old")[0] == 200
+                assert ask(client, "PUT", "/old/key", body(300_000))[0] == 200
+            token = cluster.token(0, "--uses", "2")
+            for number in (1, 2):
+                cluster.join(root / f"node{number}", 2, token)
+            cluster.wait_connected()
+            yield cluster
+        finally:
+            for node in cluster.nodes[1:]:
+                if node.process is not None:
+                    node.kill()
+
+
+def test_two_nodes_that_join_a_store_of_one_take_their_share_of_an_old_bucket(tmp_path):
+    with grown_cluster(tmp_path, drives=2, erasure="1+1") as cluster:
+        use_new_nodes(cluster)
+
+
+def use_new_nodes(cluster):
+    first, second, third = cluster.nodes
+    ids = [row["node"] for row in said(first, "node", "list")]
+    for node in cluster.nodes:
+        assert [(row["node"], row["drives"]) for row in said(node, "node", "list")] == [(i, 2) for i in ids]  # fmt: skip
+    with contextlib.closing(cluster.client(1)) as client:
+        for key in range(20):
+            assert ask(client, "PUT", f"/old/{key}", body(300_000))[0] == 200
+    wait_for(lambda: holds_shards(second) and holds_shards(third))
+    history = said(third, "layout", "history")
+    wait_for(lambda: history[-1] in said(first, "layout", "history"))
+    with contextlib.closing(cluster.client(2)) as client:
+        for key in ("key", *range(20)):
+            assert ask(client, "GET", f"/old/{key}") == (200, body(300_000))
+    first.kill()
+
+    def list_missing():
+        return [row for row in said(second, "node", "list") if not row["is_up"]]
+
+    wait_for(list_missing)  # a dead node is noticed within two seconds, not at once
+    (away,) = list_missing()
+    assert away["node"] == ids[0]
+    assert f"node {away['name']}" in away["reason"]
+
+
+def test_a_node_in_maintenance_serves_but_is_not_ready(tmp_path):
+    with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
+        first, second, _ = cluster.nodes
+        said(first, "heal", "pause")
+        said(second, "node", "maintenance", "on")
+        assert not is_ready(second)
+        with contextlib.closing(cluster.client(1)) as client:
+            assert ask(client, "GET", "/old/key") == (200, body(300_000))
+        said(second, "node", "maintenance", "off")
+        assert is_ready(second)
+        assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
+
+
+def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
+    with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
+        first, second, third = cluster.nodes
+        own, other, guest = map(id_of, cluster.nodes)
+        said(first, "heal", "pause")  # the nodes that joined receive no data
+        assert refused(first, "node", "remove", "7")[0] == exits.NOT_FOUND
+        assert refused(first, "node", "remove", "x")[0] == exits.NOT_FOUND
+        status, why = refused(first, "node", "remove", str(own))
+        assert (status, "cannot remove itself" in why) == (exits.CONFIG, True)
+        status, why = refused(second, "node", "remove", str(own))
+        assert (status, "retire" in why) == (exits.CONFIG, True)
+
+        host = Config().node_name
+        names = {row["node"]: row["name"] for row in said(first, "node", "list")}
+        assert [names[one] for one in (own, other, guest)] == [f"{host}:{port}" for port in cluster.peer_ports]  # fmt: skip
+        status, why = refused(second, "node", "remove", host)
+        assert (status, names[guest] in why) == (exits.CONFIG, True)
+        assert refused(second, "node", "remove", names[guest])[0] == exits.USAGE  # nobody confirms
+        said(second, "node", "remove", names[guest], "--yes")
+        wait_for(lambda: [row["node"] for row in said(first, "node", "list")] == [own, other])
+        wait_for(lambda: third.status()["warnings"] == [REMOVED])
+        assert not is_ready(third)
+        third.kill()
+        third.start()  # its drives may have a layout that still names it
+        wait_for(lambda: third.status()["warnings"] == [REMOVED])
+        assert is_ready(first)
+
+        second.kill()
+        wait_for(lambda: not said(first, "node", "list")[1]["is_up"])
+        table = first.storectl("cluster", "status").stdout
+        assert re.search(rf"^{names[other]} +DOWN", table, re.MULTILINE)
+
+
+def test_waiting_for_the_retirement_of_a_node_ends_when_it_is_cancelled(tmp_path):
+    with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
+        first, output = cluster.nodes[0], tmp_path / "output"
+        said(first, "heal", "pause")
+        retire = "node", "retire", str(id_of(first))
+        command = *retire, "--yes", "--force", "--state", str(first.state)
+        output.touch()
+        waiting = ForkedProcess(command, os.environ, output, output)
+        wait_for(lambda: "data left" in output.read_text())
+        said(first, *retire, "--stop")
+        assert waiting.wait(60) == exits.FAILED
+        assert "the retirement has been cancelled" in output.read_text()

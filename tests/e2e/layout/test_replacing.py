@@ -1,0 +1,292 @@
+"""Drives and nodes that died are replaced by one command each, and the store is as safe as before."""
+
+import contextlib
+import json
+import os
+import re
+import subprocess
+import time
+
+import pytest
+
+from cli import exits
+from cli.chaos.faults import pretend
+from cli.client import send_request
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.drives import (
+    AddDrive,
+    GetDrive,
+    ListDrives,
+    ReadmitDrives,
+    ReplaceDrive,
+    RetireDrive,
+)
+from cluster.admin.api.healing import StartScrub
+from cluster.admin.api.nodes import SetMaintenance
+from tests.support.e2e.cluster import is_ready, running_cluster
+from tests.support.e2e.commands import id_of, refused, said, wait_for
+from tests.support.e2e.filling import body_of, fill_small_drives
+from tests.support.e2e.fresh_client import client_of
+from tests.support.e2e.node import NodeProcess, lose_directory, running_node
+from tests.support.e2e.shard_damage import damage
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+SIZES = {
+    f"key{number}": size for number, size in enumerate((10, 5000, 70_000, 300_000, 5_000_000) * 3)
+}
+
+
+def write(node):
+    with client_of(node) as client:
+        assert client.ask("PUT", "/kept")[0] == 200
+        for key, size in SIZES.items():
+            assert client.ask("PUT", f"/kept/{key}", body_of(key, size))[0] == 200
+
+
+def check(node):
+    """Everything is read."""
+    with client_of(node) as client:
+        for key, size in SIZES.items():
+            status, _, body = client.ask("GET", f"/kept/{key}")
+            assert (status, body) == (200, body_of(key, size)), key
+
+
+def pull(node, number, *, put_in):
+    """The disk dies, and an empty one takes its place."""
+    lose_directory(node.drive(number))
+    if put_in:
+        node.drive(number).mkdir()
+
+
+def replace(node, *named):
+    answer = node.storectl("drive", "replace", *named, "--yes", timeout=180)
+    assert answer.returncode == exits.OK, answer.stderr
+    assert "the new drive has all its data" in answer.stdout
+
+
+def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path):
+    with running_node(tmp_path) as node:
+        write(node)
+        status, why = refused(node, "drive", "replace", str(node.drive(1)), "--yes")
+        assert (status, "drive retire" in why) == (exits.CONFIG, True)
+        for pair in ((1, 2), (3, 4)):
+            for number in pair:
+                pull(node, number, put_in=True)
+            check(node)
+            for number in pair:
+                replace(node, str(node.drive(number)))
+        check(node)
+        rows = said(node, "drive", "list")
+        assert [(row["set"], row["state"], row["is_complete"]) for row in rows] == [
+            (0, "active", True) for _ in range(6)
+        ]
+        assert node.stop() == 0
+        assert " bug " not in node.log.read_text()
+        node.start()
+        check(node)
+
+
+def test_the_path_of_an_unnamed_drive_is_formatted_only_on_request(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        assert node.stop() == 0
+        pull(node, 3, put_in=True)
+        node.drives = 2
+        node.start()
+        status, why = refused(node, "drive", "replace", str(node.drive(3)), "--yes")
+        assert (status, "has no path for it" in " ".join(why.split())) == (exits.CONFIG, True)
+        assert not any(node.drive(3).iterdir())
+        replace(node, str(node.drive(3)), str(node.drive(3)))
+
+
+def kill_until_whole(node):
+    """The process dies again and again while drives are filled. Each life gets longer, so that it comes to an end."""
+    for life in (0.1, 0.3, 0.9):
+        time.sleep(life)
+        node.kill()
+        node.start()
+    wait_for(lambda: all(row["is_complete"] for row in said(node, "drive", "list") if row["votes"]))
+
+
+@pytest.mark.long
+def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
+    with running_node(tmp_path) as node:
+        write(node)
+        pull(node, 1, put_in=True)
+        said(node, "drive", "replace", str(node.drive(1)), "--yes", "--force", "--no-wait")
+        kill_until_whole(node)
+        said(node, "heal", "pause")  # so that the move does not end between the commands
+        node.drive(7).mkdir()
+        said(node, "drive", "add", str(node.drive(7)), "--yes", "--force")
+        spare = node.storectl("scrub", "start", str(node.drive(7)), "--wait")
+        assert "holds no objects, so it has no data to verify" in spare.stderr
+        begun, again = (
+            said(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
+            for _ in range(2)
+        )
+        assert (
+            begun[0]["old"]["drive"] == again[0]["old"]["drive"]
+        )  # the same command looks after it
+        said(node, "heal", "resume")
+        kill_until_whole(node)
+        old = str(node.drive(2))  # the restarted node knows it, and no set has it
+        wait_for(
+            lambda: all(r["set"] is None for r in said(node, "drive", "list") if r["path"] == old)
+        )
+        for number in (3, 4):  # now the shards of the new drives are needed
+            pull(node, number, put_in=False)
+        check(node)
+
+
+@pytest.mark.long
+@pytest.mark.mounts
+def test_a_full_store_heals(tmp_path):
+    node = NodeProcess(tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", (), {})
+    with contextlib.ExitStack() as stack:
+
+        def mount(number):
+            directory = node.drive(number)
+            directory.mkdir(exist_ok=True)
+            subprocess.run(
+                ["mount", "-t", "tmpfs", "-o", "size=24m", "tmpfs", directory], check=True
+            )
+
+        def unmount(number):
+            subprocess.run(["umount", "-l", node.drive(number)], check=True)
+
+        for number in range(1, 7):
+            mount(number)
+            stack.callback(unmount, number)
+        node.start()
+        stack.callback(lambda: node.process and node.kill())
+        with client_of(node) as client:
+            assert client.ask("PUT", "/full")[0] == 200
+            stored = fill_small_drives(node, client, 300_000)
+        assert len(stored) > 50
+        for number in (1, 2):
+            unmount(number)
+            mount(number)
+            wait_for(lambda: any(row["state"] == "missing" for row in said(node, "drive", "list")))
+            replace(node, str(node.drive(number)))
+        with client_of(node) as client:
+            for n in stored:
+                assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 300_000)
+        wait_for(lambda: said(node, "heal", "status")["missing_shards"] == 0, 60)
+
+
+@pytest.mark.long
+def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        with client_of(node) as client:
+            assert client.ask("PUT", "/bucket")[0] == 200
+            assert client.ask("PUT", "/bucket/lost", bytes(1 << 20))[0] == 200
+        node.wait_for_shards("/bucket/lost")
+        damage(node, 2)
+        pull(node, 1, put_in=True)
+        status, why = refused(node, "drive", "replace", "--yes")
+        assert (status, "cannot be repaired" in why) == (exits.FAILED, True)
+        with client_of(node) as client:
+            assert client.ask("DELETE", "/bucket/lost")[0] == 204
+        wait_for(lambda: all(row["is_complete"] for row in said(node, "drive", "list")))
+
+
+def operate_on_another_node(asked, owner):
+    """Requests about the drives of `owner` go to `asked`, which forwards them."""
+    name, path = str(id_of(owner)), str(owner.drive(2))
+    drive = said(asked, "drive", "info", path)
+    assert (drive["node"], drive["state"]) == (int(name), "active")
+    before = {row.drive: row.scrub.begun_ms for row in send_request(asked.state, ListDrives())}
+    said(asked, "scrub", "start", path)
+
+    def find_scrubbed():
+        rows = send_request(asked.state, ListDrives())
+        return [
+            row.path
+            for row in rows
+            if row.scrub.progress == 1 and row.scrub.begun_ms != before[row.drive]
+        ]
+
+    wait_for(find_scrubbed)
+    assert find_scrubbed() == [path]
+
+    pretend(owner.state, drive["drive"], "errors")
+    with client_of(asked) as client:
+        wait_for(lambda: client.ask("PUT", "/kept/x", b"x") and state_of(asked, path) == "faulty")
+    (refusal,) = send_request(asked.state, ReadmitDrives((path,)))
+    assert refusal.outcome in {"refused", "pending"}
+    pretend(owner.state, drive["drive"], "none")
+    outcomes = send_request(asked.state, ReadmitDrives((path, str(asked.drive(1)))))
+    assert [(row.path, row.reason) for row in outcomes] == [(path, ""), (str(asked.drive(1)), "")]
+    assert state_of(asked, path) == "active"
+
+    with pytest.raises(AdminError, match=r"^node .*of this node already") as caught:
+        send_request(asked.state, AddDrive(path, node=name))
+    assert caught.value.status == 400
+    said(asked, "heal", "pause")  # so that the new drive receives no data
+    owner.drive(3).mkdir()
+    spare = send_request(asked.state, AddDrive(str(owner.drive(3)), node=name)).drive
+    assert state_of(asked, spare) == state_of(owner, spare) == "free"
+    assert send_request(asked.state, RetireDrive(spare)).moves == 0
+
+    def is_listed(node):
+        return spare in {row.drive for row in send_request(node.state, ListDrives())}
+
+    wait_for(lambda: not is_listed(asked) and not is_listed(owner))
+    said(asked, "heal", "resume")
+
+    assert send_request(asked.state, SetMaintenance("on", force=True, node=name)).ok
+    assert not is_ready(owner)
+    assert send_request(asked.state, SetMaintenance("off", node=name)).maintenance == "off"
+    owner.wait_logged(f'action=admin:AddDrive caller="local:uid={os.geteuid()}" via=')
+
+
+def operate_on_a_node_that_is_down(asked, drive):
+    """What needs the drive's own node is refused, with the name of that node."""
+    for request, status in (
+        (ReplaceDrive(drive.drive, "/mnt/new"), 503),
+        (AddDrive("/mnt/new", node=drive.node_name), 503),
+        (StartScrub(drive.drive), 503),
+        (ReadmitDrives(node=drive.node_name), 503),
+        (ReplaceDrive(drive.drive), 400),  # there is no spare drive
+        (GetDrive(drive.path), 404),
+    ):
+        with pytest.raises(AdminError, match=re.escape(drive.node_name)) as caught:
+            send_request(asked.state, request)
+        assert caught.value.status == status, caught.value
+    (refusal,) = send_request(asked.state, ReadmitDrives((drive.drive,)))
+    assert (refusal.outcome, "which is down" in refusal.reason) == ("refused", True)
+    assert state_of(asked, drive.drive) == "missing"
+
+
+def state_of(node, drive):
+    return send_request(node.state, GetDrive(drive)).state
+
+
+@pytest.mark.long
+def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        first, second, third = cluster.nodes
+        write(first)
+        pull(second, 1, put_in=True)
+        replace(first, str(second.drive(1)))  # any node acts on any drive
+        operate_on_another_node(first, second)
+
+        dead = id_of(third)
+        (drive, _) = (row for row in send_request(first.state, ListDrives()) if row.node == dead)
+        third.kill()
+        check(first)
+        wait_for(lambda: any(not row["is_up"] for row in said(first, "node", "list")))
+        operate_on_a_node_that_is_down(first, drive)
+        status, why = refused(first, "node", "retire", str(dead), "--yes")
+        assert (status, "machine" in why) == (exits.CONFIG, True), why
+        cluster.join(tmp_path / "node3", 2, cluster.token())
+        cluster.wait_ready(3)
+        wait_for(lambda: len(said(first, "drive", "list")) == 8)
+        told = first.storectl("node", "retire", str(dead), "--yes", "--no-wait").stdout
+        assert re.search(r"affected data (can lose|cannot be written)", " ".join(told.split())), (
+            told
+        )
+        retired = first.storectl("node", "retire", str(dead), "--yes", "--json", timeout=600)
+        assert [one["is_empty"] for one in json.loads(retired.stdout)] == [True], retired.stderr
+        said(first, "node", "remove", str(dead), "--yes")
+        second.kill()
+        check(first)

@@ -1,0 +1,222 @@
+"""`storectl migrate` between two real nodes. tests/interop/test_migration.py has MinIO as the source."""
+
+import base64
+import csv
+import hashlib
+import json
+import random
+import socket
+import socketserver
+import threading
+from contextlib import closing, contextmanager, suppress
+from datetime import timedelta
+from types import SimpleNamespace
+from urllib.parse import urlsplit
+
+import pytest
+
+from tests.support.e2e.client import Client
+from tests.support.e2e.node import running_node
+from tests.support.migrate.stores import (
+    LATER,
+    connect,
+    fill,
+    migrate,
+    migration,
+    put_parts,
+    run_to_end,
+    snapshot,
+)
+
+pytestmark = pytest.mark.e2e
+BUCKETS = ("locked", "plain", "suspended", "versioned")
+
+
+@pytest.fixture(scope="module")
+def stores(tmp_path_factory):
+    root = tmp_path_factory.mktemp("migrate")
+    # A request can then claim to have come over HTTPS, which SSE-C requires.
+    behind_proxy = "env", "STORECTL_S3_TRUSTED_PROXIES=127.0.0.1"
+    with (
+        running_node(root / "source", drives=1, wrapper=behind_proxy) as source,
+        running_node(root / "target", drives=1) as target,
+        closing(connect(source)) as old,
+        closing(connect(target)) as new,
+    ):
+        yield SimpleNamespace(nodes=(source, target), old=old, new=new)
+
+
+def assert_equal(stores, *buckets):
+    for bucket in buckets:
+        assert snapshot(stores.new, bucket) == snapshot(stores.old, bucket)
+
+
+def findings(report):
+    return [(one["is_loss"], one.get("key")) for g in report["findings"] for one in g["examples"]]
+
+
+def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path):
+    old, new = stores.old, stores.new
+    fill(old)
+    old.put_bucket_cors(
+        Bucket="plain",
+        CORSConfiguration={"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]},
+    )
+    old.put_object(Bucket="plain", Key="../a//./b\r\n", Body=b"dots")
+    planned = migrate(*stores.nodes, *BUCKETS, "--dry-run")
+    assert not {bucket["Name"] for bucket in new.list_buckets()["Buckets"]} & {*BUCKETS}
+    report = migrate(*stores.nodes, *BUCKETS, "--version-ids", tmp_path / "ids.csv")
+    assert report == planned
+    assert_equal(stores, *BUCKETS)
+    rows = list(csv.reader((tmp_path / "ids.csv").read_text().splitlines()))
+    assert len(rows) == 20
+    assert {row[2] == row[3] for row in rows if row[0] == "locked"} == {True}
+    for bucket, key, *ids in [row for row in rows if row[0] == "locked"]:
+        pairs = zip((old, new), ids, strict=True)
+        assert (
+            len({s3.head_object(Bucket=bucket, Key=key, VersionId=i)["ETag"] for s3, i in pairs})
+            == 1
+        )
+
+    old.put_object(Bucket="versioned", Key="deleted", Body=b"back")
+    old.put_object(Bucket="plain", Key=" leading", Body=b"changed")
+    old.delete_object(Bucket="plain", Key="parts")
+    old.delete_bucket_policy(Bucket="plain")
+    old.delete_object_tagging(Bucket="plain", Key="described")
+    old.put_object_legal_hold(Bucket="locked", Key="held", LegalHold={"Status": "OFF"})
+    longer = {"Mode": "COMPLIANCE", "RetainUntilDate": LATER + timedelta(1)}
+    old.put_object_retention(
+        Bucket="locked", Key="kept", Retention=longer, BypassGovernanceRetention=True
+    )
+    report = migrate(*stores.nodes, *BUCKETS, "--verify")
+    assert (report["counts"]["copied_versions"], report["counts"]["updated_versions"]) == (2, 3)
+    assert findings(report) == [(False, "parts"), (False, None)]
+    assert migrate(*stores.nodes, *BUCKETS, "--delete")["findings"] == []
+    assert_equal(stores, *BUCKETS)
+
+
+def test_what_is_not_carried_over_is_reported_and_newer_data_stays(stores, tmp_path):
+    (source, target), old, new = stores.nodes, stores.old, stores.new
+    for s3 in (old, new):
+        s3.create_bucket(Bucket="partly")
+    source.storectl("encryption-key", "create", "only-there").check_returncode()
+    with closing(Client(source.endpoint, source.access_key, source.secret_key)) as client:
+        long_ago = {"x-amz-storectl-last-modified": "2020-01-01T00:00:00Z"}
+        client.ask("PUT", "/partly/newer", b"old", headers=long_ago)
+        client.ask(
+            "PUT", "/partly/rotten", b"x", headers=long_ago | {"x-amz-storectl-etag": "0" * 32}
+        )
+    new.put_object(Bucket="partly", Key="newer", Body=b"written after the cut-over")
+    named = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "only-there"}
+    put_parts(old, "partly", "kms", [9], **named)
+    command = migration(source, target, "partly", "absent", "--report", tmp_path / "report")
+    done = run_to_end(command)
+    assert done.returncode == 1
+    assert "storectl encryption-key create" in done.stdout
+    assert "NoSuchBucket" in done.stdout
+    lines = map(json.loads, (tmp_path / "report").read_text().splitlines())
+    assert {(one["is_loss"], one.get("key")) for one in lines} == {
+        (True, "newer"), (False, "newer"), (False, "rotten"), (True, "kms"), (True, None),
+    }  # fmt: skip
+    assert new.get_object(Bucket="partly", Key="newer")["Body"].read().startswith(b"written")
+
+    target.storectl("encryption-key", "create", "only-there").check_returncode()
+    migrate(source, target, "partly", "--delete")
+    assert_equal(stores, "partly")
+
+
+def test_the_copy_that_a_user_has_made_of_an_unreadable_object_is_not_deleted(stores):
+    source, target = stores.nodes
+    for s3 in (stores.old, stores.new):
+        s3.create_bucket(Bucket="secret")
+    key, prefix = bytes(32), "x-amz-server-side-encryption-customer"
+    headers = {
+        f"{prefix}-algorithm": "AES256",
+        f"{prefix}-key": base64.b64encode(key).decode(),
+        f"{prefix}-key-md5": base64.b64encode(hashlib.md5(key).digest()).decode(),
+        "x-amz-storectl-last-modified": "2020-01-01T00:00:00Z",
+        "x-forwarded-for": "192.0.2.1",
+        "x-forwarded-proto": "https",
+    }
+    with closing(Client(source.endpoint, source.access_key, source.secret_key)) as client:
+        assert client.ask("PUT", "/secret/key", b"data", headers=headers)[0] == 200
+    stores.new.put_object(Bucket="secret", Key="key", Body=b"data")
+    (finding,) = migrate(source, target, "secret", "--delete", status=1)["findings"]
+    assert "SSE-C" in finding["reason"]
+    assert stores.new.get_object(Bucket="secret", Key="key")["Body"].read() == b"data"
+
+
+@contextmanager
+def relay(endpoint, tamper):
+    """Yields the URL of a TCP relay. `tamper(request, piece)` returns what to pass on of a response; b"" hangs up."""
+    address = urlsplit(endpoint)
+
+    class Handler(socketserver.BaseRequestHandler):
+        line = b""
+
+        def handle(self):
+            with socket.create_connection((address.hostname, address.port)) as server:
+                upstream = threading.Thread(target=self.pass_requests, args=[server])
+                upstream.start()
+                with suppress(OSError):
+                    while (piece := server.recv(1 << 16)) and (piece := tamper(self.line, piece)):
+                        self.request.sendall(piece)
+                with suppress(OSError):
+                    self.request.shutdown(socket.SHUT_RDWR)
+                upstream.join()
+
+        def pass_requests(self, server):
+            with suppress(OSError):
+                while piece := self.request.recv(1 << 16):
+                    if b" HTTP/1.1\r\n" in piece[:500]:
+                        self.line = piece.partition(b"\r\n")[0]
+                    server.sendall(piece)
+                server.shutdown(socket.SHUT_WR)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+
+
+def test_corruption_in_transit_and_lost_responses_leave_exact_copies(stores):
+    (source, target), old = stores.nodes, stores.old
+    old.create_bucket(Bucket="lossy")
+    old.put_bucket_versioning(Bucket="lossy", VersioningConfiguration={"Status": "Enabled"})
+    old.put_object(Bucket="lossy", Key="whole", Body=random.randbytes(200_000))
+    put_parts(old, "lossy", "parts", [200_000])
+    old.delete_object(Bucket="lossy", Key="whole")
+    to_corrupt = [b"GET /lossy/whole?versionId", b"GET /lossy/parts?versionId"]
+    to_lose = [b"PUT /lossy/whole", b"DELETE /lossy/whole", b"POST /lossy/parts?uploadId"]
+
+    def take(pending, request):
+        found = [one for one in pending if request.startswith(one)]
+        return bool(found) and not pending.remove(found[0])
+
+    def corrupt(request, piece):
+        is_hit = len(piece) > 5000 and take(to_corrupt, request)
+        return piece[:-1] + bytes([piece[-1] ^ 1]) if is_hit else piece
+
+    def lose(request, piece):
+        return b"" if piece.startswith(b"HTTP/1.1 2") and take(to_lose, request) else piece
+
+    with relay(source.endpoint, corrupt) as source_url, relay(target.endpoint, lose) as target_url:
+        report = migrate(source, target, "lossy", source_url=source_url, target_url=target_url)
+    assert (to_corrupt, to_lose, report["findings"]) == ([], [], [])
+    assert_equal(stores, "lossy")
+    assert "Uploads" not in stores.new.list_multipart_uploads(Bucket="lossy")
+
+
+@pytest.mark.long
+def test_a_wrong_key_or_address_ends_the_command_at_once(stores):
+    source, target = stores.nodes
+    stranger = SimpleNamespace(endpoint=source.endpoint, access_key="who", secret_key="knows")
+    for command, status, text in [
+        (migration(stranger, target), 3, "InvalidAccessKeyId"),
+        (migration(source, target, target_url="http://127.0.0.1:1"), 4, "127.0.0.1:1"),
+        (migration(source, target, target_url=target.endpoint.replace("http", "https")), 4, "SSL"),
+    ]:
+        done = run_to_end(command)
+        assert (done.returncode, text in done.stderr) == (status, True), done.stderr

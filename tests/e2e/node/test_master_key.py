@@ -1,0 +1,218 @@
+"""The master key is lost: a backup brings it back, and without one there are new secrets. Keys are rotated."""
+
+import json
+import os
+import secrets
+import time
+
+import pytest
+
+from cli import exits
+from cli.client import send_request
+from cluster.admin.api.iam import ReplaceMasterKey
+from tests.support.e2e.client import Client
+from tests.support.e2e.cluster import running_cluster
+from tests.support.e2e.key_commands import done
+from tests.support.e2e.node import NodeProcess, running_node
+from tests.support.waiting import block_until
+
+pytestmark = pytest.mark.e2e
+BODY = b"x" * 100_000
+
+
+def ask(node: NodeProcess, keys, method, path, body=b"") -> tuple[int, bytes]:
+    client = Client(node.endpoint, keys["access_key"], keys["secret_key"])
+    status, _, answer = client.ask(method, path, body)
+    client.close()
+    return status, answer
+
+
+def root(node: NodeProcess):
+    return json.loads((node.state / "root-credentials.json").read_text())
+
+
+def until_it_serves(node: NodeProcess, keys) -> None:
+    deadline = time.monotonic() + 120
+    while ask(node, keys, "GET", "/kept/key") != (200, BODY):
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+@pytest.fixture
+def node(tmp_path):
+    """A store with an object and a user, whose node has drawn its root key pair itself."""
+    started = NodeProcess(tmp_path, 6, "", "", gives_keys=False)
+    started.start()
+    try:
+        assert ask(started, root(started), "PUT", "/kept")[0] == 200
+        assert ask(started, root(started), "PUT", "/kept/key", BODY)[0] == 200
+        done(started, "user", "add", "ann", "--policy", "readonly")
+        yield started
+    finally:
+        if started.process is not None:
+            started.kill()
+
+
+def forget_key(node: NodeProcess) -> None:
+    """The drives of the node have shares of the key, and would bring it back."""
+    for number in range(1, node.drives + 1):
+        (node.drive(number) / "key-share").unlink()
+
+
+def test_a_lost_state_directory_heals_from_the_drives(node, tmp_path):
+    keys = root(node)
+    node.stop()
+    node.state.rename(tmp_path / "lost")
+    node.state.mkdir()
+    (node.drive(3) / "key-share").unlink()
+    node.start()
+    node.wait_logged("MasterKeyRecovered")
+    assert root(node) == keys
+    assert ask(node, keys, "GET", "/kept/key") == (200, BODY)
+
+
+def test_a_new_drive_gets_its_share_of_the_key_without_a_restart(node):
+    node.drive(7).mkdir()
+    done(node, "drive", "add", str(node.drive(7)), "--yes")
+    deadline = time.monotonic() + 60
+    while not (node.drive(7) / "key-share").exists():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def test_the_shares_follow_the_code_without_a_restart_and_a_retired_drive_keeps_none(node):
+    def thresholds():
+        files = (node.drive(number) / "key-share" for number in range(1, 8))
+        return [json.loads(file.read_text())["threshold"] for file in files if file.exists()]
+
+    done(node, "layout", "code", "5+1", "--yes", "--force")
+    block_until(lambda: thresholds() == [5] * 6)
+    node.drive(7).mkdir()
+    done(node, "drive", "add", str(node.drive(7)), "--yes")
+    block_until(lambda: thresholds() == [5] * 7)
+    done(node, "drive", "retire", str(node.drive(7)), "--yes")
+    assert thresholds() == [5] * 6
+
+
+def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):
+    node.wait_logged("back this up")
+    ann = json.loads(done(node, "key", "create", "ann", "--json"))
+    old_root = root(node)
+    node.stop()
+    (node.state / "cluster.key").unlink()
+    forget_key(node)
+    node.start()
+    assert ask(node, old_root, "GET", "/kept/key")[0] == 503
+    assert node.storectl("cluster", "status").returncode == exits.FAILED
+    status = node.status()
+    assert status["reason"] == "waiting for the master key"
+    for remedy in ("cluster restore", "replace-key"):
+        assert any(remedy in warning for warning in status["warnings"])
+        node.wait_logged(remedy)
+    replaced = json.loads(done(node, "cluster", "replace-key", "--yes", "--json"))
+    assert replaced["root"] == root(node)
+    (new_ann,) = replaced["keys"]
+    assert (new_ann["user"], new_ann["access_key"]) == ("ann", ann["access_key"])
+    until_it_serves(node, root(node))
+    assert ask(node, new_ann, "GET", "/kept/key") == (200, BODY)
+    for old in (old_root, ann):
+        assert ask(node, old, "GET", "/kept/key")[0] == 403
+    assert "nothing was replaced" in done(node, "cluster", "replace-key", "--yes")
+    node.stop()
+    node.start()
+    assert ask(node, root(node), "GET", "/kept/key") == (200, BODY)
+    assert ask(node, new_ann, "GET", "/kept/key") == (200, BODY)
+
+
+def test_a_backup_of_the_master_key_brings_everything_back(node, tmp_path):
+    passphrase, backup = tmp_path / "passphrase", tmp_path / "key.backup"
+    passphrase.write_text("correct horse battery\n")
+    passphrase.chmod(0o600)
+    given = ("--passphrase-file", str(passphrase))
+    done(node, "cluster", "backup", str(backup), *given)
+    assert backup.stat().st_mode & 0o077 == 0
+    assert (node.state / "cluster.key").read_text().strip() not in backup.read_text()
+    assert "exists" in done(node, "cluster", "backup", str(backup), *given, status=exits.FAILED)
+    keys = root(node)
+    node.stop()
+    node.state.rename(tmp_path / "lost")
+    node.state.mkdir()
+    forget_key(node)
+    node.start()
+    assert ask(node, keys, "GET", "/kept/key")[0] == 503
+    passphrase.write_text("correct horse batterz\n")
+    assert "wrong" in done(node, "cluster", "restore", str(backup), *given, status=exits.CONFIG)
+    passphrase.write_text("correct horse battery\n")
+    done(node, "cluster", "restore", str(backup), *given)
+    until_it_serves(node, keys)
+    assert root(node) == keys
+    assert "nothing was changed" in done(node, "cluster", "restore", str(backup), *given)
+
+
+def test_the_root_key_pair_is_rotated(node):
+    old = root(node)
+    new = json.loads(done(node, "key", "rotate", "--root", "--json"))
+    assert ask(node, old, "GET", "/kept/key")[0] == 403
+    assert ask(node, new, "GET", "/kept/key") == (200, BODY)
+    assert root(node).items() <= new.items()
+    node.stop()
+    node.start()
+    assert ask(node, old, "GET", "/kept/key")[0] == 403
+    assert ask(node, root(node), "GET", "/kept/key") == (200, BODY)
+    assert new["secret_key"] not in node.log.read_text()
+
+
+def test_a_users_key_gets_a_new_secret(node):
+    old = json.loads(done(node, "key", "create", "ann", "--json"))
+    assert ask(node, old, "GET", "/kept/key") == (200, BODY)
+    new = json.loads(done(node, "key", "rotate", old["access_key"], "--json"))
+    assert ask(node, old, "GET", "/kept/key")[0] == 403
+    assert ask(node, new, "GET", "/kept/key") == (200, BODY)
+    done(node, "key", "rotate", "SK" + "2" * 18, status=exits.NOT_FOUND)
+    done(node, "key", "rotate", status=exits.USAGE)
+
+
+def test_a_configured_root_key_pair_must_be_changed_where_it_is_configured(tmp_path):
+    with running_node(tmp_path, drives=1) as node:
+        rotated = node.storectl("key", "rotate", "--root")
+        assert "STORECTL_ROOT_SECRET_KEY" in rotated.stderr
+        node.stop()
+        node.start(wait=False)
+        assert node.process.wait(timeout=120) == exits.CONFIG
+        node.process = None
+        assert "was it rotated" in node.log.read_text()
+        node.learn_keys()
+        node.start()
+
+
+def test_a_replacement_that_was_cut_off_is_finished_and_a_given_root_key_pair_stays(tmp_path):
+    with running_node(tmp_path, drives=1) as node:
+        done(node, "user", "add", "ann", "--policy", "readonly")
+        ann = json.loads(done(node, "key", "create", "ann", "--json"))
+        node.stop()
+        (node.state / "cluster.key").write_text(secrets.token_hex(32) + os.linesep)
+        node.start()
+        send_request(node.state, ReplaceMasterKey())  # and the command is gone
+        assert root(node) == {"access_key": node.access_key, "secret_key": node.secret_key}
+        assert (node.state / "cluster.key.old").exists()
+        assert "secret lost" in done(node, "key", "list")
+        replaced = json.loads(done(node, "cluster", "replace-key", "--yes", "--json"))
+        assert replaced["root"] is None
+        assert [key["access_key"] for key in replaced["keys"]] == [ann["access_key"]]
+        assert "secret lost" not in done(node, "key", "list")
+
+
+@pytest.mark.long
+def test_members_recover_their_own_keys_and_certificates_if_they_have_the_authority(tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        cluster.wait_ready()
+        nodes, key = cluster.nodes, (cluster.nodes[0].state / "cluster.key").read_text()
+        for node, name in zip(nodes, ("node.pem", "node-key.pem", "authority.pem"), strict=True):
+            node.stop()
+            (node.state / "cluster.key").unlink()
+            (node.state / name).write_bytes((node.state / name).read_bytes()[:-100])
+            node.start(wait=False)
+        cluster.wait_ready(0, 1)
+        assert [(node.state / "cluster.key").read_text() for node in nodes[:2]] == [key, key]
+        assert nodes[2].process.wait(timeout=120) == exits.CONFIG
+        assert "authority.pem is damaged" in nodes[2].log.read_text()

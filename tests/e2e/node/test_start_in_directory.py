@@ -1,0 +1,62 @@
+"""`storectl node start DIR` needs no other argument."""
+
+import os
+import shutil
+
+import httpx2
+import pytest
+
+from cli.serve.directories import launch_in, link_state
+from cluster.state.config import Config
+from tests.support.e2e.forking import run_forked
+from tests.support.e2e.short_start import running_in
+from tests.support.waiting import block_until
+
+pytestmark = pytest.mark.e2e
+ANY_PORT = {"STORECTL_NODE_LISTEN": "127.0.0.1:0"}
+
+
+def test_a_directory_is_enough_and_the_node_prints_its_addresses(tmp_path):
+    store, elsewhere = tmp_path / "store", tmp_path / "elsewhere"
+    elsewhere.mkdir()
+    named = {"STORECTL_STATE": str(elsewhere)}
+    with running_in(
+        store, ("node", "start", str(store)), ANY_PORT | named | {"MINIO_REGION": "eu"}
+    ) as node:
+        block_until(lambda: "root keys" in node.output())
+        assert f"endpoint   {node.endpoint}\n  console    {node.admin_url} " in node.output()
+        assert "MinioSettingUnused name=MINIO_REGION" in node.output()
+        assert "<title>" in httpx2.get(node.admin_url).text
+        node.storectl("bucket", "create", "photos").check_returncode()
+        # The start of another node neither redirects commands, nor writes to this state directory.
+        for environment in named, {"STORECTL_STATE": str(store / "storectl-state")}:
+            (warning,) = link_state(tmp_path / "copy/storectl-state", environment)
+            assert f"--state {tmp_path}/copy/storectl-state" in warning.advice
+            assert not link_state(store / "storectl-state", environment)
+        assert not (store / "storectl-state/storectl-state").is_symlink()
+        assert "photos" in run_forked(("bucket", "list"), os.environ | named).stdout
+    assert sorted(path.name for path in store.iterdir()) == ["storectl-drive", "storectl-state"]
+
+    def refusal(*arguments, **environment):
+        done = run_forked(
+            ("node", "start", *map(str, arguments)), os.environ | ANY_PORT | environment
+        )
+        assert done.returncode == 3
+        return done.stderr
+
+    assert "is a drive" in refusal(store / "storectl-drive")
+    assert "not both" in refusal(store, "--drives", tmp_path / "other")
+    # No empty store takes the place of the one that STORECTL_STATE belongs to.
+    assert "its drives were at" in refusal(
+        tmp_path / "new", STORECTL_STATE=str(store / "storectl-state")
+    )
+
+
+def test_a_copy_uses_its_own_state_directory_rather_than_a_link_to_that_of_the_original(tmp_path):
+    original, copy = tmp_path / "original", tmp_path / "copy"
+    for name in "a/storectl-state", "b":
+        (original / name).mkdir(parents=True)
+    link_state(original / "a/storectl-state", {"STORECTL_STATE": str(original / "b")})
+    shutil.copytree(original, copy, symlinks=True)
+    config = launch_in([f"{copy}/b", f"{copy}/a"]).adjust(Config())
+    assert config.state == f"{copy}/a/storectl-state"

@@ -1,0 +1,63 @@
+"""The status of the cluster promises no more than the drives know."""
+
+import json
+
+import pytest
+
+from cli import exits
+from tests.support.e2e.client import Client
+from tests.support.e2e.node import lose_directory, running_node
+from tests.support.waiting import block_until
+
+pytestmark = pytest.mark.e2e
+
+
+def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
+    with running_node(tmp_path, drives=6) as node:
+        node.wait_logged("LayoutAdopted epoch=2")  # a drive can miss a write during that change
+        client = Client(node.endpoint, node.access_key, node.secret_key)
+        assert client.ask("PUT", "/bucket")[0] == 200
+        assert client.ask("PUT", "/bucket/key", bytes(1 << 20))[0] == 200
+        node.wait_for_shards("/bucket/key")
+        for number in (1, 2, 3):
+            for shard in node.drive(number).glob("shards/**/*"):
+                if shard.is_file():
+                    shard.unlink()
+        told = node.storectl("cluster", "status").stdout
+        assert "drives up: 6 of 6\n" in told
+        assert not {"set", "set/pos"} & set(told.split())
+        assert (
+            "reads: yes; can tolerate the loss of 2 more directories, but not of a shared disk\n"
+            in told
+        )
+        assert (
+            "writes: yes; can tolerate the loss of 2 more directories, but not of a shared disk\n"
+            in told
+        )
+        assert "repair queue: empty\n" in told
+        assert client.ask("GET", "/bucket/key")[0] != 200
+        # The drives commit their repair entries after the GET has returned.
+        block_until(lambda: node.status()["tolerates"]["read_drives"] is None)
+        told = node.storectl("cluster", "status")
+        assert "reads: NOT ALL; too few shards can be reached for 1 object " in told.stdout
+        assert told.returncode == exits.FAILED
+        node.wait_logged('reason="the object is unreadable: 3 of 4 needed shards can be read')
+        client.close()
+
+
+def test_drives_that_are_out_keep_their_positions_and_a_lost_quorum_is_exit_status_6(tmp_path):
+    with running_node(tmp_path, drives=6) as node:
+        client = Client(node.endpoint, node.access_key, node.secret_key)
+        assert client.ask("PUT", "/bucket")[0] == 200
+        assert node.storectl("cluster", "status").returncode == exits.OK
+        for number in (3, 5, 6):
+            lose_directory(node.drive(number))
+        told = node.storectl("cluster", "status", "--json")
+        status = json.loads(told.stdout)
+        assert told.returncode == exits.UNAVAILABLE
+        out = [row["position"] for row in status["drives"] if row["state"] != "active"]
+        assert out == [2, 4, 5]
+        assert any("storectl drive replace" in warning for warning in status["warnings"])
+        assert client.ask("PUT", "/bucket/key", b"data")[0] == 503
+        node.wait_logged(f"(drive {status['drives'][2]['drive'][:8]} is missing; ")
+        client.close()

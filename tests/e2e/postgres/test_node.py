@@ -1,0 +1,172 @@
+"""Real nodes on a real PostgreSQL: faults of the database, a second node, secrets, and the commands of the guide."""
+
+import contextlib
+import json
+import os
+import shutil
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.support.e2e.client import Client, connect_to
+from tests.support.e2e.cluster import ClusterOfProcesses, is_ready
+from tests.support.e2e.node import NodeProcess
+from tests.support.e2e.runbook import Runbook, read_entries
+from tests.support.postgres.server import PASSWORD, new_schema, shared_postgres
+from tests.support.programs import require
+from tests.support.waiting import block_until
+
+pytestmark = pytest.mark.e2e
+OBJECTS = {f"/photos/{size}": os.urandom(size) for size in (100, 10_000, (5 << 20) + 1)}
+CONFIG_STATUS = 3
+
+
+@pytest.fixture
+def server():
+    server = shared_postgres()
+    yield server
+    if server.process is None:
+        server.start()
+
+
+@pytest.fixture
+def make_node(tmp_path):
+    nodes = []
+
+    def make(name, *locations, arguments=()):
+        (tmp_path / name).mkdir()
+        nodes.append(
+            NodeProcess(tmp_path / name, 0, "root", "root-secret", arguments, locations=locations)
+        )
+        return nodes[-1]
+
+    yield make
+    for node in nodes:
+        if node.process is not None:
+            node.kill()
+
+
+def ask(node, method, path, body=b""):
+    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
+        status, _, answer = client.ask(method, path, body)
+    return status, answer
+
+
+def store_objects(node):
+    for path, body in {"/photos": b"", **OBJECTS}.items():
+        assert ask(node, "PUT", path, body)[0] == 200
+
+
+def has_objects(node):
+    return all(ask(node, "GET", path) == (200, body) for path, body in OBJECTS.items())
+
+
+def test_a_node_with_gateways_outlasts_its_database_and_never_shows_the_password(server, make_node):
+    schema, arguments = new_schema(), ("--workers=2", "--admin-listen=127.0.0.1:0")
+    node = make_node("node", server.url(schema), arguments=arguments)
+    node.settings = node.settings | {"STORECTL_ADMIN_METRICS_PUBLIC": "true", "STORECTL_AUDIT_FILE": f"{node.root}/audit"}  # fmt: skip
+    server.crash()
+    node.start(wait=False)
+    node.wait_logged("NodeWaits")
+    server.start()
+    node.wait_ready()
+    store_objects(node)
+
+    server.crash()
+    node.wait_logged("DriveTakenOut")
+    assert ask(node, "PUT", "/photos/late", b"late")[0] == 503
+    said = [node.storectl("cluster", "status").stdout]
+    server.start()
+    block_until(lambda: ask(node, "PUT", "/photos/late", b"late")[0] == 200)
+    block_until(lambda: has_objects(node))
+    block_until(lambda: node.storectl("cluster", "status").returncode == 0)
+
+    url, name = server.url(schema), f"postgresql://{server.address}/shop/{schema}"
+    for command, status in {
+        ("drive", "info", url): 0,
+        ("cluster", "status", "--json"): 0,
+        ("config", "in-force"): 0,
+        ("drive", "list"): 0,
+        ("drive", "add", url): 2,
+        ("salvage", "--drives", url, "--to", f"{node.root}/out"): CONFIG_STATUS,
+    }.items():
+        done = node.storectl(*command)
+        assert done.returncode == status, done
+        said.append(done.stdout + done.stderr)
+    assert name in said[1]
+    assert "salvage reads only directories" in said[-1]
+    with contextlib.closing(connect_to(node.admin_url, 120)) as connection:
+        connection.request("GET", "/metrics")
+        said.append(connection.getresponse().read().decode())
+    assert "drive_call_duration_seconds" in said[-1]
+    assert node.stop() == 0
+    said += [path.read_text("latin-1") for path in node.root.rglob("*") if path.is_file()]
+    said.append(str(server.sql(f"SELECT format FROM {schema}.storectl_drive UNION SELECT value FROM {schema}.ctl")))  # fmt: skip
+    assert [text for text in said if PASSWORD in text] == []
+    assert " bug " not in node.log.read_text()
+
+
+def test_a_second_node_is_refused_and_the_first_is_fenced_once_it_has_lost_its_session(
+    server, make_node
+):
+    schema = new_schema()
+    first, second = (make_node(name, server.url(schema)) for name in ("first", "second"))
+    first.start()
+    store_objects(first)
+    shutil.copytree(first.state, second.state, ignore=shutil.ignore_patterns("*.sock"))
+    second.start(wait=False)
+    assert second.process.wait(120) == CONFIG_STATUS
+    assert "is in use by another storectl process" in second.log.read_text()
+    assert has_objects(first)
+
+    os.kill(first.process.pid, signal.SIGSTOP)
+    server.end_sessions(schema)
+    second.process = None
+    second.start()
+    assert ask(second, "PUT", "/photos/100", b"new")[0] == 200
+    os.kill(first.process.pid, signal.SIGCONT)
+    assert ask(first, "PUT", "/photos/100", b"stale")[0] == 503
+    assert ask(first, "GET", "/photos/100")[0] == 503
+    assert ask(second, "GET", "/photos/100") == (200, b"new")
+    assert second.stop() == 0
+    block_until(lambda: "another node has taken over" in json.dumps(first.status()))
+    assert not is_ready(first)
+
+
+def test_a_wrong_password_ends_the_start(server, make_node):
+    node = make_node("node", server.url(new_schema()).replace(PASSWORD, "hunter2"))
+    node.start(wait=False)
+    assert node.process.wait(120) == CONFIG_STATUS
+    assert "password authentication failed" in node.log.read_text()
+    assert "hunter2" not in node.log.read_text()
+
+
+@pytest.mark.long
+def test_the_guide(server, make_node, tmp_path, monkeypatch):
+    node, entries = make_node("node"), read_entries("postgresql.md")
+    node.gives_keys = False
+    monkeypatch.setenv("PATH", f"{Path(require('initdb')).parent}:{os.environ['PATH']}")
+    monkeypatch.setenv("PGPASSFILE", str(tmp_path / "pgpass"))
+    names = {"db.example.com:5432": server.address, "~/.pgpass": str(tmp_path / "pgpass"), "verify-full": "disable"}  # fmt: skip
+    node.settings = node.settings | {"STORECTL_NODE_WORKERS": "1"}
+    runbook = Runbook(ClusterOfProcesses([node], []), tmp_path / "usb", names)
+
+    def run(heading):
+        return [runbook.run_command(command) for command in entries.pop(heading)]
+
+    run("Prepare the database")
+    assert "\nready\n" in run("Start the node")[-1]
+    node.learn_keys()
+    store_objects(node)
+    run("Back up the store")
+    assert ask(node, "DELETE", "/photos/100")[0] == 204
+    assert node.stop() == 0
+    run("Restore the database")
+    block_until(lambda: has_objects(node))
+    assert node.stop() == 0
+    shutil.rmtree(node.state)
+    run("Move to another machine")
+    node.wait_ready()
+    assert has_objects(node)
+    assert not any(entries.values())

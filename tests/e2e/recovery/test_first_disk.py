@@ -1,0 +1,187 @@
+"""A store that keeps its state directory beside its first drive grows beyond that disk, and then loses it."""
+
+import contextlib
+import json
+import os
+import shutil
+
+import pytest
+
+from cli import exits
+from tests.support.e2e.client import Client
+from tests.support.e2e.cluster import free_port
+from tests.support.e2e.forking import run_forked
+from tests.support.e2e.moves import mounted
+from tests.support.e2e.short_start import running_in
+from tests.support.waiting import block_until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.mounts]
+KEYS = "first-disk", "the-secret-of-the-first-disk"
+BODY = b"x" * 100_000
+ADVICE = "storectl node move-state"
+
+
+@pytest.fixture
+def environment(tmp_path):
+    return {
+        "STORECTL_NODE_LISTEN": "127.0.0.1:0",
+        "STORECTL_ROOT_ACCESS_KEY": KEYS[0],
+        "STORECTL_ROOT_SECRET_KEY": KEYS[1],
+        "XDG_STATE_HOME": str(tmp_path / "home"),
+    }
+
+
+@contextlib.contextmanager
+def three_disks(root):
+    disks = [root / f"disk{number}" for number in (1, 2, 3)]
+    with contextlib.ExitStack() as stack:
+        for disk in disks:
+            stack.enter_context(mounted(disk, 64))
+        yield disks
+
+
+def lose(disk):
+    for entry in disk.iterdir():
+        shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+
+
+def run(node, *arguments, status=exits.OK):
+    done = node.storectl(*map(str, arguments))
+    assert done.returncode == status, done
+    return done.stderr if status else done.stdout
+
+
+def refusal(command, environment):
+    done = run_forked(command, os.environ | environment)
+    assert done.returncode == exits.CONFIG, done
+    return done.stderr
+
+
+def warnings(node):
+    return "\n".join(json.loads(node.storectl("cluster", "status", "--json").stdout)["warnings"])
+
+
+def store_object(node):
+    with contextlib.closing(Client(node.endpoint, *KEYS)) as client:
+        assert client.ask("PUT", "/kept")[0] == 200
+        assert (
+            client.ask(
+                "PUT", "/kept/key", BODY, headers={"x-amz-server-side-encryption": "AES256"}
+            )[0]
+            == 200
+        )
+
+
+def read_object(node):
+    with contextlib.closing(Client(node.endpoint, *KEYS)) as client:
+        return client.ask("GET", "/kept/key")[2]
+
+
+def test_the_same_command_starts_a_grown_store_without_its_first_disk(tmp_path, environment):
+    with three_disks(tmp_path) as (first, second, third):
+        start = ("node", "start", str(first))
+        with running_in(first, start, environment) as node:
+            store_object(node)
+            assert ADVICE not in warnings(node)
+            assert not (tmp_path / "home").exists()
+            assert ADVICE in run(node, "drive", "add", second, "--yes")
+            assert "master key is lost" in run(
+                node, "layout", "code", "1+1", "--yes", status=exits.CONFIG
+            )
+            run(node, "drive", "add", third, "--yes")
+            assert ADVICE in run(node, "layout", "code", "2+1", "--yes")
+            assert ADVICE in node.storectl("doctor").stdout
+        shutil.rmtree(tmp_path / "home")  # as if version 1.1 had grown the store
+        with running_in(first, start, environment) as node:
+            block_until(lambda: any(tmp_path.glob("home/storectl/*/node.json")))
+            assert ADVICE in warnings(node)
+
+        lose(first)
+        with running_in(first, start, environment) as node:
+            assert read_object(node) == BODY
+            assert "StateDirectoryLost" in node.output()
+            assert "or mount another there" in warnings(node)
+            (first / "storectl-drive").mkdir()
+            assert ADVICE in run(node, "drive", "replace", "--yes", "--force", "--no-wait")
+
+        for disk in first, second, third:
+            lose(disk)
+        assert "Mount the disks" in refusal(start, environment)
+        assert not any(first.iterdir())
+
+
+def test_the_first_disk_is_released_only_after_the_state_directory_has_moved(tmp_path, environment):
+    state = tmp_path / "system/storectl-state"
+    with three_disks(tmp_path) as (first, second, _):
+        start, retire = (
+            ("node", "start", str(first)),
+            ("drive", "retire", first / "storectl-drive", "--yes"),
+        )
+        with running_in(first, start, environment) as node:
+            store_object(node)
+            run(node, "drive", "add", second, "--yes")
+            assert ADVICE in run(node, *retire, status=exits.CONFIG)
+            assert "in use" in run(node, "node", "move-state", state, status=exits.CONFIG)
+        run(node, "node", "move-state", state)
+        assert f"--state {state}" in refusal(start, environment)
+        assert f"--state {state}" in run(node, "cluster", "status", status=exits.CONFIG)
+        moved = (*start, "--state", str(state))
+        with running_in(state.parent, moved, environment) as node:
+            assert ADVICE not in warnings(node)
+            assert "copied or moved" not in warnings(node)
+            assert "can be taken out" in run(node, *retire)
+        assert not [*first.rglob("cluster.key*"), *first.rglob("key-share*")]
+
+        lose(first)
+        assert f"--state {state}" in refusal(start, environment)
+        with running_in(state.parent, moved, environment) as node:
+            assert read_object(node) == BODY
+
+
+def test_growth_stops_where_no_spare_record_can_be_kept(tmp_path, environment):
+    environment["XDG_STATE_HOME"] = os.devnull
+    with (
+        three_disks(tmp_path) as (first, *others),
+        running_in(first, ("node", "start", str(first)), environment) as node,
+    ):
+        add = ("drive", "add", *others, "--yes")
+        assert ADVICE in run(node, *add, status=exits.CONFIG)
+        run(node, *add, "--force")
+        assert "new, empty store" in warnings(node)
+        assert ADVICE in run(node, "layout", "code", "2+1", "--yes", status=exits.CONFIG)
+        retired = run(node, "drive", "retire", first / "storectl-drive", "--yes", "--force")
+        assert "still holds the state directory" in retired
+        assert "can be taken out" not in retired
+        assert "do not remove or erase that disk" in warnings(node)
+
+
+@pytest.mark.long
+def test_other_nodes_know_of_the_disk_and_no_empty_store_takes_the_place_of_a_member(
+    tmp_path, environment
+):
+    with three_disks(tmp_path) as (first, second, third):
+        address, other_address = (f"127.0.0.1:{free_port()}" for _ in range(2))
+        start = ("node", "start", str(first), "--name", "a", "--peer-listen", address)
+        join = (
+            "node",
+            "start",
+            str(second / "b"),
+            str(third),
+            "--name",
+            "b",
+            "--peer-listen",
+            other_address,
+            "--seed",
+            address,
+        )
+        with running_in(first, start, environment) as node:
+            token = {"STORECTL_JOIN_TOKEN": run(node, "node", "token").strip()}
+            with running_in(second / "b", join, environment | token):
+                block_until(lambda: run(node, "drive", "list").count("storectl-drive") == 3)
+                change = ("layout", "code", "2+1", "--yes")
+                assert "of node b is on the same disk" in run(node, *change, status=exits.CONFIG)
+                run(node, *change, "--force")
+                assert "cluster restore" in warnings(node)
+                block_until(lambda: len(list(tmp_path.glob("home/storectl/*/node.json"))) == 2)
+        lose(first)
+        assert "join it again" in refusal(start, environment)

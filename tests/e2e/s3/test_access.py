@@ -1,0 +1,335 @@
+"""Users, access keys and policies on a real node, through storectl and boto3's core."""
+
+import json
+import time
+
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+from cli import exits
+from tests.support.e2e.node import running_node
+from tests.support.e2e.outcomes import code, done
+from tests.support.migrate.stores import SESSION
+
+pytestmark = pytest.mark.e2e
+POLICY = {
+    "Version": "2012-10-17",
+    "Statement": [
+        {"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::own", "arn:aws:s3:::own/*"]},
+        {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::shared/open/*"},
+        {"Effect": "Deny", "Action": "s3:Delete*", "Resource": "*"},
+    ],
+}  # fmt: skip
+
+
+def client(node, access_key, secret_key, signature="s3v4"):
+    return SESSION.create_client(
+        "s3", endpoint_url=node.endpoint, region_name="us-east-1", aws_access_key_id=access_key,
+        aws_secret_access_key=secret_key, config=Config(retries={"max_attempts": 1}, signature_version=signature),
+    )  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_node(tmp_path_factory.mktemp("access")) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def root(node):
+    with_root = client(node, node.access_key, node.secret_key)
+    for name in ("own", "shared"):
+        with_root.create_bucket(Bucket=name)
+        for key in ("open/1", "shut/1"):
+            with_root.put_object(Bucket=name, Key=key, Body=b"hello")
+    return with_root
+
+
+def new_user(node, name, *policies):
+    options = [part for policy in policies for part in ("--policy", policy)]
+    done(node, "user", "add", name, *options)
+    pair = json.loads(done(node, "key", "create", name, "--json"))
+    return pair, client(node, pair["access_key"], pair["secret_key"])
+
+
+def test_a_user_may_do_what_its_policy_allows(node, root, tmp_path):
+    (tmp_path / "policy.json").write_text(json.dumps(POLICY))
+    done(node, "policy", "set", "mine", str(tmp_path / "policy.json"))
+    _, ann = new_user(node, "ann", "mine")
+    ann.put_object(Bucket="own", Key="k", Body=b"x" * 100_000)
+    assert ann.get_object(Bucket="own", Key="k")["Body"].read() == b"x" * 100_000
+    assert [o["Key"] for o in ann.list_objects_v2(Bucket="own")["Contents"]] == [
+        "k", "open/1", "shut/1"
+    ]  # fmt: skip
+    assert ann.get_object(Bucket="shared", Key="open/1")["Body"].read() == b"hello"
+    source = {"Bucket": "shared", "Key": "open/1"}
+    ann.copy_object(Bucket="own", Key="copy", CopySource=source)
+    for call, arguments in [
+        (ann.get_object, {"Bucket": "shared", "Key": "shut/1"}),
+        (ann.get_object, {"Bucket": "shared", "Key": "open/none"}),
+        (ann.put_object, {"Bucket": "shared", "Key": "open/1"}),
+        (ann.list_objects_v2, {"Bucket": "shared"}),
+        (ann.delete_object, {"Bucket": "own", "Key": "k"}),
+        (ann.create_bucket, {"Bucket": "third"}),
+        (ann.copy_object, {"Bucket": "own", "Key": "copy", "CopySource": "shared/shut/1"}),
+    ]:
+        assert code(call, **arguments) == "AccessDenied"
+    deleted = ann.delete_objects(Bucket="own", Delete={"Objects": [{"Key": "k"}]})
+    assert [error["Code"] for error in deleted["Errors"]] == ["AccessDenied"]
+    assert code(ann.get_object, Bucket="own", Key="none") == "NoSuchKey"
+    assert [bucket["Name"] for bucket in ann.list_buckets()["Buckets"]] == ["own"]
+
+
+def test_what_is_disabled_is_refused_within_the_bound_and_let_in_again(node, root):
+    pair, bob = new_user(node, "bob", "readonly")
+    by_version_2 = client(node, pair["access_key"], pair["secret_key"], "s3")
+    for each in (bob, by_version_2):
+        each.get_object(Bucket="shared", Key="open/1")
+        assert code(each.put_object, Bucket="shared", Key="k") == "AccessDenied"
+    for what, name in (("key", pair["access_key"]), ("user", "bob")):
+        done(node, what, "disable", name)
+        for each in (bob, by_version_2):
+            assert code(each.get_object, Bucket="shared", Key="open/1") == "InvalidAccessKeyId"
+        done(node, what, "enable", name)
+        bob.get_object(Bucket="shared", Key="open/1")
+    done(node, "user", "detach", "bob", "readonly")
+    assert code(bob.get_object, Bucket="shared", Key="open/1") == "AccessDenied"
+    done(node, "user", "attach", "bob", "readwrite")
+    bob.put_object(Bucket="shared", Key="k")
+    done(node, "key", "remove", pair["access_key"])
+    assert code(bob.get_object, Bucket="shared", Key="k") == "InvalidAccessKeyId"
+    other = client(node, pair["access_key"], "another-secret")
+    assert code(other.list_buckets) == "InvalidAccessKeyId"
+
+
+def test_a_wrong_secret_is_distinguished_from_an_unknown_key_as_on_aws(node, root):
+    pair, _ = new_user(node, "eve", "readonly")
+    wrong = client(node, pair["access_key"], "not-the-secret")
+    assert code(wrong.list_buckets) == "SignatureDoesNotMatch"
+    unknown = client(node, "SK" + "2" * 18, pair["secret_key"])
+    assert code(unknown.list_buckets) == "InvalidAccessKeyId"
+
+
+def test_accounts_have_buckets_of_their_own(node, root):
+    done(node, "account", "create", "sales")
+    done(node, "user", "add", "gil", "--account", "sales", "--policy", "readwrite")
+    pair = json.loads(done(node, "key", "create", "gil", "--json"))
+    gil = client(node, pair["access_key"], pair["secret_key"])
+    gil.create_bucket(Bucket="sales")
+    gil.put_object(Bucket="sales", Key="k", Body=b"hello")
+    for asks, mine, other in ((gil, "sales", "shared"), (root, "shared", "sales")):
+        names = [bucket["Name"] for bucket in asks.list_buckets()["Buckets"]]
+        assert (mine in names, other in names) == (True, False)
+        assert code(asks.create_bucket, Bucket=other) == "BucketAlreadyExists"
+        asks.create_bucket(Bucket=mine)  # as in us-east-1
+        assert code(asks.get_object, Bucket=other, Key="k") == "AccessDenied"
+        assert code(asks.list_objects_v2, Bucket=other) == "AccessDenied"
+        assert code(asks.delete_bucket, Bucket=other) == "AccessDenied"
+    statement = {
+        "Effect": "Allow", "Principal": {"AWS": "arn:aws:iam::root:root"}, "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::sales/*",
+    }  # fmt: skip
+    text = json.dumps({"Version": "2012-10-17", "Statement": statement})
+    gil.put_bucket_policy(Bucket="sales", Policy=text)
+    assert root.get_object(Bucket="sales", Key="k")["Body"].read() == b"hello"
+    typo = text.replace("::root:", "::roof:")
+    assert code(gil.put_bucket_policy, Bucket="sales", Policy=typo) == "MalformedPolicy"
+    listed = {row["account"]: row for row in json.loads(done(node, "account", "list", "--json"))}
+    assert (listed["sales"]["users"], listed["sales"]["buckets"]) == (1, 1)
+    assert "built in" in done(node, "account", "list")
+    remove = ("account", "remove", "sales")
+    assert "has the bucket sales" in done(node, *remove, status=exits.CONFIG)
+    gil.delete_object(Bucket="sales", Key="k")
+    gil.delete_bucket(Bucket="sales")
+    assert "has gil" in done(node, *remove, status=exits.CONFIG)
+    done(node, "user", "remove", "gil")
+    done(node, *remove)
+    for status, says, command in [
+        (exits.NOT_FOUND, "no such account: sales", remove),
+        (exits.CONFIG, "built in", ("account", "remove", "root")),
+        (exits.FAILED, "exists", ("account", "create", "root")),
+        (exits.CONFIG, "at least one letter", ("account", "create", "123456789012")),
+        (exits.NOT_FOUND, "no such account", ("user", "add", "hal", "--account", "sales")),
+    ]:
+        assert says in done(node, *command, status=status)
+
+
+def test_a_full_quota_refuses_what_is_new(node, root):
+    root.create_bucket(Bucket="small")
+    root.put_object(Bucket="small", Key="old", Body=b"x" * 1000)
+    done(node, "bucket", "quota", "small", "--bytes", "10K", "--objects", "3")
+    assert code(root.put_object, Bucket="small", Key="k", Body=b"x" * 20_000) == "QuotaExceeded"
+    deadline = time.monotonic() + 120
+    while (row := quota_row(node, "small"))["bytes"] != 1000:
+        assert time.monotonic() < deadline, row
+        time.sleep(0.3)
+    assert (row["objects"], row["quota_bytes"], row["quota_objects"]) == (1, 10_240, 3)
+    assert "1000 B of 10.0 KiB" in done(node, "bucket", "list")
+    for key in ("a", "b"):
+        root.put_object(Bucket="small", Key=key, Body=b"x")
+    with pytest.raises(ClientError, match="may hold 3 objects") as caught:
+        root.put_object(Bucket="small", Key="c", Body=b"x")
+    answer = caught.value.response["ResponseMetadata"]
+    assert (answer["HTTPStatusCode"], answer["RetryAttempts"]) == (403, 0)
+    assert (
+        code(root.copy_object, Bucket="small", Key="c", CopySource="own/open/1") == "QuotaExceeded"
+    )
+    root.delete_object(Bucket="small", Key="a")
+    root.put_object(Bucket="small", Key="c", Body=b"x")
+    done(node, "bucket", "quota", "small", "--none")
+    root.put_object(Bucket="small", Key="d", Body=b"x" * 20_000)
+    done(node, "account", "quota", "root", "--objects", "1")
+    with pytest.raises(ClientError, match="account root may hold 1 objects"):
+        put_for(60, root, "small")  # it is in force within two seconds
+    done(node, "account", "quota", "root", "--none")
+    root.put_object(Bucket="small", Key="e", Body=b"x")
+    for status, says, command in [
+        (exits.NOT_FOUND, "no such bucket", ("bucket", "quota", "none", "--objects", "1")),
+        (exits.NOT_FOUND, "no such account", ("account", "quota", "none", "--objects", "1")),
+        (exits.USAGE, "to set a quota", ("bucket", "quota", "small")),
+        (exits.USAGE, "not a size", ("bucket", "quota", "small", "--bytes", "many")),
+    ]:
+        assert says in done(node, *command, status=status)
+
+
+def test_a_user_fills_the_buckets_that_it_has_created_up_to_its_quota(node, root):
+    _, kim = new_user(node, "kim", "readwrite")
+    done(node, "user", "quota", "kim", "--bytes", "1000")
+    for name in ("kims", "kims-other"):
+        kim.create_bucket(Bucket=name)
+    kim.put_object(Bucket="kims", Key="k", Body=b"x" * 600)
+    with pytest.raises(ClientError, match="user kim may hold 1000 bytes") as caught:
+        kim.put_object(Bucket="kims-other", Key="k", Body=b"x" * 401)
+    assert caught.value.response["Error"]["Code"] == "QuotaExceeded"
+    kim.put_object(Bucket="shared", Key="kims", Body=b"x" * 401)
+    assert "kim" in done(node, "bucket", "list")
+    assert "of 1000 B" in done(node, "user", "list")
+    says = done(node, "user", "quota", "none", "--objects", "1", status=exits.NOT_FOUND)
+    assert "no such user" in says
+    done(node, "user", "remove", "kim")
+    done(node, "user", "add", "kim")
+    assert "of 1000 B" not in done(node, "user", "list")
+    root.put_object(Bucket="kims", Key="l", Body=b"x" * 2000)
+
+
+def put_for(seconds, asks, bucket):
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        asks.put_object(Bucket=bucket, Key="e", Body=b"x")
+
+
+def quota_row(node, bucket):
+    rows = json.loads(done(node, "bucket", "list", "--json"))
+    return next(row for row in rows if row["bucket"] == bucket)
+
+
+def test_a_region_of_its_own_is_found_by_clients_that_look_elsewhere(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        node.stop()
+        settings = {"STORECTL_S3_REGION": "eu-west-1", "STORECTL_S3_SIGNATURE_V2": "false"}
+        node.settings = {**node.settings, **settings}
+        node.start()
+        asks = client(node, node.access_key, node.secret_key)  # for us-east-1
+        asks.create_bucket(Bucket="own")
+        asks.put_object(Bucket="own", Key="k", Body=b"x")
+        region = asks.head_bucket(Bucket="own")["BucketRegion"]
+        assert region == asks.get_bucket_location(Bucket="own")["LocationConstraint"] == "eu-west-1"
+        again = client(node, node.access_key, node.secret_key)
+        assert again.head_object(Bucket="own", Key="k")["ContentLength"] == 1  # told by a header
+        assert code(again.list_buckets) == "AuthorizationHeaderMalformed"
+        old = client(node, node.access_key, node.secret_key, "s3")
+        assert code(old.list_buckets) == "InvalidRequest"
+
+
+def test_commands_show_what_there_is_and_say_what_is_wrong(node, root, tmp_path):
+    done(node, "user", "add", "cid", "--policy", "readonly")
+    done(node, "key", "create", "cid")
+    users = json.loads(done(node, "user", "list", "--json"))
+    (cid,) = [user for user in users if user["user"] == "cid"]
+    assert (cid["disabled"], cid["policies"]) == (False, ["readonly"])
+    assert "cid" in done(node, "user", "list")
+    assert "cid" in done(node, "key", "list")
+    assert "secret" not in done(node, "key", "list", "--json")
+    assert "built in" in done(node, "policy", "list")
+    assert "s3:GetObject" in done(node, "policy", "show", "readonly")
+    bad = tmp_path / "bad.json"
+    statement = {"Effect": "Allow", "Action": "s3:*", "Resource": "*", "Principal": "*"}
+    bad.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    typo = tmp_path / "typo.json"
+    statement = {"Effect": "Deny", "Action": "s3:GetObjct", "Resource": "*"}
+    typo.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    refused = node.storectl("policy", "set", "typo", str(typo))
+    assert (refused.returncode != exits.OK, "s3:GetObjct" in refused.stderr) == (True, True)
+    typo.write_text(typo.read_text().replace("Deny", "Allow"))
+    warned = node.storectl("policy", "set", "typo", str(typo))
+    assert (warned.returncode, "s3:GetObjct" in warned.stderr) == (exits.OK, True)
+    for status, says, command in [
+        (exits.CONFIG, "Principal is not supported", ("policy", "set", "bad", str(bad))),
+        (exits.CONFIG, "built in", ("policy", "set", "readonly", str(typo))),
+        (exits.CONFIG, "letters", ("user", "add", "c d")),
+        (exits.FAILED, "exists", ("user", "add", "cid")),
+        (exits.NOT_FOUND, "no such user", ("key", "create", "nobody")),
+        (exits.NOT_FOUND, "no such policy", ("user", "attach", "cid", "none")),
+        (exits.NOT_FOUND, "no such access key", ("key", "disable", "SK" + "2" * 18)),
+    ]:
+        assert says in done(node, *command, status=status)
+    done(node, "policy", "remove", "typo")
+    done(node, "user", "remove", "cid")
+    assert "cid" not in done(node, "key", "list")
+
+
+def test_it_outlives_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path):
+    with running_node(tmp_path, arguments=()) as node:
+        with_root = client(node, node.access_key, node.secret_key)
+        with_root.create_bucket(Bucket="own")
+        pair, dan = new_user(node, "dan", "readwrite")
+        dan.put_object(Bucket="own", Key="k", Body=b"x")
+        code(client(node, pair["access_key"], "wrong").list_buckets)
+        assert node.stop() == 0
+        node.start()
+        dan = client(node, pair["access_key"], pair["secret_key"])
+        assert dan.get_object(Bucket="own", Key="k")["Body"].read() == b"x"
+        assert node.stop() == 0
+        logs = "".join(log.read_text() for log in tmp_path.glob("log-*.txt"))
+        assert pair["secret_key"] not in logs
+        raw = b"".join(p.read_bytes() for p in node.drive(1).rglob("*") if p.is_file())
+        assert pair["access_key"].encode() in raw
+        assert pair["secret_key"].encode() not in raw
+
+
+def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        node.stop()
+        node.settings = {**node.settings, "STORECTL_ACCESS_OUTAGE_SECONDS": "8"}
+        node.start()
+        pair, fay = new_user(node, "fay", "readwrite")
+
+        def ask():
+            """A request that reaches no drive once the key is let in: such a bucket there cannot be."""
+            return code(fay.list_parts, Bucket="no_bucket", Key="k", UploadId="0" * 32)
+
+        assert ask() == "NoSuchBucket"  # the key is known from now on
+        for number in (1, 2):
+            node.drive(number).rename(tmp_path / f"away{number}")
+        status, tries = exits.OK, 0
+        while status == exits.OK:
+            assert ask() == "NoSuchBucket"
+            tries += 1
+            assert tries < 60
+            status = node.storectl("user", "add", f"user{tries}").returncode
+        assert status == exits.UNAVAILABLE
+        assert ask() == "NoSuchBucket"
+        refused = node.storectl("key", "disable", pair["access_key"])
+        assert refused.returncode == exits.UNAVAILABLE
+        assert code(client(node, "SK" + "2" * 18, "x").list_buckets) == "ServiceUnavailable"
+        deadline = time.monotonic() + 120
+        while ask() != "ServiceUnavailable":
+            assert time.monotonic() < deadline
+            time.sleep(0.2)
+        for number in (1, 2):
+            (tmp_path / f"away{number}").rename(node.drive(number))
+        deadline = time.monotonic() + 120
+        while ask() != "NoSuchBucket":
+            assert time.monotonic() < deadline
+            time.sleep(0.2)

@@ -1,0 +1,166 @@
+"""What MinIO's dialect must preserve. tests/interop/test_odd_requests.py compares the rest with a real MinIO."""
+
+import json
+
+import pytest
+
+from ext.minio.extension import MinioSettings, setup_minio
+from s3.objects.imports import IMPORTED_TIME
+from s3.policies.language import ARN, NO_GRANTS, grants_of
+from tests.support.s3.client import Client
+from tests.support.s3.sample_requests import Sample, Store
+
+OF_STORECTL = {"user-agent": "storectl"}
+
+
+async def new_store(*keys, lenient=True):
+    """The bucket `app` has objects that contain their own keys, and were written without the extension."""
+    store = Store(extension=setup_minio(MinioSettings(lenient=lenient)))
+    client = Client(store.objects)
+    await client("PUT", "/app")
+    for key in keys:
+        await client.put(f"/app/{key}", key.encode())
+    return store
+
+
+async def send(store, method, key="", *, body="", headers=None, is_signed=True, **query):
+    sample = Sample(method, f"/app/{key}", body=body, headers=headers or {})
+    return await store.send(sample.adding(**query), is_signed=is_signed)
+
+
+async def keys_of(store):
+    return (await Client(store.objects)("GET", "/app")).texts("Contents/Key")
+
+
+def rule(effect, action, resource="app/*", **more):
+    return {"Effect": effect, "Action": f"s3:{action}", "Resource": ARN + resource, **more}
+
+
+def for_everybody(*rules):
+    return json.dumps({"Statement": [{"Principal": "*"} | one for one in rules]})
+
+
+@pytest.mark.parametrize(
+    ("before", "method", "after"),
+    [
+        ([], "PUT", ["a"]),
+        (["a"], "DELETE", []),
+        (["/a"], "PUT", ["/a"]),
+        (["/a", "a"], "DELETE", ["a"]),
+        (["/b"], "PUT", ["/a", "/b"]),
+        (["/b", "a"], "PUT", ["/b", "a"]),
+    ],
+)
+async def test_a_leading_slash_is_dropped_unless_the_bucket_has_such_keys(before, method, after):
+    store = await new_store(*before)
+    await send(store, method, "/a")
+    assert await keys_of(store) == after
+
+
+async def test_a_stored_key_with_a_slash_hides_the_other_even_behind_a_delete_marker():
+    store = await new_store("/a", "a")
+    enabled = (
+        "<VersioningConfiguration><Status>Enabled</Status><MFADelete/></VersioningConfiguration>"
+    )
+    await send(store, "PUT", body=enabled, versioning="")
+    assert (await send(store, "GET", "/a")).body == b"/a"
+    for _ in range(2):
+        await send(store, "DELETE", "/a")
+    assert (await send(store, "GET", "/a")).status == 404
+    assert await keys_of(store) == ["a"]
+
+
+async def test_an_upload_from_before_the_extension_keeps_its_key():
+    store = await new_store()
+    upload = (await Client(store.objects)("POST", "/app//a", "uploads")).text("UploadId")
+    assert (await send(store, "PUT", "/a", uploadId=upload, partNumber="1")).status == 200
+
+
+@pytest.mark.parametrize(
+    ("lenient", "headers"), [(False, {}), (True, {IMPORTED_TIME: "2010-01-01T00:00:00Z"})]
+)
+async def test_an_import_and_the_setting_keep_the_slash(lenient, headers):
+    store = await new_store("a", lenient=lenient)
+    await send(store, "PUT", "/a", headers=headers)
+    assert await keys_of(store) == ["/a", "a"]
+
+
+@pytest.mark.parametrize("key", ["/secret+", "//secret+", "%2Fsecret+"])
+async def test_policies_judge_the_key_that_is_used(key):
+    store = await new_store("secret+")
+    rules = [rule("Allow", "*Object"), rule("Deny", "*Object", "app/secret+")]
+    store.grant(grants_of((json.dumps({"Statement": rules}),)))
+    for method in ("GET", "PUT", "DELETE"):
+        assert (await send(store, method, key)).status == 403
+    assert (
+        await send(store, "PUT", "b", headers={"x-amz-copy-source": f"app/{key}"})
+    ).status == 403
+    await send(store, "POST", body=f"<Delete><Object><Key>{key}</Key></Object></Delete>", delete="")
+    assert await keys_of(store) == ["secret+"]
+
+
+async def test_only_a_caller_who_could_read_a_key_learns_that_it_is_missing():
+    store = await new_store()
+    tagged = {"StringEquals": {"s3:ExistingObjectTag/open": "yes"}}
+    rules = rule("Allow", "GetObject", "app/a"), rule("Allow", "GetObject", Condition=tagged)
+    await send(store, "PUT", body=for_everybody(*rules), policy="")
+    assert [(await send(store, "GET", key, is_signed=False)).status for key in "ab"] == [404, 403]
+
+
+async def test_the_deny_of_an_application_binds_strangers_and_is_read_back_as_it_was_written():
+    store = await new_store("a")
+    text = for_everybody(rule("Allow", "*"), rule("Deny", "GetObject", "app/a"))
+    await send(store, "PUT", body=text, policy="")
+    assert json.loads((await send(store, "GET", policy="")).body) == json.loads(text)
+    assert b"Null" in (await send(store, "GET", headers=OF_STORECTL, policy="")).body
+    assert (await send(store, "GET", "a")).status == 200
+    store.grant(NO_GRANTS)
+    for is_signed in (False, True):
+        for query in ({}, {"versionId": "null"}, {"versionId": ""}):
+            assert (await send(store, "GET", "a", is_signed=is_signed, **query)).status == 403
+
+
+@pytest.mark.parametrize(
+    ("others", "condition", "headers"),
+    [
+        ([], {}, {}),
+        ([rule("Allow", "GetObject")], {"StringNotEquals": {"aws:username": "bob"}}, {}),
+        ([rule("Allow", "GetObject")], {}, OF_STORECTL),
+    ],
+)
+async def test_other_denials_still_bind_signed_requests(others, condition, headers):
+    store = await new_store("a")
+    text = for_everybody(*others, rule("Deny", "DeleteObject", Condition=condition))
+    await send(store, "PUT", body=text, headers=headers, policy="")
+    assert (await send(store, "DELETE", "a")).status == 403
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "[]", '{"Statement": [1]}', '{"Statement": [{"Resource": [{}]}]}', '{"Statement": [], "statement": []}',
+        for_everybody(rule("Allow", "*"), rule("Deny", "GetObject", Condition={"StringLike": {"s3:prefix": "a"}})),
+    ],
+)  # fmt: skip
+async def test_a_malformed_policy_is_refused(text):
+    assert (await send(await new_store(), "PUT", body=text, policy="")).status == 400
+
+
+@pytest.mark.parametrize(
+    ("kind", "status"), [("image/png", 200), ("text/html", 400), ("image/png;,text/html", 400)]
+)
+async def test_a_public_link_cannot_turn_an_object_into_a_page(kind, status):
+    store = await new_store("a")
+    await send(store, "PUT", body=for_everybody(rule("Allow", "GetObject")), policy="")
+    answer = await send(store, "GET", "a", is_signed=False, **{"response-content-type": kind})
+    assert answer.status == status
+
+
+async def test_a_deny_that_binds_signed_requests_still_does_after_the_bucket_is_opened():
+    store = await new_store("a")
+    await send(store, "PUT", body=for_everybody(rule("Deny", "DeleteObject")), policy="")
+    kept = rule("Deny", "", Action=["s3:DeleteObject"])  # as mc writes it back
+    for _ in range(2):
+        text = for_everybody(rule("Allow", "GetObject"), kept)
+        assert (await send(store, "PUT", body=text, policy="")).status == 204
+        assert (await send(store, "DELETE", "a")).status == 403

@@ -1,0 +1,138 @@
+"""Runs one cell of the sweep, and observes how the store falls short of the ideal."""
+
+import contextlib
+import enum
+import json
+import time
+from collections.abc import Iterator
+
+from cluster.admin.api.base import AdminError
+from cluster.engine.index.sqlite import INDEX_FILE
+from tests.support.disks.bucket import WrongAnswerError
+from tests.support.disks.model import Defect, DefectKind
+from tests.support.disks.sweep.inspection import compare_indexes, find_damage, has_caught_up
+from tests.support.disks.sweep.specimen import Specimen
+from tests.support.disks.sweep.targets import GARBAGE, SHARD_FILES, WRITE_FAULTS, Fault, Target
+
+_WRITE_SECONDS = 60  # within which a busy node has written every file that it writes regularly
+_SCAN_SECONDS = 150  # for two passes of anti-entropy
+REPORTS = {
+    "DiskErrorCounted", "DriveNotOpened", "DriveSpaceChanged", "DriveTakenOut", "FaultMarksNotStored",
+    "PeerWatermarksUnusable", "ShardDamaged", "StateFileDamaged", "StateFileNotStored",
+}  # fmt: skip
+
+
+class Finding(enum.Enum):
+    """A deviation from the ideal, in the words of the documented table."""
+
+    WRONG_ANSWER = "wrong answer"
+    REQUEST_FAILED = "request fails"
+    PROCESS_ENDED = "process ends"
+    CRASHED_TASK = "internal error"
+    NO_START = "no start"
+    NOT_REPAIRED = "not repaired"
+    NOT_REPORTED = "not reported"
+    INDEX_REBUILT = "index rebuilt"
+    DRIVE_OUT = "drive out"
+    NOT_HIT = "not accessed"
+
+
+class Trial:
+    """Starts a restored specimen with a fault and cold caches, sends requests, scrubs it, and inspects its disks."""
+
+    def __init__(self, specimen: Specimen, target: Target) -> None:
+        self._specimen, self._store, self._target = specimen, specimen.store, target
+        self._findings: dict[Finding, str] = {}
+        specimen.restore(target.moment)
+        self._shards = {path: path.read_bytes() for path in specimen.drive.path.glob(SHARD_FILES)}
+
+    def run(self, fault: Fault) -> dict[Finding, str]:
+        """Returns the findings, each with its evidence."""
+        store, disk = self._store, self._target.disk(self._specimen)
+        defects = self._target.inject(self._specimen, fault)
+        disk.remount()
+        with self._observing(Finding.NO_START):
+            store.start()
+        if self._findings:
+            return self._findings
+        self._send_requests()
+        if fault in WRITE_FAULTS:
+            self._write_until_hit(defects)
+        with self._observing(Finding.NOT_REPAIRED):
+            store.wait_healthy()
+            store.scrub(self._specimen.drive)
+            store.wait_healthy()
+        with self._observing(Finding.REQUEST_FAILED):
+            self._specimen.read()
+        is_hit = any(defect.hits for defect in defects)
+        self._wait_for_index()
+        with self._observing(Finding.PROCESS_ENDED):
+            assert store.is_running()
+            store.stop()
+        store.kill()
+        self._read_log(is_hit=is_hit)
+        disk.remount()
+        with self._observing(Finding.NOT_REPAIRED):
+            self._inspect()
+        return self._findings
+
+    def _send_requests(self) -> None:
+        for step in self._specimen.read, self._specimen.write:
+            with self._observing(Finding.REQUEST_FAILED):
+                step()
+
+    def _write_until_hit(self, defects: list[Defect]) -> None:
+        """Ends a fault of writes once requests have been served under it. Nothing can be repaired before that."""
+        deadline = time.monotonic() + _WRITE_SECONDS
+        while not any(defect.hits for defect in defects) and time.monotonic() < deadline:
+            with self._observing(Finding.REQUEST_FAILED):
+                self._specimen.write()
+            time.sleep(1)
+        self._send_requests()
+        for defect in defects:
+            defect.kind = DefectKind.GONE
+
+    def _wait_for_index(self) -> None:
+        """Gives time to the repairs that the status does not show, which are anti-entropy and the count of totals."""
+        deadline, (drive, intact, *_) = time.monotonic() + _SCAN_SECONDS, self._store.disks
+        while not has_caught_up(drive.path, intact.path) and time.monotonic() < deadline:
+            time.sleep(3)
+
+    def _read_log(self, *, is_hit: bool) -> None:
+        lines = [line for line in self._store.log().splitlines() if line.startswith("{")]
+        events = {json.loads(line)["event"]: line for line in reversed(lines)}
+        for names, finding in (
+            (("GatewayReplaced",), Finding.PROCESS_ENDED),
+            (("bug",), Finding.CRASHED_TASK),
+            (("DriveTakenOut", "DriveNotOpened"), Finding.DRIVE_OUT),
+            (("IndexRenewed",), Finding.INDEX_REBUILT),
+        ):
+            for name in events.keys() & names:
+                self._findings[finding] = events[name]
+        if Finding.INDEX_REBUILT in self._findings:
+            self._findings.pop(Finding.DRIVE_OUT, None)
+        if not is_hit:
+            self._findings[Finding.NOT_HIT] = "no request has reached the sector"
+        elif REPORTS.isdisjoint(events):
+            self._findings[Finding.NOT_REPORTED] = f"the log has only {sorted(events)}"
+
+    def _inspect(self) -> None:
+        specimen, target = self._specimen, self._target
+        damage = [
+            *find_damage(target.disk(specimen)),
+            *compare_indexes(specimen.drive.path, self._store.disks[1].path),
+            *(f"{path} differs" for path, old in self._shards.items() if path.read_bytes() != old),
+        ]
+        assert not damage, damage
+        if not target.file.startswith((INDEX_FILE, "ballast")):
+            start = target.path(specimen).read_bytes()[:16]
+            assert start not in (b"", bytes(16), GARBAGE[:16]), f"{target.file} is still damaged"
+
+    @contextlib.contextmanager
+    def _observing(self, finding: Finding) -> Iterator[None]:
+        try:
+            yield
+        except WrongAnswerError as error:
+            self._findings.setdefault(Finding.WRONG_ANSWER, str(error))
+        except (AssertionError, AdminError, OSError, ValueError) as error:
+            self._findings.setdefault(finding, repr(error))

@@ -1,0 +1,106 @@
+"""Every way in which the store is known to fall short in the sweep, and why. All other cells must be flawless."""
+
+import attrs
+
+from tests.support.disks.sweep.targets import CORRUPTIONS, READ_FAULTS, WRITE_FAULTS, Fault, Target
+from tests.support.disks.sweep.trial import Finding
+
+
+@attrs.frozen
+class Deviation:
+    """A finding that the sweep must make in some cells."""
+
+    targets: str  # their names, separated by spaces
+    faults: tuple[Fault, ...]
+    finding: Finding
+    reason: str
+    uncertain: tuple[Finding, ...] = ()  # these depend on timing, and are not checked
+
+
+NEVER_WRITTEN = Deviation(
+    "drive/format.json drive/format.json.2 drive/opened drive/whereabouts.json drive/key-share drive/node-key "
+    "state/cluster.key state/root-credentials.json state/node.json state/authority.pem state/node.pem "
+    "state/node-key.pem",
+    WRITE_FAULTS,
+    Finding.NOT_HIT,
+    "Neither a start, nor requests, a scrub or a stop write the file, which the sweep verifies. It is written when it "
+    "is repaired, or when drives or secrets change. The sweep does not fail those writes.",
+)
+
+DEVIATIONS = (
+    Deviation(
+        "index/header index/head-root index/body-root index/shard-root index/ctl-root index/fence-root "
+        "log/header log/frame",
+        READ_FAULTS,
+        Finding.INDEX_REBUILT,
+        "The loss cannot be bounded, so the drive does not vote until the other drives have filled a new index. It "
+        "keeps and serves its shard files.",
+    ),
+    Deviation(
+        "index/header index/head-leaf index/body-leaf index/free-trunk log/header log/frame",
+        WRITE_FAULTS,
+        Finding.DRIVE_OUT,
+        "After a failed sync, the page cache no longer says what is on the disk. The drive leaves service, is "
+        "verified, and returns by itself when writes succeed again.",
+    ),
+    Deviation(
+        "shard/header shard/footer",
+        (Fault.WRITE_ERROR,),
+        Finding.DRIVE_OUT,
+        "A failed write of a shard file is treated in the same way. A lack of space only makes the drive `readonly`.",
+    ),
+    Deviation(
+        "log/last-frame",
+        (Fault.READ_ERROR,),
+        Finding.INDEX_REBUILT,
+        "The drive cannot tell whether the unreadable end of its log has held a commit.",
+    ),
+    Deviation(
+        "log/last-frame",
+        CORRUPTIONS,
+        Finding.NOT_REPORTED,
+        "After a crash, a damaged last commit looks like a torn write, unless a watermark has recorded it "
+        "([ADR 85](../adr/0085-shard-files-outlive-the-index.md)). The drive votes without that commit until "
+        "anti-entropy brings it back. A write that only a bare majority had stored can be lost in this way.",
+    ),
+    Deviation(
+        "index/free-leaf",
+        READ_FAULTS,
+        Finding.NOT_REPORTED,
+        "A free page holds nothing, and may consist of zeros. The scrub reports other damage, unless the page has "
+        "been reused by then, which repairs it.",
+        uncertain=(Finding.NOT_REPORTED, Finding.NOT_HIT),
+    ),
+    NEVER_WRITTEN,
+    Deviation(
+        "drive/ballast",
+        READ_FAULTS,
+        Finding.NOT_HIT,
+        "The file only reserves space. The file system knows that it was never written, and does not read it.",
+    ),
+)
+
+# The files that have no row, by the reason for that.
+NOT_SWEPT = {
+    "They have no content.": ("lock", "admin.sock", "import", "written-by-root"),
+    "They exist only beside the files of an imported MinIO.": ("import.json", "import-report.jsonl", "removal.json"),
+    "They are another name, or another copy, of a file in the table.": ("meta.db-log", "format.json.1"),
+    "The node never reads them.": ("damaged", "node-key.old", "former", "former-2"),
+    "It exists only for a moment, to test a disk that has failed already.": ("probe",),
+    "They belong to an index on another disk, which the sweep does not cover.": (
+        "owner.json", "meta.db-commit", "meta.db-layout", "meta.db.new",
+    ),
+    "Each start writes it anew. Another test starts a node that cannot write it.": ("endpoint.json",),
+    "They exist only during a rotation, a join, a fork or a move.": (
+        "key-share.next", "cluster.key.next", "authority.pem.next", "authority.pem.previous", "node-key.pem.next",
+        "admission", "fork.json", "moved-to", "moving-from",
+    ),
+    "They exist only in some stores, and have a copy in `state-mirror` like the files in the table.": (
+        "key-server", "clock-jump.json", "last-backup", "last-token", "minio-variables.json",
+    ),
+}  # fmt: skip
+
+
+def deviations_of(target: Target, fault: Fault) -> list[Deviation]:
+    """Returns what is expected of a cell."""
+    return [one for one in DEVIATIONS if target.name in one.targets.split() and fault in one.faults]

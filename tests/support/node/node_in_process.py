@@ -1,0 +1,93 @@
+"""A node on real directories that runs in the process of the test."""
+
+import contextlib
+import json
+from functools import partial
+from urllib.parse import urlencode
+
+import attrs
+import trio
+
+from cluster.node.startup import open_node
+from cluster.state.config import Config
+from tests.support.e2e.node import lose_directory
+from tests.support.node.admin_calls import call_admin
+from tests.support.objects.local_store import ThreadRuntime
+from tests.support.version_1 import add_pool
+from tests.support.waiting import until
+
+
+@attrs.define
+class Machine:
+    """A node with the directories d1, d2 …, and the operations of its admin socket."""
+
+    root: object
+    drives: int = 6
+    node: object = None
+
+    def directory(self, number):
+        return self.root / f"d{number}"
+
+    def pull(self, number, *, put_in=True):
+        """The disk dies, and an empty one comes in its place."""
+        lose_directory(self.directory(number))
+        if put_in:
+            self.directory(number).mkdir()
+
+    @contextlib.asynccontextmanager
+    async def running(self):
+        config = Config(
+            drives=(f"{self.root}/d{{1...{self.drives}}}",), state=str(self.root / "state"),
+            min_free_mib=0, min_free_ratio=0.0,
+        )  # fmt: skip
+        async with open_node(config, ThreadRuntime(), {}) as self.node:
+            # A new node lists its drives in the background, which changes the layout.
+            await until(lambda: self.node.layout.drives)
+            yield self
+
+    async def call(self, method, path, **arguments):
+        query = urlencode(arguments) if method == "GET" else ""
+        body = json.dumps(arguments).encode() if method == "POST" else b""
+        return await call_admin(self.node, method, f"{path}?{query}", body)
+
+    async def ask(self, path, **arguments):
+        status, content = await self.call("GET", path, **arguments)
+        assert status == 200, content
+        return content
+
+    async def tell(self, path, **arguments):
+        status, content = await self.call("POST", path, **arguments)
+        assert status == 200, content
+        return content
+
+    async def refusal(self, **arguments):
+        """What both calls about a replacement answer, and neither does."""
+        before = self.node.layout, list(self.node.slots.by_id)
+        status, content = await self.call("GET", "/drive/replace", **arguments)
+        assert await self.call("POST", "/drive/replace", **arguments) == (status, content)
+        assert (self.node.layout, list(self.node.slots.by_id)) == before
+        return status, content["error"]
+
+    async def add_set(self, profile=None):
+        """Forms a set of all free drives, as version 1.0 did."""
+        core = self.node.core
+        free = core.layout_drives.free_drives()
+        change = partial(add_pool, name="second", drives_of=free, profile=profile)
+        await core.agreement.propose(core.table, change)
+
+    async def wait_for_shards(self, bucket, key):
+        """Waits until an object has all its shards, because a PUT does not wait for a late drive."""
+        with trio.fail_after(60):
+            while True:
+                (part,) = (await self.ask("/object", bucket=bucket, key=key))["parts"]
+                if all(shard["state"] == "present" for shard in part["shards"]):
+                    return
+                await trio.sleep(0.05)
+
+    async def row(self, drive):
+        return next(row for row in await self.ask("/drives") if row["drive"] == drive)
+
+    async def wait_for_vote(self, drive):
+        with trio.fail_after(60):
+            while not (await self.row(drive))["votes"]:  # noqa: ASYNC110 - as the command does
+                await trio.sleep(0.05)

@@ -1,0 +1,46 @@
+"""Unpacks and runs the stores that earlier releases wrote."""
+
+import contextlib
+import shutil
+import tarfile
+
+from tests.support.checkout import ROOT
+from tests.support.tier.processes import run
+from tests.support.upgrade.sample_store import point_at_itself, sample_node
+
+FROZEN = ROOT / "tests/upgrade/frozen"
+
+
+def unpack_frozen_store(root, level):
+    with tarfile.open(FROZEN / f"level-{level}.tar.xz") as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        archive.extractall(root)
+    return sample_node(root)
+
+
+@contextlib.contextmanager
+def running_frozen_store(root, level, *, without_drive=None):
+    node = unpack_frozen_store(root, level)
+    if without_drive is not None:
+        shutil.rmtree(node.drive(without_drive))
+    try:
+        node.start()
+        run(node, "cluster", "promote", "--all", "--yes")  # the unpacked drives are copies
+        point_at_itself(node)
+        yield node
+    finally:
+        node.kill()
+
+
+def assert_unchanged(then, now, path=""):
+    """A later version may answer with more fields."""
+    if isinstance(then, dict):
+        for name, value in then.items():
+            assert name in now, f"{path}/{name}"
+            assert_unchanged(value, now[name], f"{path}/{name}")
+    elif isinstance(then, list):
+        assert len(now) == len(then), path
+        for number, pair in enumerate(zip(then, now, strict=True)):
+            assert_unchanged(*pair, f"{path}/{number}")
+    else:
+        assert now == then, path

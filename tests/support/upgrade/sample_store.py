@@ -1,0 +1,258 @@
+"""Makes a small store with one of everything, and describes what clients see of a store.
+
+Nothing in it expires. Large objects repeat a pattern, so that the drives compress well.
+"""
+
+import contextlib
+import hashlib
+import json
+import random
+from pathlib import Path
+from typing import Any
+
+import botocore.session
+from botocore.config import Config
+
+from cli.client import call_node
+from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
+from cluster.admin.api.remotes import AddRemote, RemoteSettings
+from cluster.state.durable_files import write_private
+from ext.notifications.api import AddTarget, ListTargets, TargetSettings
+from tests.support.e2e.commands import said
+from tests.support.e2e.node import NO_RESERVE, NodeProcess
+from tests.support.identity.clients import policy_of, trusting
+from tests.support.tier.processes import run
+from tests.support.waiting import block_until
+
+ROOT_KEYS, USER_KEYS = ("AKSAMPLE", "the-secret-of-root"), ("AKANN", "the-secret-of-ann")
+CONTENTS = "contents.json"  # the result of `describe_store` when the store was made
+NOWHERE = "http://127.0.0.1:1"
+_SETTINGS = ("versioning", "policy", "cors", "tagging", "encryption", "lifecycle_configuration", "website",
+             "notification_configuration", "replication", "logging", "acl")  # fmt: skip
+# The time is taken from the listing, because the header Last-Modified is never later than the server's clock.
+_HEADERS = ("content-", "cache-control", "etag", "x-amz-meta-", "x-amz-checksum-", "x-amz-object-lock-",
+            "x-amz-server-side-", "x-amz-storage-class", "x-amz-version-id")  # fmt: skip
+
+
+def sample_node(root: Path, *arguments: str) -> NodeProcess:
+    """Returns the node of the drives in `root`, which is not started."""
+    settings = NO_RESERVE | {"STORECTL_NODE_NAME": "sample", "STORECTL_S3_UPLOAD_DAYS": "0"}
+    drives = len(list(root.glob("drive?")))
+    return NodeProcess(root, drives, *ROOT_KEYS, arguments, settings, locations=())
+
+
+def connect_s3(node: NodeProcess, keys: tuple[str, str] = ROOT_KEYS):
+    """Returns a client that does not retry, for use in a `with` statement."""
+    client = botocore.session.get_session().create_client(
+        "s3", "us-east-1", endpoint_url=node.endpoint, aws_access_key_id=keys[0], aws_secret_access_key=keys[1],
+        config=Config(retries={"total_max_attempts": 1}),
+    )  # fmt: skip
+    return contextlib.closing(client)
+
+
+def point_at_itself(node: NodeProcess) -> None:
+    """Makes the node the remote of its own tier. Its port differs at every start."""
+    settings = RemoteSettings(url=node.endpoint, access_key=node.access_key)
+    call_node(node.state, AddRemote("itself", settings, node.secret_key, replace=True))
+
+
+def point_webhook_at(node: NodeProcess, url: str) -> None:
+    call_node(node.state, AddTarget("hook", TargetSettings(kind="webhook", url=url), replace=True))
+
+
+def pattern(size: int) -> bytes:
+    return (random.Random(size).randbytes(251) * (size // 251 + 1))[:size]
+
+
+def make_sample_store(root: Path) -> list[Path]:
+    """Makes the store in an empty directory, stops it, and returns its directories and CONTENTS."""
+    drives = [root / f"drive{number}" for number in (1, 2, 3, 4)]
+    for drive in drives:
+        drive.mkdir()
+    node = sample_node(root, "--erasure=3+1")
+    node.start()
+    try:
+        _add_identities(node)
+        with connect_s3(node) as s3:
+            _add_objects(node, s3)
+            _add_versions(s3)
+            _change_store(node)
+            _add_services(node, s3)
+        assert node.storectl("scrub", "window", "Sat,Sun 22:00-06:00").returncode == 0
+        (root / CONTENTS).write_text(json.dumps(describe_store(node), indent=1))
+    finally:
+        node.stop()
+    return [*drives, node.state, root / CONTENTS]
+
+
+def _policy(action: str, resource: str, **more: Any) -> str:
+    statement = {"Effect": "Allow", "Action": action, "Resource": f"arn:aws:s3:::{resource}"}
+    return json.dumps({"Version": "2012-10-17", "Statement": [statement | more]})
+
+
+def _add_identities(node: NodeProcess) -> None:
+    policy, secret = node.root / "policy.json", node.root / "secret"
+    policy.write_text(_policy("s3:GetObject", "plain/*"))
+    secret.write_text(USER_KEYS[1])
+    trust = node.root / "trust.json"
+    trust.write_text(policy_of(trusting("root:user/ann")))
+    for command in (
+        f"policy set readers {policy}",
+        "user add ann",
+        "group add staff --policy readers",
+        "group add-member staff ann",
+        f"key create ann --access-key {USER_KEYS[0]} --secret-file {secret}",
+        f"user password ann --password-file {secret}",
+        "account create sales",
+        "user add bob --account sales --policy readwrite",
+        f"role add auditor {trust} --account sales",
+        f"policy set own {policy} --inline role auditor",
+        "encryption-key create shop",
+    ):
+        run(node, *command.split())
+
+
+def _upload(s3, bucket: str, key: str, *sizes: int, complete: bool = True, **options: Any) -> None:
+    named = {"Bucket": bucket, "Key": key}
+    named["UploadId"] = s3.create_multipart_upload(**named, **options)["UploadId"]
+    parts = [
+        {"PartNumber": n, "ETag": s3.upload_part(**named, PartNumber=n, Body=pattern(size))["ETag"]}
+        for n, size in enumerate(sizes, 1)
+    ]
+    if complete:
+        s3.complete_multipart_upload(**named, MultipartUpload={"Parts": parts})
+
+
+def _add_objects(node: NodeProcess, s3) -> None:
+    for bucket in "plain", "shared":
+        s3.create_bucket(Bucket=bucket)
+    call_node(node.state, SetBucketQuota("plain", bytes=1 << 30))
+    call_node(node.state, SetBucketDedup("shared", enabled=True))
+    s3.put_bucket_policy(
+        Bucket="plain", Policy=_policy("s3:GetObject", "plain/inline", Principal="*")
+    )
+    rule = {"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}
+    s3.put_bucket_cors(Bucket="plain", CORSConfiguration={"CORSRules": [rule]})
+    s3.put_bucket_tagging(Bucket="plain", Tagging={"TagSet": [{"Key": "team", "Value": "a"}]})
+    s3.put_bucket_website(
+        Bucket="plain", WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}}
+    )
+    kms = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "shop"}
+    described = {"Metadata": {"colour": "red"}, "Tagging": "a=b", "CacheControl": "no-cache"}
+    for key, size, options in (
+        ("empty", 0, {}),
+        ("inline", 100, described | {"ContentType": "text/plain"}),
+        ("shards in the index", 10_000, {"ChecksumAlgorithm": "SHA256"}),
+        ("shard files/ä", 300_000, {}),
+        ("encrypted/inline", 101, {"ServerSideEncryption": "AES256"}),
+        ("encrypted/sharded", 70_000, kms),
+    ):
+        s3.put_object(Bucket="plain", Key=key, Body=pattern(size), **options)
+    _upload(s3, "plain", "multipart", 5 << 20, 1000)
+    _upload(s3, "plain", "encrypted/multipart", 5000, ServerSideEncryption="AES256")
+    _upload(s3, "plain", "unfinished", 20_000, complete=False)
+    for key in "first", "second":
+        s3.put_object(Bucket="shared", Key=key, Body=pattern(1_100_000))
+    assert said(node, "object", "inspect", "shared", "second")["parts"][0]["shared"]
+
+
+def _add_versions(s3) -> None:
+    s3.create_bucket(Bucket="versions")
+    s3.put_object(Bucket="versions", Key="many", Body=b"the null version")
+    s3.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+    for size in range(1, 20):  # more than a record holds
+        s3.put_object(Bucket="versions", Key="many", Body=pattern(size))
+    s3.put_object(Bucket="versions", Key="deleted", Body=pattern(5000))
+    s3.delete_object(Bucket="versions", Key="deleted")
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    retention = {
+        "ObjectLockMode": "COMPLIANCE",
+        "ObjectLockRetainUntilDate": "2120-01-01T00:00:00Z",
+    }
+    s3.put_object(Bucket="locked", Key="retained", Body=pattern(200), **retention)
+    s3.put_object(Bucket="locked", Key="held", Body=pattern(201), ObjectLockLegalHoldStatus="ON")
+
+
+def _change_store(node: NodeProcess) -> None:
+    """Recodes the objects, which then spread over several partitions, and replaces the master key."""
+    run(node, "layout", "code", "2+1", "--yes")
+    run(node, "layout", "apply", "--yes")
+
+    def is_spread() -> bool:
+        layout = said(node, "layout", "show")
+        (only,) = layout["sets"]
+        is_moving = layout["is_system_changing"] or only["moves"]
+        return not is_moving and len({one["drive"] for one in only["positions"]}) == node.drives
+
+    block_until(is_spread, 300)
+    passphrase = node.root / "passphrase"
+    write_private(passphrase, b"a passphrase for the sample")
+    backup = f"--backup={node.root / 'backup'}", f"--passphrase-file={passphrase}"
+    run(node, "cluster", "rotate", "master-key", "--yes", *backup)
+
+
+def _add_services(node: NodeProcess, s3) -> None:
+    """Adds a tiered object, a replicated one, and an event that waits for its target."""
+    for bucket in "tiered", "tier", "events", "source", "replicas":
+        s3.create_bucket(Bucket=bucket)
+    point_at_itself(node)
+    run(node, "tier", "add", "COLD", "--remote=itself", "--bucket=tier")
+    s3.put_object(Bucket="tiered", Key="cold", Body=pattern(200_000))
+    on, move = {"Status": "Enabled"}, {"Days": 0, "StorageClass": "COLD"}
+    rules = [on | {"ID": "all", "Filter": {}, "Transitions": [move]}]
+    s3.put_bucket_lifecycle_configuration(Bucket="tiered", LifecycleConfiguration={"Rules": rules})
+    run(node, "tier", "run", "tiered")
+    block_until(lambda: s3.head_object(Bucket="tiered", Key="cold").get("StorageClass") == "COLD")
+
+    for bucket in "source", "replicas":
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=on)
+    rule = on | {"Filter": {}, "DeleteMarkerReplication": on, "Priority": 1}
+    rule["Destination"] = {"Bucket": "arn:aws:s3:::replicas"}
+    replication = {"Role": "arn:storectl:remote:::itself", "Rules": [rule]}
+    s3.put_bucket_replication(Bucket="source", ReplicationConfiguration=replication)
+    s3.put_object(Bucket="source", Key="key", Body=pattern(300))
+    block_until(
+        lambda: s3.head_object(Bucket="source", Key="key")["ReplicationStatus"] == "COMPLETED"
+    )
+
+    point_webhook_at(node, NOWHERE)
+    queue = {"QueueArn": "arn:storectl:sqs::hook:webhook", "Events": ["s3:ObjectCreated:*"]}
+    s3.put_bucket_notification_configuration(
+        Bucket="events", NotificationConfiguration={"QueueConfigurations": [queue]}, SkipDestinationValidation=True
+    )  # fmt: skip
+    s3.put_object(Bucket="events", Key="pending", Body=b"")
+    block_until(lambda: call_node(node.state, ListTargets())[0].pending == 1)
+
+
+def describe_store(node: NodeProcess) -> dict[str, Any]:
+    """Returns the identities, and the settings, uploads and versions of all buckets, as JSON values."""
+    found = {
+        f"{noun} list": said(node, noun, "list")
+        for noun in ("account", "user", "group", "role", "policy", "encryption-key", "tier")
+    }
+    for tier in found["tier list"]:
+        tier["scrub"] = {"lost": tier["scrub"]["lost"]}  # the rest changes with every scrub
+    with connect_s3(node) as s3:
+        for bucket in (one["Name"] for one in s3.list_buckets()["Buckets"]):
+            found[bucket] = _describe_bucket(s3, bucket)
+    return json.loads(json.dumps(found, default=str))
+
+
+def _describe_bucket(s3, bucket: str) -> dict[str, Any]:
+    found = {}
+    for setting in _SETTINGS:
+        with contextlib.suppress(s3.exceptions.ClientError):  # the bucket does not have it
+            found[setting] = getattr(s3, f"get_bucket_{setting}")(Bucket=bucket)
+            del found[setting]["ResponseMetadata"]
+    listing = s3.list_object_versions(Bucket=bucket)
+    found["markers"] = listing.get("DeleteMarkers", [])
+    found["uploads"] = s3.list_multipart_uploads(Bucket=bucket).get("Uploads", [])
+    found["versions"] = listing.get("Versions", [])
+    for version in found["versions"]:
+        named = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
+        answer = s3.get_object(**named, ChecksumMode="ENABLED")
+        headers = answer["ResponseMetadata"]["HTTPHeaders"].items()
+        version["headers"] = {name: value for name, value in headers if name.startswith(_HEADERS)}
+        version["sha256"] = hashlib.sha256(answer["Body"].read()).hexdigest()
+        version["tags"] = s3.get_object_tagging(**named)["TagSet"]
+    return found
