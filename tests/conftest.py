@@ -11,8 +11,6 @@ from contextlib import suppress
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support.programs import in_mount_namespace
-
 # A busy machine is no fault of the code. Continuous integration tries the same examples each time.
 settings.register_profile(
     "steady",
@@ -25,7 +23,7 @@ settings.load_profile("steady")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 os.environ["XDG_STATE_HOME"] = os.devnull  # nodes leave no spare record in the home directory
 
-pytest.register_assert_rewrite("tests.support")
+pytest.register_assert_rewrite("tests.support")  # before any of its modules is imported
 pytest_plugins = ["tests.support.fixtures"]
 collect_ignore = ["disks"]  # they need root, and run only if they are named, as by `make disks`
 
@@ -97,6 +95,8 @@ def pytest_pyfunc_call(pyfuncitem):
     """Lets users other than root run the tests that mount file systems, each in a namespace of its own."""
     if os.geteuid() == 0 or not pyfuncitem.get_closest_marker("mounts"):
         return None
+    from tests.support.programs import in_mount_namespace
+
     directory = pyfuncitem.funcargs["tmp_path"] / "namespace"
     command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={directory}", pyfuncitem.nodeid]
     subprocess.run(
