@@ -1,1 +1,1 @@
-"""Extensions, which add features to a node. ext.loading lists the built-in ones; others have entry points."""
+"""The features above the S3 layer. Most are extensions, which ext.loading sets up; cli.serve connects the others."""

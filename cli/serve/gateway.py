@@ -15,7 +15,6 @@ from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
 from cli.serve.loop_lag import measure_loop_lag
 from cli.serve.machine import Machine, tune_garbage_collector
-from cli.serve.records.recorder import Recorder
 from cli.serve.shared_state import SharedState
 from cluster.admin.service import execute_in_storage
 from cluster.base.ids import NodeId
@@ -46,6 +45,7 @@ from cluster.transport.claims import CLAIMS, Claim
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials
 from ext.api import Extension, connect_consumers, connect_queries
+from ext.audit.recorder import Recorder
 
 _PEERS_SECONDS = 1.0  # how long to wait for peers before accepting clients
 _LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN before exiting
@@ -96,6 +96,7 @@ class _Gateway:
         self._extensions, self._events = extensions, connect_consumers(log, extensions.values())
         self._machine = Machine(self._emit, shared.boot_ns)
         self._recorder = Recorder(log, self._events, self._machine)
+        log.on_event = self._recorder.add_log_event
         self._channel = GatewayChannel(sockets[:SOCKETS_PER_GATEWAY], is_gateway=True)
         self._listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(sock))
@@ -126,6 +127,7 @@ class _Gateway:
         state, process, shared = self._update.node, self._update.process, self._shared
         config = _CONFIG.decode(process.config)
         transport = GatewayTransport(state.node, self._channel)
+        self._log.configure(config)
         self._recorder.configure(config)
         self._machine.clock_error_ms = process.clock_error_ms
         async with AsyncExitStack() as stack:
@@ -223,6 +225,7 @@ class _Gateway:
             self._front_end.stop()
         if update.process.reloads > before.reloads:
             config = _CONFIG.decode(update.process.config)
+            self._log.configure(config)
             self._recorder.configure(config)
             await self._front_end.configure(config)
         return replace(report, is_ready=False) if update.process.refusal else report

@@ -13,7 +13,7 @@ from cluster.state.directory import CREDENTIALS_FILE
 
 if TYPE_CHECKING:
     from cli.declared.steps import PlanStep
-    from cli.serve.minio_import.driver import VolumeImport
+    from cli.serve.minio_import import VolumeImport
     from ext.api import Extension
 
 ADMIN_PORT = 9900

@@ -16,10 +16,11 @@ import msgspec
 from structlog.processors import JSONRenderer, LogfmtRenderer, TimeStamper
 
 from cli.output.text import escaped
-from cli.serve.line_writer import LineWriter
 from cluster.admin.api.feed import LOG_LEVELS, LogLevel
 from cluster.admin.service import AdminCall
+from cluster.base.line_writer import LineWriter
 from cluster.base.supervision import TaskFailed
+from cluster.state.config import Config
 from s3.answered import Answered
 from s3.service import Failure
 
@@ -98,9 +99,10 @@ class Log:
         else:
             self.line(str(event))
 
-    def configure(self, *, as_json: bool, requests: str, level: LogLevel) -> None:
+    def configure(self, config: Config) -> None:
         """Changes the settings for the lines that follow."""
-        self._json, self._requests, self._least = as_json, requests, level
+        self._json = config.log_format == "json"
+        self._requests, self._least = config.log_requests, config.log_level
 
     def line(self, what: str, /, **facts: Any) -> None:
         """Writes one line. In the text format, a `trace` field follows on indented lines."""

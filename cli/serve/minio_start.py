@@ -17,7 +17,7 @@ from cli.declared.steps import PlanStep
 from cli.serve.directories import launch_in
 from cli.serve.launch import Planner
 from cli.serve.minio_directories import NewDirectories
-from cli.serve.minio_import.driver import VolumeImport
+from cli.serve.minio_import import VolumeImport
 from cli.serve.minio_removals import plan_removals
 from cli.serve.start import start_node
 from cluster.base.errors import ConfigError

@@ -16,9 +16,7 @@ from typing import TYPE_CHECKING
 import attrs
 import trio
 
-from cli.serve import admin_socket
-from cli.serve.diagnosis.operation import diagnosis_operation
-from cli.serve.front_end import FrontEnd, load_certificate
+from cli.serve.front_end import FrontEnd, client_limits, load_certificate
 from cli.serve.gateway_pool import GatewayPool, SupervisorClient
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.launch import Launch, describe_node
@@ -30,10 +28,9 @@ from cli.serve.machine import (
     tune_garbage_collector,
     waiting_tasks,
 )
-from cli.serve.records.recorder import Recorder
+from cli.serve.operations import node_operations
 from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.shared_state import SharedState
-from cli.serve.sharing import S3Port
 from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
 from cluster.admin.index_renewal import IndexRenewal
@@ -52,7 +49,11 @@ from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
 from cluster.state.late_writes import write_eventually
 from cluster.state.mirror import remove_mirrored, write_mirrored
+from ext.admin_api import admin_socket
 from ext.api import Extension, connect_consumers, connect_queries
+from ext.audit.recorder import Recorder
+from ext.doctor.operation import diagnosis_operation
+from ext.sharing import S3Port
 from s3.buckets.expirer import Expirer, ExpirySettings
 from s3.delegation import DelegatedS3
 from s3.http.certificate import Certificate
@@ -62,7 +63,7 @@ from s3.protocol.messages import Handler
 
 if TYPE_CHECKING:
     from cli.serve.declaration import DeclarationApplier
-    from cli.serve.web.site import AdminListener
+    from ext.admin_api.site import AdminListener
 
 _GREETING_SECONDS = 2.0  # the greeting waits this long for the status of the drives
 _STDOUT, _STDERR = 1, 2
@@ -122,13 +123,15 @@ class _Running:
         self._extensions, self._emit = extensions, connect_consumers(log, extensions.values())
         self._machine = Machine(self._emit, shared.boot_ns)
         self._recorder = Recorder(log, self._emit, self._machine)
+        log.on_event = self._recorder.add_log_event
+        self._log.configure(config)
         self._recorder.configure(config)
         stopping.callback(self._recorder.close)
         added = [operation for one in extensions.values() for operation in one.admin_operations]
         added.append(settings_operation(lambda: self._config))
         of_s3 = [operation for one in extensions.values() for operation in one.s3_operations]
         added.append(diagnosis_operation(lambda: self._config, all_actions(of_s3)))
-        self._operations = admin_socket.node_operations(added, self._find_s3_port, of_s3)
+        self._operations = node_operations(added, self._find_s3_port, of_s3)
         self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))
         self._starting = trio.CancelScope()
@@ -158,6 +161,7 @@ class _Running:
         async for _ in sighups:
             outcome = await trio.to_thread.run_sync(settings.reload, abandon_on_cancel=True)
             config = self._config = settings.current
+            self._log.configure(config)
             self._recorder.configure(config)
             for server in self._s3_servers:
                 await server.configure(config)
@@ -286,7 +290,7 @@ class _Running:
         self, front_end: FrontEnd, listeners: Sequence[trio.SocketListener], is_open: trio.Event
     ) -> None:
         """Serves the S3 port until `is_open` is set, and then the requests that have waited for that."""
-        from cli.serve.minio_import.held_requests import HeldRequests  # noqa: PLC0415 - other nodes need not load it
+        from ext.minio.volume_import.held_requests import HeldRequests  # noqa: PLC0415 - other nodes need not load it
 
         config = self._config
         limits = attrs.evolve(front_end.server_settings(config), stop_seconds=math.inf)
@@ -338,7 +342,7 @@ class _Running:
         address = self._config.admin_address
         if address is None:
             return None
-        from cli.serve.web.site import AdminListener  # noqa: PLC0415 - other nodes need not load it
+        from ext.admin_api.site import AdminListener  # noqa: PLC0415 - other nodes need not load it
 
         listeners = await _open_port(address, "admin.listen")
         self._admin_listener = AdminListener(
@@ -346,7 +350,8 @@ class _Running:
             s3,
             self._config,
             certificate=self._certificate,
-            machine=self._machine,
+            limits=lambda config: client_limits(config, config.admin_max_connections),
+            now=self._machine.now,
             extensions=self._extensions.values(),
         )
         await nursery.start(self._admin_listener.serve, listeners)
@@ -435,7 +440,7 @@ def _import_optional_parts(config: Config) -> None:
     if config.apply_file:
         importlib.import_module("cli.serve.declaration")
     if config.admin_listen:
-        importlib.import_module("cli.serve.web.site")
+        importlib.import_module("ext.admin_api.site")
 
 
 async def _open_port(address: tuple[str, int], setting: str) -> Sequence[trio.SocketListener]:

@@ -4,8 +4,8 @@ import mmap
 
 import attrs
 
-from cli.serve.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.serve.machine import boot_time_ns
+from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
 from cluster.base.errors import ConfigError
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.objects.write_counts import COUNTER_BYTES

@@ -28,7 +28,6 @@ from cli.serve.machine import (
 )
 from cli.serve.node import serve
 from cli.serve.permissions import become_owner, check_user, protect_secrets
-from cli.serve.records.targets import check_audit_settings
 from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.standard_streams import reserve_standard_streams
@@ -49,6 +48,7 @@ from cluster.state.durable_files import is_disk_error
 from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import read_private, read_root_key_pair, root_key_files
 from ext.api import Extension
+from ext.audit.targets import check_audit_settings
 from ext.loading import load_extensions
 from ext.minio.environment import MinioVariablesIgnored, root_key_variables, translate_variables
 from ext.minio.launch.restrictions import refuse_restrictions

@@ -7,7 +7,7 @@ from collections import defaultdict
 
 import attrs
 
-from cli.serve.capacity import fitting_workers, memory_bytes, usable_cores
+from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
 from tests.bench.core import DRIVES, KIB, MIB, coded
 from tests.bench.minio import fresh_minio
 from tests.bench.paired import format_figure

@@ -1,6 +1,6 @@
 """The text of the guide to hardware, with the figures that `storectl doctor` uses."""
 
-from cli.serve.diagnosis import hardware as figures
+from ext.doctor import hardware as figures
 
 _ROWS = 10_000_000 * 12
 _CACHE_GB = _ROWS * figures.CACHE_BYTES_PER_ROW / 1e9

@@ -26,13 +26,13 @@ from cli.migrate.volume.opening import open_volume
 from cli.migrate.volume.survey import survey_volume
 from cli.output.console import paragraph
 from cli.output.text import format_size, plural
-from cli.serve.minio_import.activity import read_activity, require_stopped
-from cli.serve.minio_import.record import REPORT_FILE, ImportRecord, read_import_record
 from cluster.admin.api.status import GetClusterStatus
 from cluster.base.errors import ConfigError
 from cluster.state.directory import HIDDEN_HOME
 from cluster.state.durable_files import sync_directory, write_private
 from ext.minio.launch.volumes import MINIO_DIRECTORY, has_minio_files
+from ext.minio.volume_import.activity import read_activity, require_stopped
+from ext.minio.volume_import.record import REPORT_FILE, ImportRecord, read_import_record
 from s3.remote import RemoteError
 
 _PLAN_FILE = f"{HIDDEN_HOME}/removal.json"

@@ -30,8 +30,10 @@ from cli.migrate.volume.opening import open_volume
 from cli.migrate.volume.source import VolumeSource
 from cli.migrate.volume.survey import VolumeSurvey, survey_volume
 from cli.output.text import format_size, plural
-from cli.serve.minio_import.activity import read_activity, require_stopped, require_unused
-from cli.serve.minio_import.messages import (
+from cluster.base.errors import ConfigError
+from cluster.state.directory import HIDDEN_HOME
+from ext.minio.volume_import.activity import read_activity, require_stopped, require_unused
+from ext.minio.volume_import.messages import (
     ImportJob,
     ImportRefusal,
     MinioImported,
@@ -39,14 +41,12 @@ from cli.serve.minio_import.messages import (
     MinioImportProgress,
     WorkerMessage,
 )
-from cli.serve.minio_import.record import (
+from ext.minio.volume_import.record import (
     REPORT_FILE,
     ImportRecord,
     spread_import_record,
     write_import_record,
 )
-from cluster.base.errors import ConfigError
-from cluster.state.directory import HIDDEN_HOME
 
 _PROGRESS_SECONDS = 0.5
 _OVERHEAD_BYTES = 2048  # an estimate for a version on each drive: its rows, and the rest of a block

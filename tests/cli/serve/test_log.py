@@ -10,10 +10,10 @@ import threading
 import pytest
 from hypothesis import example, given, strategies as st
 
-from cli.serve.line_writer import LineWriter
 from cli.serve.log import Log
+from cluster.base.line_writer import LineWriter
 from s3.service import Failure
-from tests.cli.serve.answered_requests import answered
+from tests.support.s3.answered_requests import answered
 
 FORGED = 'k\n2026-01-01T00:00:00.000+00:00 listening endpoint=evil status=200 "x" \x1b[2J\u2028\x85'
 

@@ -8,7 +8,7 @@ from typing import get_type_hints
 import msgspec
 import pytest
 
-from cli.serve.admin_socket import AdminHandler, node_operations
+from cli.serve.operations import node_operations
 from cluster.admin.api.base import AdminError, AdminRequest, AdminResponse
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.iam import CompareSecret
@@ -17,6 +17,7 @@ from cluster.admin.encoding import decode_admin_request
 from cluster.admin.service import AdminOperation, AdminService
 from cluster.base.errors import ConfigError, OutcomeUnknownError, QuorumError
 from cluster.node.gateways.group import GatewayGroup
+from ext.admin_api.admin_socket import AdminHandler
 from s3.protocol.messages import BodyError, Headers, RequestHead
 from tests.support.access.world import over_drives
 from tests.support.node.admin_calls import OPERATIONS, call_admin

@@ -6,12 +6,12 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cli.client import send_request
-from cli.serve.diagnosis.policies import check_policies
 from cluster.access.records import NO_DETAILS, User
 from cluster.access.roles import BoundTrust
 from cluster.admin.api import iam, inline_policies, roles, sessions
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.sharing import ValidatePolicy
+from ext.doctor.policies import check_policies
 from s3.buckets.settings import BucketSettings, encode_settings
 from tests.support.access.world import over_drives
 from tests.support.identity.clients import ROLE, allowing, aws_client, policy_of, trusting

@@ -8,10 +8,10 @@ import trio
 from starlette.responses import Response
 from starlette.routing import Route
 
-from cli.serve.web.application import build_application, head_of, read_limited_body
-from cli.serve.web.connection import CONNECTION
-from cli.serve.web.server import WebServer
 from cluster.base.listening import bound_port, open_listeners
+from ext.admin_api.application import build_application, head_of, read_limited_body
+from ext.admin_api.connection import CONNECTION
+from ext.admin_api.server import WebServer
 from s3.http.proxies import TrustedProxies
 from s3.http.server import ServerSettings
 from tests.support.waiting import until

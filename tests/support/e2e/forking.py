@@ -27,7 +27,7 @@ _LOADED_ON_DEMAND = (
     "cli.migrate.run",
     "cli.remote",
     "cli.serve.start",
-    "cli.serve.web.site",
+    "ext.admin_api.site",
     "rich.console",
     "rich.progress",
     "rich.table",

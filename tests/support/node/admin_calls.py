@@ -2,8 +2,9 @@
 
 import json
 
-from cli.serve.admin_socket import AdminHandler, node_operations
+from cli.serve.operations import node_operations
 from cluster.admin.service import AdminService
+from ext.admin_api.admin_socket import AdminHandler
 from s3.protocol.messages import Headers, RequestHead
 from tests.support.s3.client import Raw
 

@@ -7,16 +7,16 @@ import threading
 import msgspec.inspect
 import pytest
 
-from cli.serve.admin_socket import node_operations
-from cli.serve.records.audit import (
+from cli.serve.operations import node_operations
+from cluster.base.errors import ConfigError
+from cluster.state.config import Config
+from ext.audit.log import (
     AuditQueue,
     AuditRecordsLost,
     AuditTargetFails,
     AuditTargetWorks,
 )
-from cli.serve.records.targets import AuditFile, AuditWebhook, check_audit_settings
-from cluster.base.errors import ConfigError
-from cluster.state.config import Config
+from ext.audit.targets import AuditFile, AuditWebhook, check_audit_settings
 from tests.support.cli.audit_collector import running_collector, wait_until
 
 

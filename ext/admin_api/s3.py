@@ -11,9 +11,9 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import Receive, Scope, Send
 
-from cli.serve.web.application import json_response
 from cluster.admin.api.base import API_PREFIX, AdminError
 from cluster.base.errors import ClusterError
+from ext.admin_api.application import json_response
 from ext.site import AdminSite, WebCaller
 from s3.archive import Archive
 from s3.browsers.inert import download_headers

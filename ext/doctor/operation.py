@@ -9,16 +9,6 @@ from typing import get_args
 import trio
 from msgspec.structs import replace
 
-from cli.serve.diagnosis.disks import examine_disks
-from cli.serve.diagnosis.machine import (
-    check_certificates,
-    check_limits,
-    describe_system,
-    inspect_drive_directory,
-)
-from cli.serve.diagnosis.mounts import InspectedDrive, check_mounts, parse_mounts
-from cli.serve.diagnosis.policies import check_policies
-from cli.serve.records.audit import CheckAuditLog
 from cluster.admin.api.diagnosis import CheckName, CheckResult, Diagnosis, GetDiagnosis, NodeSystem
 from cluster.admin.api.status import ClusterStatus
 from cluster.admin.handlers.status import describe_cluster
@@ -31,6 +21,16 @@ from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import Node
 from cluster.state.config import Config, expand_drives
+from ext.audit.log import CheckAuditLog
+from ext.doctor.disks import examine_disks
+from ext.doctor.machine import (
+    check_certificates,
+    check_limits,
+    describe_system,
+    inspect_drive_directory,
+)
+from ext.doctor.mounts import InspectedDrive, check_mounts, parse_mounts
+from ext.doctor.policies import check_policies
 from ext.site import admin_actions
 
 _DISK_SECONDS = 2.0

@@ -4,7 +4,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from cli.serve.minio_import.record import ImportRecord
+from ext.minio.volume_import.record import ImportRecord
 
 
 class ImportJob(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,15 +7,15 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from cli.serve.web.application import head_of, json_response, read_limited_body
-from cli.serve.web.audit import audit_of
-from cli.serve.web.authentication import WebAuthenticator
-from cli.serve.web.cookies import require_same_origin
 from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError
 from cluster.admin.api.callers import CallerInfo, EndSession, GetCaller, StartSession
 from cluster.admin.api.sessions import ChangeOwnPassword
 from cluster.admin.encoding import decode_http_request
 from cluster.admin.service import AdminService, supervise_operation
+from ext.admin_api.application import head_of, json_response, read_limited_body
+from ext.admin_api.audit import audit_of
+from ext.admin_api.authentication import WebAuthenticator
+from ext.admin_api.cookies import require_same_origin
 from ext.identity.attempts import SignInAttempts
 from ext.identity.credentials import NodeCredential
 from ext.identity.ldap.sessions import LdapSessions

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import trio
 
-from cli.serve.capacity import memory_bytes
-from cli.serve.diagnosis.hardware import DriveHardware, check_hardware
-from cli.serve.diagnosis.machine import inspect_drive_directory
-from cli.serve.diagnosis.mounts import Mount, check_mounts, find_mount, parse_mounts
 from cluster.admin.api.diagnosis import CheckResult
+from cluster.base.capacity import memory_bytes
 from cluster.engine.local.block_devices import is_rotational
 from cluster.engine.local.drive import LocalDrive
 from cluster.healing.rebalance.inventory import Inventory, take_inventory
 from cluster.layout.document import DriveRef
 from cluster.node.running import Node
+from ext.doctor.hardware import DriveHardware, check_hardware
+from ext.doctor.machine import inspect_drive_directory
+from ext.doctor.mounts import Mount, check_mounts, find_mount, parse_mounts
 
 _SECONDS = 1.5  # the node that was asked waits five seconds for all checks
 

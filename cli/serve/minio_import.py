@@ -13,20 +13,6 @@ import trio
 
 from cli.declared.steps import PlanStep
 from cli.output.text import format_size
-from cli.serve import admin_socket
-from cli.serve.minio_import.activity import read_activity
-from cli.serve.minio_import.messages import (
-    ImportJob,
-    ImportRefusal,
-    MinioImportProgress,
-    WorkerMessage,
-)
-from cli.serve.minio_import.record import (
-    ImportRecord,
-    lineage_of,
-    read_import_record,
-    spread_import_record,
-)
 from cli.serve.supervisor import describe_exit
 from cluster.admin.api.base import AdminError
 from cluster.admin.service import AdminService
@@ -38,7 +24,21 @@ from cluster.drives.shared_space import divide_shared_space
 from cluster.node.running import RETRY_SECONDS, Node
 from cluster.state.config import Config
 from cluster.state.directory import SOCKET
+from ext.admin_api import admin_socket
 from ext.minio.launch.volumes import has_minio_files
+from ext.minio.volume_import.activity import read_activity
+from ext.minio.volume_import.messages import (
+    ImportJob,
+    ImportRefusal,
+    MinioImportProgress,
+    WorkerMessage,
+)
+from ext.minio.volume_import.record import (
+    ImportRecord,
+    lineage_of,
+    read_import_record,
+    spread_import_record,
+)
 from s3.delegation import DelegatedS3
 from s3.http.server import HttpServer, ServerSettings
 from storectl.__main__ import STORECTL_COMMAND

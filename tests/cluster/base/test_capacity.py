@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from cli.serve.capacity import fitting_workers, memory_bytes, usable_cores
+from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
 
 SERVICE = "system.slice/storectl.service"
 OLD = "5:memory:/docker/abc\n4:cpu,cpuacct:/docker/abc\n1:name=systemd:/\n"

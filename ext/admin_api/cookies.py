@@ -6,9 +6,9 @@ SameSite alone is not enough. The S3 port of the same host is the same site, and
 from starlette.requests import Request
 from starlette.responses import Response
 
-from cli.serve.web.application import head_of
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.callers import CONSOLE_HEADER
+from ext.admin_api.application import head_of
 
 
 class SessionCookie:

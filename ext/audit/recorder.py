@@ -6,10 +6,6 @@ Without an audit log, and while nobody watches, a request costs one reading of t
 from datetime import UTC, datetime
 from typing import Any
 
-from cli.serve.log import Log
-from cli.serve.records.activity import ActivityCounter, CountActivity
-from cli.serve.records.audit import AuditLog, CheckAuditLog
-from cli.serve.records.feed import FindRecords, RecentRecords
 from cluster.admin.api.feed import (
     AdminRecord,
     GetActivity,
@@ -21,9 +17,13 @@ from cluster.admin.api.feed import (
 from cluster.admin.service import AdminCall
 from cluster.base.events import EventBus
 from cluster.base.runtime import Runtime
+from cluster.base.supervision import Emit
 from cluster.layout.names import name_of
 from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
+from ext.audit.activity import ActivityCounter, CountActivity
+from ext.audit.feed import FindRecords, RecentRecords
+from ext.audit.log import AuditLog, CheckAuditLog
 from s3.answered import Answered
 from s3.protocol.router import HEALTH
 
@@ -34,23 +34,18 @@ _POLLS = frozenset({GetFeed.action(), GetActivity.action()})  # a reader need no
 class Recorder:
     """The audit log and the feed of one process. Call `close` at its end."""
 
-    def __init__(self, log: Log, events: EventBus, runtime: Runtime) -> None:
-        self._log, self._runtime = log, runtime
+    def __init__(self, log: Emit, events: EventBus, runtime: Runtime) -> None:
+        """`log` gets the events of the audit log itself, and must be thread-safe."""
+        self._runtime = runtime
         self._node_name = ""
-        self._audit = AuditLog(log)
+        self._audit = AuditLog(log, self._now)
         self.recent, self.activity = RecentRecords(), ActivityCounter()
         events.subscribe(Answered, self._on_request)
         events.subscribe(AdminCall, self._on_admin_call)
-        log.on_event = self._on_log_event
 
     def configure(self, config: Config) -> None:
-        """Applies the settings of the log and the audit log."""
+        """Applies the settings of the audit log."""
         self._node_name = self._node_name or config.node_name
-        self._log.configure(
-            as_json=config.log_format == "json",
-            requests=config.log_requests,
-            level=config.log_level,
-        )
         self._audit.configure(config, self._node_name)
 
     def answer_queries(self, core: Coordinator) -> None:
@@ -59,6 +54,13 @@ class Recorder:
         core.queries.register(FindRecords, self.recent.find)
         core.queries.register(CountActivity, self.activity.count)
         core.queries.register(CheckAuditLog, lambda _: self._audit.list_problems())
+
+    def add_log_event(self, level: LogLevel, event: str, fields: dict[str, Any]) -> None:
+        """Adds a line of the log to the feed. It may be called from any thread."""
+        record = LogRecord(
+            time=self._now(), node_name=self._node_name, level=level, event=event, fields=fields
+        )
+        self.recent.add("log", record, self._runtime.steady_ms())
 
     def close(self) -> None:
         """Flushes the audit log, waiting only briefly for a target that is slow."""
@@ -100,12 +102,6 @@ class Recorder:
             self.recent.add("admin", record, self._runtime.steady_ms())
         elif event.action not in _POLLS:
             self.recent.add("admin-read", record, self._runtime.steady_ms())
-
-    def _on_log_event(self, level: LogLevel, event: str, fields: dict[str, Any]) -> None:
-        record = LogRecord(
-            time=self._now(), node_name=self._node_name, level=level, event=event, fields=fields
-        )
-        self.recent.add("log", record, self._runtime.steady_ms())
 
     def _now(self) -> datetime:
         return datetime.fromtimestamp(self._runtime.wall_ms() / 1000, UTC)

@@ -6,15 +6,15 @@ from pathlib import Path, PurePath
 import pytest
 from msgspec.structs import replace
 
-from cli.serve.diagnosis.hardware import DriveHardware, check_hardware
-from cli.serve.diagnosis.machine import check_certificates, check_limits, describe_system
-from cli.serve.diagnosis.mounts import InspectedDrive, check_mounts, parse_mounts
-from cli.serve.diagnosis.operation import compare_systems
 from cluster.base.ids import ClusterId
 from cluster.state.backup import Backup, note_backup
 from cluster.state.config import Config
 from cluster.state.directory import StateDirectory
 from cluster.transport.tls.identity import make_authority
+from ext.doctor.hardware import DriveHardware, check_hardware
+from ext.doctor.machine import check_certificates, check_limits, describe_system
+from ext.doctor.mounts import InspectedDrive, check_mounts, parse_mounts
+from ext.doctor.operation import compare_systems
 from tests.support.certificates import make_files
 
 MOUNTS = parse_mounts(

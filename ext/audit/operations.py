@@ -2,12 +2,12 @@
 
 from msgspec.structs import replace
 
-from cli.serve.records.activity import CountActivity, merge_shares
-from cli.serve.records.feed import FindRecords, FoundRecords, keep_newest
 from cluster.admin.api import feed as api
 from cluster.admin.cursors import format_cursor, parse_cursor
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.layout.names import name_of
+from ext.audit.activity import CountActivity, merge_shares
+from ext.audit.feed import FindRecords, FoundRecords, keep_newest
 
 
 async def _read_feed(context: AdminContext, request: api.GetFeed) -> api.FeedPage:

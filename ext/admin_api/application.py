@@ -12,11 +12,11 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from cli.serve.web.connection import CONNECTION, WebConnection
 from cluster.admin.api.base import AdminError
 from cluster.admin.encoding import MAX_REQUEST_BYTES, encode_admin_response
 from cluster.admin.service import admin_status_of
 from cluster.base.errors import ClusterError
+from ext.admin_api.connection import CONNECTION, WebConnection
 from s3.http.guard import HeadError
 from s3.protocol.messages import Headers, RequestHead
 

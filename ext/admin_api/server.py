@@ -7,8 +7,8 @@ import hypercorn
 import trio
 from starlette.types import ASGIApp
 
-from cli.serve.web.connection import WebConnection
 from cluster.base.supervision import Emit, keep_running, run_isolated
+from ext.admin_api.connection import WebConnection
 from s3.http.certificate import Certificate
 from s3.http.guard import MAX_HEAD_BYTES
 from s3.http.server import ServerSettings

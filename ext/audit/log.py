@@ -6,17 +6,16 @@ twice. Records that do not fit into the buffer are dropped and counted. The targ
 
 import threading
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import datetime
 
 import msgspec
 
-from cli.serve.machine import system_ms
-from cli.serve.records.targets import AuditTarget, BatchRefusedError, configured_targets
 from cluster.admin.api.feed import AdminRecord, RequestRecord
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import Emit
 from cluster.node.queries import ProcessQuery
 from cluster.state.config import Config
+from ext.audit.targets import AuditTarget, BatchRefusedError, configured_targets
 
 AUDIT_RECORDS = CounterMeter(
     "audit_records_total", "Audit records that were delivered, or lost.", "target", "result"
@@ -190,10 +189,10 @@ class AuditQueue:
 
 
 class AuditLog:
-    """The queues of the configured targets. `emit` must be thread-safe."""
+    """The queues of the configured targets. `emit` and `now` must be thread-safe."""
 
-    def __init__(self, emit: Emit) -> None:
-        self._emit, self._node_name = emit, ""
+    def __init__(self, emit: Emit, now: Callable[[], datetime]) -> None:
+        self._emit, self._now, self._node_name = emit, now, ""
         self._queues: dict[str, AuditQueue] = {}
         self.is_on = False
 
@@ -241,7 +240,7 @@ class AuditLog:
             queue.join(_CLOSE_SECONDS / len(self._queues))
 
     def _loss_line(self, records: int) -> bytes:
-        time = datetime.fromtimestamp(system_ms() / 1000, UTC)
+        time = self._now()
         fields = {"kind": "lost", "time": time, "node_name": self._node_name, "records": records}
         return msgspec.json.encode(fields) + b"\n"
 

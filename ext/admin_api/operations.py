@@ -9,10 +9,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from cli.serve.web.application import json_response, read_limited_body
-from cli.serve.web.audit import audit_of
 from cluster.admin.api.base import API_PREFIX, AdminError, AdminRequest
 from cluster.admin.encoding import decode_http_request
+from ext.admin_api.application import json_response, read_limited_body
+from ext.admin_api.audit import audit_of
 from ext.site import AdminSite, WebCaller
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD
 

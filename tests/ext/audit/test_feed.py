@@ -5,15 +5,15 @@ import os
 import pytest
 
 from cli.serve.log import Log
-from cli.serve.records.activity import CountActivity, merge_shares
-from cli.serve.records.feed import WATCH_MS, FindRecords
-from cli.serve.records.recorder import Recorder
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.feed import GetFeed
 from cluster.admin.service import AdminCall
 from cluster.membership.monitor import PeerChanged
 from ext.api import connect_consumers
-from tests.cli.serve.answered_requests import answered
+from ext.audit.activity import CountActivity, merge_shares
+from ext.audit.feed import WATCH_MS, FindRecords
+from ext.audit.recorder import Recorder
+from tests.support.s3.answered_requests import answered
 
 
 class Process:
@@ -24,6 +24,7 @@ class Process:
         self.log = Log(as_json=True, requests="none", fd=sink)
         self.emit = connect_consumers(self.log, ())
         self.recorder = Recorder(self.log, self.emit, self)
+        self.log.on_event = self.recorder.add_log_event
 
     def steady_ms(self):
         return self.ms

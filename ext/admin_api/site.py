@@ -1,25 +1,23 @@
 """Assembles the routes of a node's admin listener, and serves them."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute
 
-from cli.serve.front_end import client_limits
-from cli.serve.machine import Machine
-from cli.serve.web.application import build_application
-from cli.serve.web.audit import publishing_calls
-from cli.serve.web.authentication import WebAuthenticator
-from cli.serve.web.openapi import openapi_route
-from cli.serve.web.operations import operation_routes
-from cli.serve.web.s3 import s3_routes
-from cli.serve.web.server import WebServer
-from cli.serve.web.sessions import SESSION_REQUESTS, SessionRoutes
 from cluster.admin.service import AdminService
 from cluster.base.listening import is_loopback_host
 from cluster.state.config import Config
+from ext.admin_api.application import build_application
+from ext.admin_api.audit import publishing_calls
+from ext.admin_api.authentication import WebAuthenticator
+from ext.admin_api.openapi import openapi_route
+from ext.admin_api.operations import operation_routes
+from ext.admin_api.s3 import s3_routes
+from ext.admin_api.server import WebServer
+from ext.admin_api.sessions import SESSION_REQUESTS, SessionRoutes
 from ext.api import Extension
 from s3.delegation import DelegatedS3
 from s3.http.certificate import Certificate
@@ -45,12 +43,13 @@ class AdminListener:
         config: Config,
         *,
         certificate: Certificate | None,
-        machine: Machine,
+        limits: Callable[[Config], ServerSettings],
+        now: Callable[[], float],
         extensions: Iterable[Extension],
     ) -> None:
         self.node, self.service, self.emit = service.node, service, service.emit
-        self.s3, self.config = s3, config
-        self._authenticator = WebAuthenticator(service, machine.now)
+        self.s3, self.config, self._limits = s3, config, limits
+        self._authenticator = WebAuthenticator(service, now)
         self.authenticate = self._authenticator.authenticate
         routes: list[BaseRoute] = [
             *operation_routes(self),
@@ -60,7 +59,7 @@ class AdminListener:
         ]
         routes += [route for one in extensions if one.routes for route in one.routes(self)]
         application = publishing_calls(build_application(routes), self.emit)
-        self._server = WebServer(application, _limits(config), certificate, self.emit)
+        self._server = WebServer(application, limits(config), certificate, self.emit)
         self.serve, self.stop = self._server.serve, self._server.stop
         assert config.admin_address is not None
         is_local = is_loopback_host(config.admin_address[0])
@@ -70,12 +69,8 @@ class AdminListener:
     def configure(self, config: Config) -> None:
         """Applies the reloadable settings."""
         self.config = config
-        self._server.configure(_limits(config))
+        self._server.configure(self._limits(config))
 
     def set_session_cookie(self, response: Response, request: Request, bearer: str) -> None:
         """See AdminSite."""
         self._authenticator.cookie.write(response, request, bearer)
-
-
-def _limits(config: Config) -> ServerSettings:
-    return client_limits(config, config.admin_max_connections)

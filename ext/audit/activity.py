@@ -5,9 +5,9 @@ from collections.abc import Iterable
 
 import msgspec
 
-from cli.serve.records.feed import WATCH_MS
 from cluster.admin.api.feed import ActiveShare, RequestRecord
 from cluster.node.queries import ProcessQuery
+from ext.audit.feed import WATCH_MS
 
 _WINDOW_SECONDS = 10
 _MAX_NAMES = 1000  # clients, and buckets, in one second

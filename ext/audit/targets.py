@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import urlsplit
 
-from cli.serve.line_writer import end_of_piece
 from cluster.base.errors import ConfigError
+from cluster.base.line_writer import end_of_piece
 from cluster.state.config import Config
 from cluster.state.durable_files import is_disk_error
 

@@ -5,13 +5,13 @@ from functools import partial
 
 from starlette.requests import Request
 
-from cli.serve.web.application import head_of
-from cli.serve.web.audit import audit_of
-from cli.serve.web.connection import CONNECTION
-from cli.serve.web.cookies import SessionCookie
 from cluster.admin.api.base import AdminError
 from cluster.admin.service import AdminService
 from cluster.base.errors import OverloadedError, UnavailableError
+from ext.admin_api.application import head_of
+from ext.admin_api.audit import audit_of
+from ext.admin_api.connection import CONNECTION
+from ext.admin_api.cookies import SessionCookie
 from ext.identity.authenticator import Authenticator
 from ext.identity.callers import describe_caller
 from ext.identity.credentials import NodeCredential

@@ -5,12 +5,12 @@ import json
 import pytest
 import trio.testing
 
-from cli.serve.sharing import no_s3_port, public_origin, sharing_operations
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.sharing import ValidatePolicy
 from cluster.admin.service import AdminContext, OperationTable
 from cluster.base.errors import ConfigError
 from cluster.state.config import Config
+from ext.sharing import no_s3_port, public_origin, sharing_operations
 from s3.operations import all_actions
 
 
