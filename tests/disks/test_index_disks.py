@@ -16,8 +16,8 @@ from tests.support.disks.bucket import BUCKET, hashed_keys
 from tests.support.disks.disk import KIB, MIB
 from tests.support.disks.model import DefectKind
 from tests.support.disks.store import Shape, running_store
+from tests.support.e2e.client import client_of
 from tests.support.e2e.commands import said
-from tests.support.e2e.fresh_client import client_of
 from tests.support.waiting import block_until
 
 SIZES = 100, 30 * KIB, 600 * KIB  # inline, with shards in the index, and with files

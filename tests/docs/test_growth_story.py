@@ -18,8 +18,8 @@ from tests.docs.tutorials import SECONDS, move, settings
 from tests.support.checkout import ROOT
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
-from tests.support.e2e.commands import wait_for
 from tests.support.e2e.retries import body
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long]
 KEYS = "tutorial", "only-for-this-tutorial"
@@ -45,7 +45,7 @@ class Terminal:
             said = self._output.read_bytes()[start:].decode()
             return re.fullmatch(r"(.*)exit status (\d+)\.\n", said, re.DOTALL)
 
-        wait_for(find_end, SECONDS)
+        block_until(find_end, SECONDS)
         said, status = find_end().groups()
         assert may_fail or status == "0", f"{command}\n{said}"
         return said
@@ -109,15 +109,15 @@ def check_promise(terminal, load, promised):
         status = terminal.status()
         return status["catching_up"] == status["missing_shards"] == 0
 
-    wait_for(is_whole, SECONDS)
+    block_until(is_whole, SECONDS)
     with load.running:
         if promised > 1:  # a write that is catching up may survive the loss of only one drive
-            wait_for(has_caught_up)
+            block_until(has_caught_up)
         with drives_taken_out(terminal, promised):
-            wait_for(lambda: terminal.status()["tolerates"]["read_drives"] == 0)
+            block_until(lambda: terminal.status()["tolerates"]["read_drives"] == 0)
             for path in load.written:
                 load.read(path)
-    wait_for(is_whole, SECONDS)
+    block_until(is_whole, SECONDS)
 
 
 def test_the_story_of_growth_is_true(clone):
@@ -133,7 +133,7 @@ def test_the_story_of_growth_is_true(clone):
         assert "no parity" in "".join(map(terminal.run, [*setup, *first]))
         client = pool.submit(load.run)
         try:
-            wait_for(lambda: len(load.written) >= 20 or client.done())
+            block_until(lambda: len(load.written) >= 20 or client.done())
             for commands, promised in zip(steps, (1, 2, 2, 1), strict=True):
                 if commands[0] == "stop a":  # the only node restarts
                     with load.running:

@@ -19,11 +19,11 @@ from cluster.access.key_server import KeyServerError
 from ext.loading import load_extensions
 from tests.support.checkout import ROOT
 from tests.support.e2e.cluster import free_port, is_ready, running_cluster
-from tests.support.e2e.commands import said, wait_for
-from tests.support.e2e.key_commands import done
+from tests.support.e2e.commands import done, said
 from tests.support.e2e.node import running_node
 from tests.support.rotation.encrypted_store import fill, salvage
 from tests.support.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("passphrase")]
 PROGRAMS = ROOT / ".cache/key-servers/bin"
@@ -44,7 +44,7 @@ def running(directory, url, *command):
         environment = os.environ | {"HOME": str(directory)}
         process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
     try:
-        wait_for(answers)
+        block_until(answers)
         yield process
     finally:
         process.kill()
@@ -119,7 +119,7 @@ def vault(tmp_path_factory):
     ):
         threading.Thread(target=reviews.serve_forever, daemon=True).start()
         server = Vault(f"https://{address}", directory, process)
-        wait_for(lambda: "Root Token" in (directory / "server.log").read_text())
+        block_until(lambda: "Root Token" in (directory / "server.log").read_text())
         server.post("sys/mounts/transit", type="transit")
         server.post("transit/keys/storectl")
         server.post("sys/policies/acl/storectl", policy=POLICY)
@@ -263,5 +263,5 @@ def test_a_node_keeps_its_key_in_kms(tmp_path, monkeypatch):
             node.start()
             assert "cannot be reached" in " ".join(node.status()["warnings"])
             done(node, "cluster", "restore", str(backup))
-            wait_for(lambda: is_ready(node))
+            block_until(lambda: is_ready(node))
             assert ask(node, keys, "GET", f"/{BUCKET}/old")[2] == b"old"

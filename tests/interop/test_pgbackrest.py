@@ -5,7 +5,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -14,10 +13,10 @@ import pytest
 
 from tests.interop.applications import OBJECT_ACTIONS, declare_application
 from tests.support.certificates import make_files
-from tests.support.e2e.cluster import READY_SECONDS
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.postgres.server import OWNER
 from tests.support.programs import require
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.interop
 FINGERPRINT = "select count(*), md5(string_agg(id || note, '' order by id)) from notes"
@@ -61,10 +60,10 @@ class Database:
 
     def start(self) -> None:
         self.run("pg_ctl", "start", "--log=postgres.log", "--timeout=300")
-        deadline = time.monotonic() + READY_SECONDS
-        while self.sql("select pg_is_in_recovery()") != "f":
-            assert time.monotonic() < deadline, (self.home / "postgres.log").read_text()
-            time.sleep(0.2)
+        block_until(
+            lambda: self.sql("select pg_is_in_recovery()") == "f",
+            describe=(self.home / "postgres.log").read_text,
+        )
 
     def destroy(self) -> None:
         if (self.home / "data" / "postmaster.pid").exists():

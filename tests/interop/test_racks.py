@@ -19,9 +19,10 @@ from cli.client import send_request
 from cluster.admin.api.nodes import ListNodes
 from cluster.admin.api.status import GetClusterStatus, InspectObject
 from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
-from tests.support.e2e.commands import said, wait_for
+from tests.support.e2e.commands import said
 from tests.support.e2e.lan import Lan, NoNamespacesError, Wire, open_lan
 from tests.support.e2e.node import NO_RESERVE, lose_directory
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.interop
 NODES, PER_RACK, DRIVES = 12, 3, 3
@@ -100,7 +101,7 @@ class Racks:
         """Waits until every running node sees this many nodes as down."""
         for number in self.running:
             ask = partial(send_request, self.cluster.nodes[number].state, ListNodes())
-            wait_for(lambda ask=ask: sum(not node.is_up for node in ask()) == count)
+            block_until(lambda ask=ask: sum(not node.is_up for node in ask()) == count)
 
     def wait_for_status(self, condition):
         deadline = time.monotonic() + HEALING_SECONDS
@@ -210,7 +211,7 @@ def lose_and_replace(racks, rack, root):
     for number in range(NODES, WITH_SPARE_RACK):
         cluster.join(root / f"node{number}", DRIVES, token, NODES - 1)
     cluster.wait_ready(*range(NODES, WITH_SPARE_RACK))
-    wait_for(lambda: len(said(operator, "drive", "list")) == WITH_SPARE_RACK * DRIVES)
+    block_until(lambda: len(said(operator, "drive", "list")) == WITH_SPARE_RACK * DRIVES)
 
     said(operator, "node", "retire", name, "--yes", "--no-wait")
     for round_ in itertools.count():  # clients go on while the layout changes

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.interop.installed import PROGRAMS
-from tests.support.e2e.outcomes import code, done
+from tests.support.e2e.commands import done
 from tests.support.e2e.real_clients import run
-from tests.support.identity.clients import aws_client, client_of
+from tests.support.identity.clients import aws_client, client_of, code
 from tests.support.identity.iam_node import running_iam_node
 
 pytestmark = [

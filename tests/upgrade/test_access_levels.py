@@ -10,7 +10,7 @@ from cluster.admin.api.details import EntityDetails, UpdateDetails
 from cluster.admin.api.inline_policies import SetInlinePolicy
 from cluster.admin.api.providers import ProviderSettings, SetProvider
 from cluster.layout.levels import FIRST_LEVEL
-from tests.support.e2e.outcomes import done
+from tests.support.e2e.commands import done
 from tests.support.identity.clients import allowing, aws_client, policy_of, trusting
 from tests.support.upgrade.frozen_stores import running_frozen_store
 from tests.support.upgrade.sample_store import ROOT_KEYS

@@ -9,7 +9,7 @@ from cli import exits
 from cluster.layout.levels import SUPPORTED_LEVEL
 from tests.support.checkout import ROOT
 from tests.support.e2e.cluster import Place, running_cluster
-from tests.support.e2e.commands import holds_shards, said, wait_for
+from tests.support.e2e.commands import holds_shards, said
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.e2e.moves import (
     begin_retirement,
@@ -19,6 +19,7 @@ from tests.support.e2e.moves import (
     wait_until,
 )
 from tests.support.tier.processes import ask, run
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 RELEASES = {1: "18a588ed", 2: "4970029b"}  # the commits of 1.0.0 and 1.1.0, by their feature levels
@@ -53,7 +54,7 @@ def add_a_set(cluster):
     for node in cluster.nodes:
         node.drive(2).mkdir()
         run(node, "drive", "add", str(node.drive(2)), "--yes", "--force")
-    wait_for(lambda: len(said(cluster.nodes[0], "layout", "show")["sets"]) == 2)
+    block_until(lambda: len(said(cluster.nodes[0], "layout", "show")["sets"]) == 2)
 
 
 @pytest.mark.parametrize("level", [1])
@@ -72,7 +73,7 @@ def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, r
         add_a_set(cluster)
         # The records of these buckets are all in the first set, so the second holds only bodies of other sets.
         with ledger.working():
-            wait_for(lambda: len(list(first.drive(2).glob("shards/*/*"))) >= 10)
+            block_until(lambda: len(list(first.drive(2).glob("shards/*/*"))) >= 10)
         ask(first, "PUT", "/later")
         for key in range(20):
             ask(first, "PUT", f"/later/{key}", bytes([key]) * 100_000)

@@ -19,6 +19,7 @@ from cluster.transport.peer_transport import open_peer_transport
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.e2e.cluster import free_port
 from tests.support.transport.networks import CLUSTER, ONE, TWO, Cluster, issue
+from tests.support.waiting import until
 
 DRIVE = DriveId(bytes(16))
 both_protocols = pytest.mark.parametrize("prefer", ["quic", "tcp"])
@@ -55,12 +56,6 @@ async def open_pair(prefer):
         yield pair
 
 
-async def wait_until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110 - there is no event for it
-            await trio.sleep(0.01)
-
-
 @both_protocols
 async def test_a_clone_with_the_memory_of_the_original_is_refused(prefer):
     async with open_pair(prefer) as pair:
@@ -81,7 +76,7 @@ async def test_the_original_displaces_a_copy_that_was_accepted_in_its_absence(pr
         await copy.open_stream(TWO)
         original, _, _ = await pair.start(ONE, pair.addresses[ONE])
         await original.open_stream(TWO)
-        await wait_until(lambda: not copy.statuses())
+        await until(lambda: not copy.statuses())
         with pytest.raises(PeerRefusedError, match="it is a copy"):
             await copy.open_stream(TWO)
 
@@ -92,7 +87,7 @@ async def test_an_old_copy_at_the_address_of_a_seed_is_not_dialled():
         pair.book.seeds, pair.seen = [copy.address], {DRIVE: CommitWatermark(7, 1)}
         with pytest.raises(PeerDownError):
             await pair.judge.open_stream(ONE)
-        await wait_until(lambda: not pair.judge._searching)
+        await until(lambda: not pair.judge._searching)
         assert pair.book.address_of(ONE) == pair.addresses[ONE]
         assert not pair.judge.statuses()
 

@@ -21,8 +21,9 @@ from cluster.transport.dedicated.stream import DedicatedStream
 from tests.cluster.transport.relayed_nodes import over_relay
 from tests.support.drives.benches import header
 from tests.support.drives.memory.drive import MemoryDrive
-from tests.support.transport.calls import in_time, wait_until
+from tests.support.transport.calls import in_time
 from tests.support.transport.networks import CLUSTER, ONE, TWO, Cluster, RealRuntime, open_nodes
+from tests.support.waiting import until
 
 LONG = 1 << 30  # bytes of a stream that waits for a dedicated connection
 BLOCKS = [Random(number).randbytes(65536) for number in range(16)] + [b"the rest"]
@@ -103,7 +104,7 @@ async def test_a_stage_that_fails_or_is_aborted_closes_its_connection():
         await stage.write(BLOCKS[:8])
         assert served.accepted
         stage.abort()
-        await wait_until(lambda: not served.accepted and not served.server._active_calls)
+        await until(lambda: not served.accepted and not served.server._active_calls)
 
         def refuse(*_):
             raise DriveFullError("it is full")
@@ -111,7 +112,7 @@ async def test_a_stage_that_fails_or_is_aborted_closes_its_connection():
         served.bare.open_stage = refuse
         with pytest.raises(DriveFullError):
             await served.write(2)
-        await wait_until(lambda: not served.accepted)
+        await until(lambda: not served.accepted)
         del served.bare.open_stage
         await served.write(3)
         assert await served.bare.stat_shard(header(1).data_id, 0) is None
@@ -124,9 +125,9 @@ async def test_a_read_that_is_no_longer_wanted_ends_on_the_peer():
         served.bare.faults.hung = True
         async with trio.open_nursery() as nursery:
             nursery.start_soon(served.drive.read_blocks, header(1), 0, LENGTHS)
-            await wait_until(lambda: any(stream.is_in_use for stream in served.accepted))
+            await until(lambda: any(stream.is_in_use for stream in served.accepted))
             nursery.cancel_scope.cancel()
-        await wait_until(lambda: not served.accepted and not served.server._active_calls)
+        await until(lambda: not served.accepted and not served.server._active_calls)
 
 
 @in_time
@@ -134,7 +135,7 @@ async def test_an_idle_connection_that_the_peer_has_closed_fails_no_rpc():
     async with open_served() as served:
         await served.write(1)
         next(iter(served.accepted)).disconnect("for the test")
-        await wait_until(lambda: not served.accepted)
+        await until(lambda: not served.accepted)
         assert await served.drive.read_blocks(header(1), 0, LENGTHS) == BLOCKS
 
 
@@ -153,7 +154,7 @@ async def test_idle_connections_are_closed(monkeypatch):
     monkeypatch.setattr(pool, "IDLE_SECONDS", 0.0)
     async with open_served() as served:
         await served.write(1)
-        await wait_until(lambda: not served.accepted)
+        await until(lambda: not served.accepted)
 
 
 @pytest.mark.parametrize("limit", [(pool, "MAX_PER_PEER"), (acceptor, "MAX_ACCEPTED")])

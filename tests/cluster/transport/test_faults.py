@@ -21,15 +21,9 @@ from tests.cluster.transport.relay import open_relay
 from tests.cluster.transport.relayed_nodes import over_relay
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.transport import pair
-from tests.support.transport.calls import (
-    ask,
-    in_three_tries,
-    in_time,
-    read_all,
-    serving,
-    wait_until,
-)
+from tests.support.transport.calls import ask, in_three_tries, in_time, read_all, serving
 from tests.support.transport.networks import CLUSTER, ONE, TWO, Cluster, RealRuntime
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow  # these tests wait for real timers
 
@@ -168,7 +162,7 @@ async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_si
             began = trio.current_time()
             for entry in one._links:
                 entry.link.ping()  # as the next call would
-            await wait_until(lambda: not one.statuses())
+            await until(lambda: not one.statuses())
             assert trio.current_time() - began < 1.5
 
 
@@ -213,7 +207,7 @@ async def test_a_reader_that_does_not_read_is_not_taken_for_dead(prefer):
         assert nodes.one.statuses()
         got = await theirs.receive_some()
         assert got
-        await wait_until(lambda: len(nodes.two.statuses()) == 1)
+        await until(lambda: len(nodes.two.statuses()) == 1)
 
 
 @pytest.mark.parametrize("prefer", ["quic", "tcp"])

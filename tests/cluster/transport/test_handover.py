@@ -10,8 +10,9 @@ from cluster.transport import dialling, peer_transport
 from cluster.transport.base import PeerRefusedError, Traffic
 from cluster.transport.dedicated.handover import DEDICATED_SERVER_NAME, SocketHandover
 from cluster.transport.tls.stream import TlsStream
-from tests.support.transport.calls import in_time, wait_until
+from tests.support.transport.calls import in_time
 from tests.support.transport.networks import TWO, Cluster, open_nodes
+from tests.support.waiting import until
 
 
 @asynccontextmanager
@@ -48,7 +49,7 @@ async def test_a_gateway_serves_a_dedicated_connection_until_the_multiplexed_one
         (accepted,) = gateway._pool.accepted
         assert not nodes.two._pool.accepted
         nodes.two.cut_off(is_cut_off=True)
-        await wait_until(lambda: accepted.broken)
+        await until(lambda: accepted.broken)
         assert accepted.broken == "the connection for shards has ended"
 
 

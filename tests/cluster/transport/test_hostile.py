@@ -23,8 +23,9 @@ from cluster.transport.mux.frames import (
 from cluster.transport.tls.contexts import make_client_context
 from tests.cluster.transport.places import place
 from tests.cluster.transport.relayed_nodes import over_relay
-from tests.support.transport.calls import ask, in_time, read_all, serving, wait_until
+from tests.support.transport.calls import ask, in_time, read_all, serving
 from tests.support.transport.networks import ONE, TWO, Cluster, issue, open_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow  # these tests wait for real timers
 
@@ -149,7 +150,7 @@ async def test_junk_on_the_tcp_port_leaves_no_slot_taken():
                     pass
             for stream in streams:
                 await trio.aclose_forcefully(stream)
-            await wait_until(lambda: not two._acceptor._handshakes)
+            await until(lambda: not two._acceptor._handshakes)
             assert await ask(one, TWO) == b"hello"
 
 
@@ -173,7 +174,7 @@ async def test_a_peer_that_sends_junk_after_its_greeting_is_cut_off():
             except trio.BrokenResourceError:
                 pass
             await trio.aclose_forcefully(stream)
-        await wait_until(lambda: not two.statuses())
+        await until(lambda: not two.statuses())
 
 
 @in_time
@@ -206,7 +207,7 @@ async def test_streams_that_are_opened_and_dropped_leave_nothing():
                 ours, theirs = await nodes.connect(traffic)
                 await trio.aclose_forcefully(ours)
                 await trio.aclose_forcefully(theirs)
-        await wait_until(
+        await until(
             lambda: (
                 not sum(
                     status.streams for node in (nodes.one, nodes.two) for status in node.statuses()

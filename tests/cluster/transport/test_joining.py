@@ -15,8 +15,9 @@ from cluster.transport.join_channel import (
 )
 from cluster.transport.tls.contexts import make_joining_context
 from cluster.transport.tls.identity import IdentityError, fingerprint, make_authority
-from tests.support.transport.calls import in_time, wait_until
+from tests.support.transport.calls import in_time
 from tests.support.transport.networks import CLUSTER, NOW_MS, ONE, Cluster
+from tests.support.waiting import until
 
 
 async def answer(channel):
@@ -85,12 +86,12 @@ async def test_join_requests_are_bounded_in_number_and_size():
         async with trio.open_nursery() as joining:
             for _ in range(MAX_JOINING // 4):
                 joining.start_soon(join)
-            await wait_until(lambda: len(waiting) == MAX_JOINING // 4)
+            await until(lambda: len(waiting) == MAX_JOINING // 4)
             with pytest.raises(PeerDownError, match="is not accepting new nodes"):
                 async with open_join_channel(*place(cluster), pin, NOW_MS):
                     pass
             joining.cancel_scope.cancel()
-        await wait_until(lambda: not seed._acceptor._joins)
+        await until(lambda: not seed._acceptor._joins)
         async with open_join_channel(*place(cluster), pin, NOW_MS) as (channel, _):
             await channel._stream.send_all((MAX_JOIN_MESSAGE + 1).to_bytes(4, "big"))
             with pytest.raises(StreamBrokenError):

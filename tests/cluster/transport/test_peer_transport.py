@@ -11,8 +11,9 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
 from cluster.transport.base import Medium, PeerDownError, PeerRefusedError, Traffic
 from cluster.transport.tls.identity import key_fingerprint, make_authority
-from tests.support.transport.calls import ask, in_time, serving, wait_until
+from tests.support.transport.calls import ask, in_time, serving
 from tests.support.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue, open_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow  # these tests wait for real timers
 
@@ -44,7 +45,7 @@ async def test_of_two_that_were_dialled_at_once_one_connection_stays():
             nursery.start_soon(call, nodes.two, ONE)
         await nodes.accepted[TWO].receive()
         streams = [await nodes.connect() for _ in range(3)]
-        await wait_until(lambda: len(nodes.one.statuses()) == len(nodes.two.statuses()) == 1)
+        await until(lambda: len(nodes.one.statuses()) == len(nodes.two.statuses()) == 1)
         for ours, theirs in streams:
             await ours.send_all(b"x")
             assert await theirs.receive_some() == b"x"
@@ -174,7 +175,7 @@ async def test_a_peer_that_starts_again_elsewhere_is_found_again(prefer):
         for _ in range(2):
             async with cluster.open(TWO, prefer=prefer) as two, serving(two):
                 assert await ask(one, TWO) == b"hello"
-            await wait_until(lambda: not one.statuses())
+            await until(lambda: not one.statuses())
             with pytest.raises(PeerDownError):
                 await one.open_stream(TWO)
 
@@ -208,7 +209,7 @@ async def test_a_peer_whose_name_leads_elsewhere_later_is_found_again(prefer):
                     await ask(one, TWO)  # the name still resolves to the old address
                 hosts.names["two"] = [address]
                 assert await ask(one, TWO) == b"hello"
-            await wait_until(lambda: not one.statuses())
+            await until(lambda: not one.statuses())
 
 
 @both_ways

@@ -7,8 +7,9 @@ import pytest
 import trio
 
 from cluster.transport.base import PeerDownError, Traffic
-from tests.support.transport.calls import in_three_tries, in_time, wait_until
+from tests.support.transport.calls import in_three_tries, in_time
 from tests.support.transport.peer_process import CALL, SERVER, open_client, peer
+from tests.support.waiting import until
 
 both_ways = pytest.mark.parametrize("prefer", ["quic", "tcp"])
 pytestmark = pytest.mark.slow
@@ -42,7 +43,7 @@ async def test_the_death_of_a_process_is_noticed_by_who_waits_for_it(prefer):
             with pytest.raises(trio.BrokenResourceError):
                 await stream.receive_some()
             assert trio.current_time() - began < 2
-            await wait_until(lambda: not transport.statuses())
+            await until(lambda: not transport.statuses())
             with pytest.raises(PeerDownError):
                 await call(transport)
 
@@ -67,7 +68,7 @@ async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefe
             with pytest.raises(trio.BrokenResourceError, match="timed out"):
                 await stream.receive_some()
             assert trio.current_time() - began < 7.5  # 6 seconds, and what a busy machine adds
-            await wait_until(
+            await until(
                 lambda: not transport.statuses()
             )  # the link for RPCs may end a second later
             os.kill(process.pid, signal.SIGCONT)

@@ -26,8 +26,9 @@ from cluster.transport.tls.contexts import make_client_context, make_joining_con
 from cluster.transport.tls.identity import make_authority
 from cluster.transport.tls.stream import TlsStream
 from tests.cluster.transport.places import place
-from tests.support.transport.calls import ask, in_time, serving, wait_until
+from tests.support.transport.calls import ask, in_time, serving
 from tests.support.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue
+from tests.support.waiting import until
 
 SLOTS = 8  # of which an address may hold two
 
@@ -109,7 +110,7 @@ async def test_idle_handshakes_do_not_keep_a_member_out(few_slots, prefer, addre
                     held.callback(udp.close)
                     await begin_handshake(cluster, udp)
             taken = min(SLOTS, 2 * addresses)
-            await wait_until(lambda: len(slots) == taken)
+            await until(lambda: len(slots) == taken)
             assert await ask(one, TWO) == b"hello"
             assert len(slots) <= taken
 
@@ -154,7 +155,7 @@ async def test_no_datagram_that_a_node_sends_in_reply_is_answered_by_another_nod
         await begin_handshake(cluster, first)
         first.send(b"\x01size".ljust(1200, b"\0"), place(cluster, TWO))
         first.send(b"\xc0\x0a\x0a\x0a\x0a\x08".ljust(1200, b"v"), place(cluster, TWO))
-        await wait_until(two._quic[0].links)
+        await until(two._quic[0].links)
         await probe_path(last := UdpSocket(socket.AF_INET, peer=place(cluster, TWO)), ("", 0))
         for link in list(two._quic[0].links()):
             link.close("the end of a connection is a reply, too")

@@ -2,7 +2,6 @@
 
 import json
 import re
-import time
 from functools import partial
 
 import pytest
@@ -11,16 +10,10 @@ from cli import exits
 from tests.support.e2e.callers import as_root, change, run_storectl, signed_in, with_token
 from tests.support.e2e.cluster import Place, running_cluster
 from tests.support.e2e.node import NO_RESERVE, lose_directory
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 PLACE = Place(settings=NO_RESERVE | {"STORECTL_ADMIN_LISTEN": "127.0.0.1:0"})
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
 
 
 def test_an_operator_needs_nothing_but_one_endpoint(tmp_path):
@@ -51,7 +44,7 @@ def test_an_operator_needs_nothing_but_one_endpoint(tmp_path):
         assert "--state DIR" in remote(f"--endpoint={first.admin_url}", "cluster", "recover").stderr
 
         second.start()
-        wait_until(lambda: with_token(first, token).get("/users").status_code == 200)
+        block_until(lambda: with_token(first, token).get("/users").status_code == 200)
 
 
 def replace_a_drive(remote, cluster):
@@ -66,7 +59,7 @@ def replace_a_drive(remote, cluster):
         return [row for row in rows if row["state"] != "active"]
 
     # A node is ready with a quorum, so at first it may also list the drives of a peer that it has yet to reach.
-    wait_until(lambda: [row["path"] for row in find_dead()] == [str(third.drive(1))])
+    block_until(lambda: [row["path"] for row in find_dead()] == [str(third.drive(1))])
     (dead,) = find_dead()
     client.close()
     assert dead["machine"] == f"node {dead['node_name']}"

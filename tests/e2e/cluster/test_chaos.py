@@ -15,6 +15,7 @@ import pytest
 from tests.support.e2e.client import Client
 from tests.support.e2e.filling import body_of, fill_small_drives
 from tests.support.e2e.node import NodeProcess, lose_directory, running_node
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = (10, 4096, 5000, 70_000, 300_000, 2_000_000)
@@ -60,7 +61,7 @@ class Load:
         client.close()
         for thread in self._threads:
             thread.start()
-        wait_for(lambda: self.acknowledged)
+        block_until(lambda: self.acknowledged)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -143,13 +144,6 @@ def test_a_restart_with_missing_drives_serves_and_says_what_to_do(tmp_path):
         load.verify()
 
 
-def wait_for(what, seconds=120):
-    deadline = time.monotonic() + seconds
-    while not what():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
-
-
 def states(node):
     status = json.loads(node.storectl("cluster", "status", "--json").stdout)
     return sorted(drive["state"] for drive in status["drives"])
@@ -160,10 +154,10 @@ def test_a_drive_that_comes_back_is_taken_in_again(tmp_path):
         with Load(node) as load:
             time.sleep(0.5)
             node.drive(3).rename(tmp_path / "away")
-            wait_for(lambda: states(node) == ["active"] * 5 + ["missing"])
+            block_until(lambda: states(node) == ["active"] * 5 + ["missing"])
             time.sleep(0.3)
             (tmp_path / "away").rename(node.drive(3))
-            wait_for(lambda: states(node) == ["active"] * 6)
+            block_until(lambda: states(node) == ["active"] * 6)
             time.sleep(0.3)
         load.verify()
         # What was put meanwhile has one shard to spare, and it votes again: without two others there is a quorum.
@@ -171,7 +165,7 @@ def test_a_drive_that_comes_back_is_taken_in_again(tmp_path):
         load.verify()
         lose_directory(node.drive(6))
         client = load._client()
-        wait_for(lambda: client.ask("PUT", "/chaos/again", b"again")[0] == 200)
+        block_until(lambda: client.ask("PUT", "/chaos/again", b"again")[0] == 200)
         client.close()
 
 
@@ -199,7 +193,7 @@ def test_a_start_with_too_few_drives_answers_503_and_recovers(tmp_path):
         for number in (1, 2, 3, 4):
             (tmp_path / f"away{number}").rename(node.drive(number))
         client = Client(node.endpoint, node.access_key, node.secret_key)
-        wait_for(lambda: client.ask("GET", "/chaos")[0] == 200)
+        block_until(lambda: client.ask("GET", "/chaos")[0] == 200)
         load.verify()
         client.close()
 
@@ -228,7 +222,7 @@ def test_two_drives_that_are_mounted_read_only_do_not_show_and_come_back(tmp_pat
             time.sleep(0.5)
             for number in (2, 5):
                 remount(number, "rw")
-            wait_for(lambda: states(node) == ["active"] * 6)
+            block_until(lambda: states(node) == ["active"] * 6)
         more.verify()
         node.kill()
 
@@ -259,7 +253,7 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
         node.start()
         load.verify()
         # The last writes before the stop may have left hints, and the counts are unknown until those are delivered.
-        wait_for(lambda: node.status()["missing_shards"])
+        block_until(lambda: node.status()["missing_shards"])
         assert node.status()["tolerates"]["drives"] < 2
         assert node.storectl("heal", "resume").returncode == 0
         assert node.stop() == 0
@@ -313,10 +307,10 @@ def test_full_drives_refuse_cleanly_and_deletes_free_space(tmp_path):
             assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 1_000_000)
         for n in stored:
             assert client.ask("DELETE", f"/full/{n}")[0] == 204
-        deadline = time.monotonic() + 120
-        while client.ask("PUT", "/full/again", body_of("again", 1_000_000))[0] != 200:
-            assert time.monotonic() < deadline, "deleting made no room"
-            time.sleep(0.5)
+        block_until(
+            lambda: client.ask("PUT", "/full/again", body_of("again", 1_000_000))[0] == 200,
+            describe=lambda: "deleting made no room",
+        )
 
 
 def test_a_graceful_stop_finishes_what_is_under_way(tmp_path):

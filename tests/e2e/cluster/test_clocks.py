@@ -12,7 +12,8 @@ from cli.chaos.faults import shift_clock
 from cluster.state.directory import CLOCK_JUMP_FILE
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import Place, running_cluster
-from tests.support.e2e.node import READY_SECONDS, running_node
+from tests.support.e2e.node import running_node
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 DAY_MS = 86_400_000
@@ -37,13 +38,6 @@ class Clock:
     def set(self, error_ms):
         self._file.with_suffix(".new").write_text(str(error_ms))
         self._file.with_suffix(".new").replace(self._file)
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + READY_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
 
 
 def status_of(node):
@@ -74,7 +68,7 @@ def test_a_cluster_that_was_formed_in_the_future_survives_the_correction(tmp_pat
         third.start()
         says = f"the clock of node {name} is 400 days ahead"
         for node in cluster.nodes:
-            wait_until(lambda node=node: any(says in line for line in clock_warnings(node)))
+            block_until(lambda node=node: any(says in line for line in clock_warnings(node)))
         assert third.storectl("node", "accept-clock").returncode == exits.CONFIG
         third.wait_logged("CertificateRenewed")
         own.set(0)
@@ -83,7 +77,7 @@ def test_a_cluster_that_was_formed_in_the_future_survives_the_correction(tmp_pat
             assert client.ask("GET", "/bucket/key")[2] == b"x" * 100_000
 
         assert first.storectl("node", "accept-clock").returncode == 0
-        wait_until(lambda: not clock_warnings(second))
+        block_until(lambda: not clock_warnings(second))
         assert not any(" bug " in node.log.read_text() for node in cluster.nodes)
 
 
@@ -109,7 +103,7 @@ def test_a_jump_outlasts_a_restart_until_the_operator_accepts_it(tmp_path):
 
         clock.set(600_000)  # clients' signatures are still accepted
         assert delete() == (403, True)
-        wait_until((node.state / CLOCK_JUMP_FILE).exists)
+        block_until((node.state / CLOCK_JUMP_FILE).exists)
         node.stop()
         node.start()
         assert delete() == (403, True)
@@ -121,4 +115,4 @@ def test_a_jump_outlasts_a_restart_until_the_operator_accepts_it(tmp_path):
         shift_clock(node.state, -DAY_MS)  # the fault of `storectl chaos`
         assert "has jumped back by 24 hours" in clock_warnings(node)[0]
         shift_clock(node.state, 0)
-        wait_until(lambda: not clock_warnings(node))
+        block_until(lambda: not clock_warnings(node))

@@ -9,7 +9,7 @@ import pytest
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import running_cluster, use_transport
 from tests.support.e2e.retries import ask, body
-from tests.support.metrics.scraping import eventually
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = (0, 10, 5_000, 300_000, 9_000_000)

@@ -1,6 +1,5 @@
 """Real nodes with the same secret and the same seeds form one cluster, without --bootstrap or a token."""
 
-import contextlib
 import itertools
 import json
 import secrets
@@ -9,7 +8,7 @@ import time
 
 import pytest
 
-from tests.support.e2e.client import Client
+from tests.support.e2e.client import ask
 from tests.support.e2e.cluster import free_port, is_ready
 from tests.support.e2e.node import NO_RESERVE, READY_SECONDS, NodeProcess
 
@@ -47,12 +46,6 @@ def wait_for_one_cluster(*nodes: NodeProcess) -> str:
             time.sleep(0.1)
     (cluster,) = {json.loads((node.state / "node.json").read_text())["cluster"] for node in nodes}
     return cluster
-
-
-def ask(node: NodeProcess, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
-    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
-        status, _, received = client.ask(method, path, body)
-        return status, received
 
 
 def erase(node: NodeProcess) -> None:

@@ -8,8 +8,8 @@ import pytest
 
 from tests.e2e.cluster.recorded_load import RecordedLoad
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.commands import wait_for
 from tests.support.e2e.lan import NoNamespacesError, Wire, open_lan
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 REFUSED_SECONDS = 25.0  # two seconds until the others are missed, on a busy machine
@@ -51,7 +51,7 @@ def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path
             assert not load.errors
             # What was written meanwhile lies on two nodes, and survives the loss of one only after its repair.
             backlog = itemgetter("missing_shards", "catching_up")
-            wait_for(lambda: backlog(cluster.nodes[0].status()) == (0, 0))
+            block_until(lambda: backlog(cluster.nodes[0].status()) == (0, 0))
 
             lan.cut_off(2)
             for method in ("PUT", "GET", "PUT"):

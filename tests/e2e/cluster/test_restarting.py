@@ -9,8 +9,9 @@ import pytest
 
 from cli import exits
 from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
-from tests.support.e2e.commands import refused, said, wait_for
+from tests.support.e2e.commands import refused, said
 from tests.support.e2e.steady_load import BODY, Load, ask
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 LARGE = random.Random(2).randbytes(20 << 20)  # its shards wait for dedicated connections
@@ -31,7 +32,7 @@ def test_a_rolling_restart_fails_no_request(tmp_path):
             assert (status, "is in maintenance" in why) == (exits.FAILED, True)
             first.kill()
             missed = load.written + 5
-            wait_for(lambda: load.written > missed or running.done())
+            block_until(lambda: load.written > missed or running.done())
             assert second.storectl("node", "ok-to-stop").returncode == exits.FAILED
             warnings = " ".join(second.status()["warnings"])
             assert "Check that it is running" in warnings
@@ -51,7 +52,7 @@ def test_a_rolling_restart_fails_no_request(tmp_path):
         stop_during_a_large_upload(cluster)
 
         cluster.nodes[1].kill()
-        wait_for(lambda: ask(cluster, 0, "GET", "/-/cluster/read")[0] == 503)
+        block_until(lambda: ask(cluster, 0, "GET", "/-/cluster/read")[0] == 503)
         assert ask(cluster, 0, "GET", "/-/cluster")[0] == 503
 
 
@@ -68,7 +69,9 @@ def stop_during_a_large_upload(cluster: ClusterOfProcesses) -> None:
     with contextlib.closing(cluster.client(0)) as client:
         upload = client.begin("PUT", "/data/large", LARGE, len(LARGE) - 1000)
         third.process.send_signal(signal.SIGTERM)
-        wait_for(lambda: "about to stop" in cluster.nodes[1].storectl("node", "ok-to-stop").stdout)
+        block_until(
+            lambda: "about to stop" in cluster.nodes[1].storectl("node", "ok-to-stop").stdout
+        )
         upload.send(LARGE[-1000:])
         assert upload.getresponse().status == 200
     assert third.process.wait(timeout=120) == exits.OK

@@ -9,8 +9,7 @@ from playwright.sync_api import expect
 from tests.support.console.driver import ADMIN_LISTENER
 from tests.support.e2e.index_damage import damage_leaf, fill_and_stop
 from tests.support.e2e.node import running_node
-from tests.support.metrics.scrape_tokens import create_token
-from tests.support.metrics.scraping import MOVE_FAMILIES, Scraper
+from tests.support.metrics.scraping import MOVE_FAMILIES, Scraper, create_token
 from tests.support.metrics.traffic import ask
 from tests.support.tier.processes import run
 

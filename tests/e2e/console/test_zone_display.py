@@ -7,8 +7,8 @@ from playwright.sync_api import expect
 
 from tests.support.e2e.cluster import Place, running_cluster
 from tests.support.e2e.node import NO_RESERVE
-from tests.support.metrics.scrape_tokens import create_token
-from tests.support.metrics.scraping import ADMIN_LISTENER, ZONE_FAMILIES, Scraper, eventually
+from tests.support.metrics.scraping import ADMIN_LISTENER, ZONE_FAMILIES, Scraper, create_token
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.e2e
 

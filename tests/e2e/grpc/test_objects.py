@@ -28,15 +28,8 @@ from tests.support.grpc.client import (
     failing,
     new_token,
 )
-from tests.support.metrics.scraping import (
-    ADMIN_LISTENER,
-    GRPC_FAMILIES,
-    Scraper,
-    becomes,
-    eventually,
-    rises,
-)
-from tests.support.waiting import block_until
+from tests.support.metrics.scraping import ADMIN_LISTENER, GRPC_FAMILIES, Scraper, becomes, rises
+from tests.support.waiting import block_until, eventually
 
 pytestmark = pytest.mark.e2e
 

@@ -8,8 +8,8 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api import iam
 from tests.support.e2e.callers import CONSOLE, Signature, change, connect, signed_in, with_token
-from tests.support.e2e.outcomes import code, done
-from tests.support.identity.clients import allowing, aws_client
+from tests.support.e2e.commands import done
+from tests.support.identity.clients import allowing, aws_client, code
 
 pytestmark = pytest.mark.e2e
 PASSWORD = "correct horse"

@@ -14,10 +14,18 @@ from cluster.admin.api import buckets, iam as admin, roles
 from ext.iam.extension import IAM_ACTIONS
 from tests.support.checkout import ROOT
 from tests.support.e2e.callers import connect, signed_in
-from tests.support.e2e.outcomes import code, done
+from tests.support.e2e.commands import done
 from tests.support.e2e.real_clients import in_environment, run
-from tests.support.identity.clients import allowing, aws_client, client_of, policy_of, trusting
-from tests.support.metrics.scraping import Scraper, eventually, rises
+from tests.support.identity.clients import (
+    allowing,
+    aws_client,
+    client_of,
+    code,
+    policy_of,
+    trusting,
+)
+from tests.support.metrics.scraping import Scraper, rises
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.e2e
 READ, OBJECT = allowing("s3:GetObject"), {"Bucket": "data", "Key": "open/1"}

@@ -10,9 +10,9 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api import iam, ldap
 from cluster.admin.api.ldap import GetLdap
-from tests.support.e2e.outcomes import code, done
+from tests.support.e2e.commands import done
 from tests.support.e2e.short_start import running_in
-from tests.support.identity.clients import ROLE, allowing, aws_client, trusting
+from tests.support.identity.clients import ROLE, allowing, aws_client, code, trusting
 from tests.support.identity.directory import ask_sts, assume, connected_node, may_write
 from tests.support.identity.slapd import (
     GROUPS,

@@ -12,7 +12,7 @@ from cluster.admin.api.base import AdminError
 from ext.identity.ldap.sync import KEPT_MS
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.outcomes import done
+from tests.support.e2e.commands import done
 from tests.support.identity.clients import allowing
 from tests.support.identity.directory import Connected, ask_sts, assume, connected_node, may_write
 from tests.support.identity.slapd import running_slapd

@@ -15,9 +15,9 @@ from cli.client import send_request
 from cluster.admin.api import iam
 from cluster.admin.api.providers import PolicyGrant, ProviderSettings, RemoveProvider, SetProvider
 from tests.support.e2e.callers import CONSOLE, as_root, connect
-from tests.support.e2e.outcomes import code, done
+from tests.support.e2e.commands import done
 from tests.support.e2e.real_clients import in_environment, run
-from tests.support.identity.clients import ROLE, allowing, aws_client, client_of
+from tests.support.identity.clients import ROLE, allowing, aws_client, client_of, code
 from tests.support.identity.provider import running_provider
 
 pytestmark = pytest.mark.e2e

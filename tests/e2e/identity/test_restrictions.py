@@ -16,6 +16,8 @@ from s3.buckets.settings import BucketSettings, encode_settings
 from tests.support.access.world import over_drives
 from tests.support.identity.clients import ROLE, allowing, aws_client, policy_of, trusting
 
+pytestmark = pytest.mark.e2e
+
 IDLE = allowing("s3:GetObject", "arn:aws:s3:::data", Effect="Deny")
 OF_BUCKET = allowing("s3:GetObject", "arn:aws:s3:::data", Effect="Deny", Principal="*")
 OF_TRUST = policy_of(trusting("root:root", "Deny", Action="sts:Assume"))

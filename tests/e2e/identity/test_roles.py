@@ -15,8 +15,15 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.inline_policies import RemoveInlinePolicy, SetInlinePolicy
 from cluster.admin.api.providers import ProviderSettings, RemoveProvider, SetProvider
 from tests.support.e2e.callers import Signature, connect, with_token
-from tests.support.e2e.outcomes import code, done
-from tests.support.identity.clients import allowing, aws_client, client_of, policy_of, trusting
+from tests.support.e2e.commands import done
+from tests.support.identity.clients import (
+    allowing,
+    aws_client,
+    client_of,
+    code,
+    policy_of,
+    trusting,
+)
 
 pytestmark = pytest.mark.e2e
 SECRET, OBJECT = "the secret", {"Bucket": "data", "Key": "open/1"}

@@ -11,9 +11,8 @@ from botocore.credentials import Credentials
 from cli.client import send_request
 from cluster.admin.api import iam
 from tests.support.e2e.callers import connect, with_token
-from tests.support.e2e.outcomes import code
 from tests.support.e2e.real_clients import in_environment, run
-from tests.support.identity.clients import ROLE, allowing, aws_client, client_of
+from tests.support.identity.clients import ROLE, allowing, aws_client, client_of, code
 
 pytestmark = pytest.mark.e2e
 OPEN = allowing(["s3:GetObject", "s3:PutObject"], "arn:aws:s3:::data/open/*")

@@ -9,10 +9,11 @@ import pytest
 from cli import exits
 from tests.support.certificates import make_files
 from tests.support.e2e.client import Client
-from tests.support.e2e.commands import refused, said, wait_for
+from tests.support.e2e.commands import refused, said
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.e2e.node import running_node
 from tests.support.e2e.retries import body
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 KEY = bytes(range(32))
@@ -82,7 +83,7 @@ def test_a_change_of_the_code_is_planned_paused_resumed_after_a_crash_and_unseen
             for key, (headers, _) in OBJECTS.items():
                 assert client.ask("PUT", f"/kept/{key}", body(200_000), headers=headers)[0] == 200
         before = describe(node)
-        wait_for(lambda: node.status()["code_advice"])  # once the new node has listed its drives
+        block_until(lambda: node.status()["code_advice"])  # once the new node has listed its drives
         assert node.status()["code_advice"]["code"] == "2+1"
         assert "needs 3 more drives" in refusal(node, "4+2")
         assert "has the code 3+0 already" in refusal(node, "3+0")
@@ -94,7 +95,7 @@ def test_a_change_of_the_code_is_planned_paused_resumed_after_a_crash_and_unseen
 
         said(node, "heal", "pause")
         said(node, "layout", "code", "2+1", "--yes", "--no-wait")
-        wait_for(lambda: node.status()["code"] == "2+1")
+        block_until(lambda: node.status()["code"] == "2+1")
         status = node.status()
         assert status["code_change"]["progress"]["waits_because"] == "background work is paused"
         assert (status["tolerates"]["drives"], status["has_parity"]) == (0, False)
@@ -102,7 +103,7 @@ def test_a_change_of_the_code_is_planned_paused_resumed_after_a_crash_and_unseen
         node.start()  # with the code of its first start
         assert code_of(node, "plain") == "3+0"
         said(node, "heal", "resume")
-        wait_for(lambda: node.status()["code_change"] is None)
+        block_until(lambda: node.status()["code_change"] is None)
 
         assert {code_of(node, key) for key in OBJECTS} == {"2+1"}
         status = node.status()
@@ -126,10 +127,10 @@ def test_the_advice_does_not_count_a_new_drive_that_has_failed(tmp_path):
         for number in 2, 3:
             node.drive(number).mkdir()
             said(node, "drive", "add", str(node.drive(number)), "--yes", "--force")
-        wait_for(lambda: node.status()["code_advice"])
+        block_until(lambda: node.status()["code_advice"])
         assert node.status()["code_advice"]["code"] == "2+1"
         node.drive(3).rename(tmp_path / "away")
-        wait_for(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))
+        block_until(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))
         assert node.status()["code_advice"]["code"] == "1+1"
 
 
@@ -140,7 +141,7 @@ def test_a_drive_that_holds_up_a_change_is_not_told_to_wait_for_its_end(tmp_path
         retire = "drive", "retire", str(node.drive(4)), "--yes"
         assert "has ended" in refused(node, *retire)[1]
         node.drive(4).rename(tmp_path / "away")
-        wait_for(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))
+        block_until(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))
         assert refused(node, *retire)[1].endswith("the store needs 1 more drive.\n")
 
 

@@ -10,10 +10,11 @@ from cli import exits
 from cluster.layout.document import REMOVED
 from cluster.state.config import Config
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port, is_ready
-from tests.support.e2e.commands import holds_shards, id_of, refused, said, wait_for
+from tests.support.e2e.commands import holds_shards, id_of, refused, said
 from tests.support.e2e.forking import ForkedProcess
 from tests.support.e2e.node import running_node
 from tests.support.e2e.retries import ask, body
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -53,9 +54,9 @@ def use_new_nodes(cluster):
     with contextlib.closing(cluster.client(1)) as client:
         for key in range(20):
             assert ask(client, "PUT", f"/old/{key}", body(300_000))[0] == 200
-    wait_for(lambda: holds_shards(second) and holds_shards(third))
+    block_until(lambda: holds_shards(second) and holds_shards(third))
     history = said(third, "layout", "history")
-    wait_for(lambda: history[-1] in said(first, "layout", "history"))
+    block_until(lambda: history[-1] in said(first, "layout", "history"))
     with contextlib.closing(cluster.client(2)) as client:
         for key in ("key", *range(20)):
             assert ask(client, "GET", f"/old/{key}") == (200, body(300_000))
@@ -64,7 +65,7 @@ def use_new_nodes(cluster):
     def list_missing():
         return [row for row in said(second, "node", "list") if not row["is_up"]]
 
-    wait_for(list_missing)  # a dead node is noticed within two seconds, not at once
+    block_until(list_missing)  # a dead node is noticed within two seconds, not at once
     (away,) = list_missing()
     assert away["node"] == ids[0]
     assert f"node {away['name']}" in away["reason"]
@@ -102,16 +103,16 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         assert (status, names[guest] in why) == (exits.CONFIG, True)
         assert refused(second, "node", "remove", names[guest])[0] == exits.USAGE  # nobody confirms
         said(second, "node", "remove", names[guest], "--yes")
-        wait_for(lambda: [row["node"] for row in said(first, "node", "list")] == [own, other])
-        wait_for(lambda: third.status()["warnings"] == [REMOVED])
+        block_until(lambda: [row["node"] for row in said(first, "node", "list")] == [own, other])
+        block_until(lambda: third.status()["warnings"] == [REMOVED])
         assert not is_ready(third)
         third.kill()
         third.start()  # its drives may have a layout that still names it
-        wait_for(lambda: third.status()["warnings"] == [REMOVED])
+        block_until(lambda: third.status()["warnings"] == [REMOVED])
         assert is_ready(first)
 
         second.kill()
-        wait_for(lambda: not said(first, "node", "list")[1]["is_up"])
+        block_until(lambda: not said(first, "node", "list")[1]["is_up"])
         table = first.storectl("cluster", "status").stdout
         assert re.search(rf"^{names[other]} +DOWN", table, re.MULTILINE)
 
@@ -124,7 +125,7 @@ def test_waiting_for_the_retirement_of_a_node_ends_when_it_is_cancelled(tmp_path
         command = *retire, "--yes", "--force", "--state", str(first.state)
         output.touch()
         waiting = ForkedProcess(command, os.environ, output, output)
-        wait_for(lambda: "data left" in output.read_text())
+        block_until(lambda: "data left" in output.read_text())
         said(first, *retire, "--stop")
         assert waiting.wait(60) == exits.FAILED
         assert "the retirement has been cancelled" in output.read_text()

@@ -23,12 +23,13 @@ from cluster.admin.api.drives import (
 )
 from cluster.admin.api.healing import StartScrub
 from cluster.admin.api.nodes import SetMaintenance
+from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import is_ready, running_cluster
-from tests.support.e2e.commands import id_of, refused, said, wait_for
+from tests.support.e2e.commands import id_of, refused, said
 from tests.support.e2e.filling import body_of, fill_small_drives
-from tests.support.e2e.fresh_client import client_of
 from tests.support.e2e.node import NodeProcess, lose_directory, running_node
 from tests.support.e2e.shard_damage import damage
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = {
@@ -104,7 +105,9 @@ def kill_until_whole(node):
         time.sleep(life)
         node.kill()
         node.start()
-    wait_for(lambda: all(row["is_complete"] for row in said(node, "drive", "list") if row["votes"]))
+    block_until(
+        lambda: all(row["is_complete"] for row in said(node, "drive", "list") if row["votes"])
+    )
 
 
 @pytest.mark.long
@@ -129,7 +132,7 @@ def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
         said(node, "heal", "resume")
         kill_until_whole(node)
         old = str(node.drive(2))  # the restarted node knows it, and no set has it
-        wait_for(
+        block_until(
             lambda: all(r["set"] is None for r in said(node, "drive", "list") if r["path"] == old)
         )
         for number in (3, 4):  # now the shards of the new drives are needed
@@ -165,12 +168,14 @@ def test_a_full_store_heals(tmp_path):
         for number in (1, 2):
             unmount(number)
             mount(number)
-            wait_for(lambda: any(row["state"] == "missing" for row in said(node, "drive", "list")))
+            block_until(
+                lambda: any(row["state"] == "missing" for row in said(node, "drive", "list"))
+            )
             replace(node, str(node.drive(number)))
         with client_of(node) as client:
             for n in stored:
                 assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 300_000)
-        wait_for(lambda: said(node, "heal", "status")["missing_shards"] == 0, 60)
+        block_until(lambda: said(node, "heal", "status")["missing_shards"] == 0, 60)
 
 
 @pytest.mark.long
@@ -186,7 +191,7 @@ def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(
         assert (status, "cannot be repaired" in why) == (exits.FAILED, True)
         with client_of(node) as client:
             assert client.ask("DELETE", "/bucket/lost")[0] == 204
-        wait_for(lambda: all(row["is_complete"] for row in said(node, "drive", "list")))
+        block_until(lambda: all(row["is_complete"] for row in said(node, "drive", "list")))
 
 
 def operate_on_another_node(asked, owner):
@@ -205,12 +210,14 @@ def operate_on_another_node(asked, owner):
             if row.scrub.progress == 1 and row.scrub.begun_ms != before[row.drive]
         ]
 
-    wait_for(find_scrubbed)
+    block_until(find_scrubbed)
     assert find_scrubbed() == [path]
 
     pretend(owner.state, drive["drive"], "errors")
     with client_of(asked) as client:
-        wait_for(lambda: client.ask("PUT", "/kept/x", b"x") and state_of(asked, path) == "faulty")
+        block_until(
+            lambda: client.ask("PUT", "/kept/x", b"x") and state_of(asked, path) == "faulty"
+        )
     (refusal,) = send_request(asked.state, ReadmitDrives((path,)))
     assert refusal.outcome in {"refused", "pending"}
     pretend(owner.state, drive["drive"], "none")
@@ -230,7 +237,7 @@ def operate_on_another_node(asked, owner):
     def is_listed(node):
         return spare in {row.drive for row in send_request(node.state, ListDrives())}
 
-    wait_for(lambda: not is_listed(asked) and not is_listed(owner))
+    block_until(lambda: not is_listed(asked) and not is_listed(owner))
     said(asked, "heal", "resume")
 
     assert send_request(asked.state, SetMaintenance("on", force=True, node=name)).ok
@@ -274,13 +281,13 @@ def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
         (drive, _) = (row for row in send_request(first.state, ListDrives()) if row.node == dead)
         third.kill()
         check(first)
-        wait_for(lambda: any(not row["is_up"] for row in said(first, "node", "list")))
+        block_until(lambda: any(not row["is_up"] for row in said(first, "node", "list")))
         operate_on_a_node_that_is_down(first, drive)
         status, why = refused(first, "node", "retire", str(dead), "--yes")
         assert (status, "machine" in why) == (exits.CONFIG, True), why
         cluster.join(tmp_path / "node3", 2, cluster.token())
         cluster.wait_ready(3)
-        wait_for(lambda: len(said(first, "drive", "list")) == 8)
+        block_until(lambda: len(said(first, "drive", "list")) == 8)
         told = first.storectl("node", "retire", str(dead), "--yes", "--no-wait").stdout
         assert re.search(r"affected data (can lose|cannot be written)", " ".join(told.split())), (
             told

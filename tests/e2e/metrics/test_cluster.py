@@ -16,20 +16,21 @@ from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.transport.tls.identity import NODE_DAYS
 from storectl.__main__ import STORECTL_COMMAND
 from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.commands import done
 from tests.support.e2e.node import NO_RESERVE, lose_directory
 from tests.support.metrics.prometheus import dashboard_queries, running_prometheus
-from tests.support.metrics.scrape_tokens import create_token, done
 from tests.support.metrics.scraping import (
     ADMIN_LISTENER,
     CLUSTER_FAMILIES,
     Scraper,
     becomes,
-    eventually,
+    create_token,
     falls,
     fetch,
     rises,
 )
 from tests.support.metrics.traffic import MIB, ask
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.e2e
 DAY_SECONDS = 86_400

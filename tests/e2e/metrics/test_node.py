@@ -25,6 +25,7 @@ from s3.service import Failure
 from storectl import __version__
 from tests.support.certificates import make_files
 from tests.support.e2e.callers import signed_in
+from tests.support.e2e.client import client_of
 from tests.support.e2e.expiry_rules import RULES
 from tests.support.e2e.gateways import gateways_of
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
@@ -38,15 +39,14 @@ from tests.support.metrics.scraping import (
     ZONE_FAMILIES,
     Scraper,
     becomes,
-    eventually,
     fetch,
     rises,
 )
-from tests.support.metrics.traffic import MIB, ask, connected
+from tests.support.metrics.traffic import MIB, ask
 from tests.support.notifications.receivers import Receiver, rules_xml
 from tests.support.replication.sites import replicate_to_itself
 from tests.support.tier.processes import move_to_a_tier
-from tests.support.waiting import block_until
+from tests.support.waiting import block_until, eventually
 from tests.support.website.processes import serve_a_logged_website, web_configuration
 
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
@@ -244,12 +244,12 @@ def deduplicate(node, metrics):
 
 
 def misbehave(node, metrics):
-    with metrics.expecting(rises("s3_incomplete_responses_total", 1)), connected(node) as client:
+    with metrics.expecting(rises("s3_incomplete_responses_total", 1)), client_of(node) as client:
         with metrics.expecting(becomes("s3_requests_in_flight", 1), rises("buffer_used_bytes")):
             client.begin("GET", "/photos/large", b"", 0)  # and never reads it
         metrics.has("s3_connections", 1)
     cancelled = rises("s3_requests_total", 1, status="499")
-    with connected(node) as client, metrics.expecting(rises("s3_slow_clients_total", 1), cancelled):
+    with client_of(node) as client, metrics.expecting(rises("s3_slow_clients_total", 1), cancelled):
         client.begin("PUT", "/photos/stalled", bytes(MIB), 1000)
     url = urlsplit(node.endpoint)
     with contextlib.ExitStack() as stack, metrics.expecting(rises("s3_refused_connections_total")):

@@ -12,8 +12,8 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from cluster.base.errors import ConfigError
 from ext.loading import load_extensions
 from tests.support.e2e.node import running_node
-from tests.support.metrics.scraping import eventually
 from tests.support.metrics.traffic import ask
+from tests.support.waiting import eventually
 
 TRACE, PARENT = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 

@@ -14,9 +14,9 @@ from tests.support.metrics.scraping import (
     FEED_FAMILIES,
     QUEUE_LIMIT_FAMILIES,
     Scraper,
-    eventually,
     rises,
 )
+from tests.support.waiting import eventually
 
 TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
 COMPLETE = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></CompleteMultipartUpload>"

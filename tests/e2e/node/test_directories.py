@@ -2,13 +2,13 @@
 
 import json
 import shutil
-import time
 
 import pytest
 
 from cli import exits
-from tests.support.e2e.client import Client
+from tests.support.e2e.client import Client, ask
 from tests.support.e2e.node import NodeProcess, running_node
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 
@@ -33,13 +33,6 @@ def mount(node: NodeProcess) -> None:
     for number in range(1, node.drives + 1):
         shutil.rmtree(node.drive(number))
         (node.root / f"unmounted{number}").rename(node.drive(number))
-
-
-def ask(node: NodeProcess, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
-    client = Client(node.endpoint, node.access_key, node.secret_key)
-    status, _, answer = client.ask(method, path, body)
-    client.close()
-    return status, answer
 
 
 def status_of(node: NodeProcess):
@@ -89,10 +82,7 @@ def test_a_new_store_is_formed_on_purpose_and_the_former_one_stays_whole(tmp_pat
         node.arguments = ("--state", str(node.state / "former"))
         node.start(wait=False)
         endpoint = node.state / "former" / "endpoint.json"
-        deadline = time.monotonic() + 120
-        while not endpoint.exists():
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        block_until(endpoint.exists)
         client = Client(json.loads(endpoint.read_text())["s3"], node.access_key, node.secret_key)
         assert client.ask("GET", "/kept/key")[2] == b"value"
         client.close()

@@ -17,11 +17,13 @@ import pytest
 from cli import exits
 from cli.serve.supervisor import STORAGE_NAME, find_children
 from tests.support.certificates import make_files
-from tests.support.e2e.client import Client
+from tests.support.e2e.client import Client, client_of
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.gateways import PATIENCE, client_of, gateways_of, until
+from tests.support.e2e.commands import done
+from tests.support.e2e.gateways import PATIENCE, gateways_of
 from tests.support.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.support.e2e.process_usage import tcp_connections
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 
@@ -34,12 +36,6 @@ def has_ended(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].startswith("Z")
     except OSError:
         return True
-
-
-def done(node: NodeProcess, *command: str) -> str:
-    answer = node.storectl(*command)
-    assert answer.returncode == 0, answer.stderr
-    return answer.stdout
 
 
 @contextlib.contextmanager
@@ -172,7 +168,7 @@ def test_a_gateway_takes_new_drives_into_use(node):
     with client_of(node) as client:
         assert client.ask("PUT", "/wide")[0] == 200
         assert {client.ask("PUT", f"/wide/{number}", LARGE)[0] for number in range(24)} == {200}
-    until(lambda: all(list(node.drive(number).glob("shards/*/*")) for number in (4, 5, 6)))
+    block_until(lambda: all(list(node.drive(number).glob("shards/*/*")) for number in (4, 5, 6)))
     check(node, "some")
 
 
@@ -180,7 +176,7 @@ def test_a_gateway_that_is_killed_is_replaced_and_no_key_is_away_meanwhile(node)
     before = set(gateways_of(node))
     done(node, "chaos", "node", "kill-gateway", "--i-may-lose-data")
     check(node, "some")
-    until(lambda: len(now := set(gateways_of(node))) == 3 and len(now - before) == 1)
+    block_until(lambda: len(now := set(gateways_of(node))) == 3 and len(now - before) == 1)
     node.wait_logged("signal 9")
     with clients_of_all(node) as clients:
         assert statuses(clients, "GET", f"/some/large-{KEYS[0]}") == {200}
@@ -202,7 +198,7 @@ def test_a_new_gateway_serves_the_certificate_in_force_if_the_files_are_unusable
         (tmp_path / "key.pem").write_text("junk")
         for pid in gateways_of(node):
             os.kill(pid, signal.SIGKILL)
-        until(lambda: node.log.read_text().count("signal 9") == 3)
+        block_until(lambda: node.log.read_text().count("signal 9") == 3)
         served = ssl.get_server_certificate((node.host, urlsplit(node.endpoint).port), timeout=20)
         assert served == (tmp_path / "cert.pem").read_text()
 
@@ -216,7 +212,7 @@ def test_a_quota_holds_at_once_after_the_gateways_have_died(node):
         assert client.ask("PUT", "/counted/key", bytes(6000))[0] == 200
         for pid in gateways:
             os.kill(pid, signal.SIGKILL)
-    until(lambda: len(set(gateways_of(node)) - set(gateways)) == 3)
+    block_until(lambda: len(set(gateways_of(node)) - set(gateways)) == 3)
     with client_of(node) as client:
         assert client.ask("PUT", "/counted/more", bytes(6000))[0] == 403
 
@@ -236,7 +232,7 @@ def test_a_gateway_that_hangs_keeps_no_new_client_waiting(node):
 def test_a_gateway_that_hangs_is_replaced(node):
     hung = gateways_of(node)[0]
     os.kill(hung, signal.SIGSTOP)
-    until(lambda: has_ended(hung) and len(gateways_of(node)) == 3)
+    block_until(lambda: has_ended(hung) and len(gateways_of(node)) == 3)
 
 
 @pytest.mark.parametrize("setting", ["MAX_CONNECTIONS", "MAX_CONNECTIONS_PER_ADDRESS"])
@@ -259,7 +255,7 @@ def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
             assert time.monotonic() < deadline
             time.sleep(0.25)
             connect()
-        until(lambda: 0 < sum(map(tcp_connections, gateways_of(node))) <= 4)
+        block_until(lambda: 0 < sum(map(tcp_connections, gateways_of(node))) <= 4)
 
 
 def test_at_the_limit_a_new_connection_replaces_an_idle_one_of_any_gateway(tmp_path):
@@ -270,7 +266,7 @@ def test_at_the_limit_a_new_connection_replaces_an_idle_one_of_any_gateway(tmp_p
         stack.callback(node.kill)
         for _ in range(15):
             assert stack.enter_context(client_of(node)).ask("GET", "/-/live")[0] == 200
-            until(lambda: sum(map(tcp_connections, gateways_of(node))) <= 2)
+            block_until(lambda: sum(map(tcp_connections, gateways_of(node))) <= 2)
 
 
 @pytest.mark.parametrize("end", ["stop", "kill", "kill the storage process"])
@@ -286,7 +282,7 @@ def test_gateways_end_with_their_node(tmp_path, end):
             with client_of(node) as other:  # by its answer, the head above has been read
                 assert other.ask("GET", "/some")[0] == 200
             node.process.send_signal(signal.SIGTERM)
-            until(lambda: len(gateways_of(node)) == 1)
+            block_until(lambda: len(gateways_of(node)) == 1)
             for pid in find_children(node.process.pid).values():
                 os.kill(pid, signal.SIGTERM)  # as systemd does
             with contextlib.closing(upload):
@@ -298,7 +294,7 @@ def test_gateways_end_with_their_node(tmp_path, end):
         else:
             os.kill(children[STORAGE_NAME], signal.SIGKILL)
             assert node.process.wait(PATIENCE) == 128 + signal.SIGKILL
-        until(lambda: all(map(has_ended, children.values())))
+        block_until(lambda: all(map(has_ended, children.values())))
 
 
 def count_io(pid: int) -> int:
@@ -337,14 +333,14 @@ def test_gateways_serve_a_cluster_through_the_loss_and_the_return_of_a_node(tmp_
             assert statuses(clients, "PUT", "/some/large", LARGE) == {200}
             done(first, "key", "remove", pair["access_key"])
             assert statuses(clients, "GET", "/some/large") == {403}
-        until(lambda: first.storectl("node", "ok-to-stop").returncode == 0)
+        block_until(lambda: first.storectl("node", "ok-to-stop").returncode == 0)
         with clients_of_all(second) as clients:
             first.kill()
             assert statuses(clients, "GET", f"/some/large-{KEYS[0]}") == {200}
             first.start()
             check(first, "some")
             third.kill()
-            until(lambda: statuses(clients, "GET", f"/some/large-{KEYS[1]}") == {200})
+            block_until(lambda: statuses(clients, "GET", f"/some/large-{KEYS[1]}") == {200})
 
 
 @pytest.mark.parametrize(

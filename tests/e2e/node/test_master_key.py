@@ -3,7 +3,6 @@
 import json
 import os
 import secrets
-import time
 
 import pytest
 
@@ -12,7 +11,7 @@ from cli.client import send_request
 from cluster.admin.api.iam import ReplaceMasterKey
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.key_commands import done
+from tests.support.e2e.commands import done
 from tests.support.e2e.node import NodeProcess, running_node
 from tests.support.waiting import block_until
 
@@ -32,10 +31,7 @@ def root(node: NodeProcess):
 
 
 def until_it_serves(node: NodeProcess, keys) -> None:
-    deadline = time.monotonic() + 120
-    while ask(node, keys, "GET", "/kept/key") != (200, BODY):
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    block_until(lambda: ask(node, keys, "GET", "/kept/key") == (200, BODY))
 
 
 @pytest.fixture
@@ -74,10 +70,7 @@ def test_a_lost_state_directory_heals_from_the_drives(node, tmp_path):
 def test_a_new_drive_gets_its_share_of_the_key_without_a_restart(node):
     node.drive(7).mkdir()
     done(node, "drive", "add", str(node.drive(7)), "--yes")
-    deadline = time.monotonic() + 60
-    while not (node.drive(7) / "key-share").exists():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    block_until((node.drive(7) / "key-share").exists)
 
 
 def test_the_shares_follow_the_code_without_a_restart_and_a_retired_drive_keeps_none(node):

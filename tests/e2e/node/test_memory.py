@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.checkout import ROOT
-from tests.support.e2e.gateways import client_of, until
+from tests.support.e2e.client import client_of
 from tests.support.e2e.node import NodeProcess, running_node
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 
@@ -46,7 +47,7 @@ def test_an_idle_node_gives_its_buffers_back_and_serves_on(tmp_path):
             assert set(clients.map(put, range(6))) == {200}
         grown = resident_mib(node) - before
         assert grown > 12
-        until(lambda: resident_mib(node) - before < grown / 2)
+        block_until(lambda: resident_mib(node) - before < grown / 2)
         with client_of(node) as client:
             assert client.ask("GET", "/some/0")[2] == body
 

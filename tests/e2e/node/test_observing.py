@@ -17,10 +17,11 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api.feed import GetActivity, GetFeed
 from s3.protocol.router import HEALTH
-from tests.support.cli.audit_collector import running_collector, wait_until
+from tests.support.cli.audit_collector import running_collector
 from tests.support.e2e.client import Client, connect_to
 from tests.support.e2e.cluster import Place, running_cluster
 from tests.support.e2e.node import NO_RESERVE, running_node
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 WEBHOOK_TOKEN = "token-of-the-webhook"
@@ -68,7 +69,7 @@ def audited(node, **wanted):
             records = [json.loads(line) for line in file if line.endswith(b"\n")]
         return [record for record in records if wanted.items() <= record.items()]
 
-    wait_until(find)
+    block_until(find)
     return find()
 
 
@@ -87,7 +88,7 @@ def test_every_request_is_audited_and_any_node_shows_it_once(cluster):
         seen.extend((record.key, record.node_name) for record in page.records)
         return len(seen) >= len(keys) and not page.records
 
-    wait_until(poll)
+    block_until(poll)
     assert sorted(seen) == sorted((key, f"node{n % 3}") for n, key in enumerate(keys))
     activity = send_request(state, GetActivity())
     assert [(one.name, one.remote) for one in activity.clients] == [("root of root", "127.0.0.1")]
@@ -217,7 +218,7 @@ def test_no_secret_is_in_a_bundle_or_an_audit_log(cluster, collector, tmp_path):
         assert bundle.read("problems.json") == b"{}"
         bundled = b"".join(map(bundle.read, bundle.namelist())).decode()
     assert all(text in bundled for text in ("admin:SetPassword", "listening", "audit.webhook"))
-    wait_until(lambda: any(one.get("action") == "admin:GetDiagnosis" for one in collector.records))
+    block_until(lambda: any(one.get("action") == "admin:GetDiagnosis" for one in collector.records))
     assert collector.tokens == {f"Bearer {WEBHOOK_TOKEN}"}
     assert audited(node, action="admin:StartSession")[0]["status"] == 200
     written = (

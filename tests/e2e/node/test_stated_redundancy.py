@@ -6,8 +6,7 @@ import pytest
 
 from tests.support.e2e.node import running_node
 from tests.support.e2e.short_start import running_in
-from tests.support.metrics.scrape_tokens import create_token
-from tests.support.metrics.scraping import Scraper
+from tests.support.metrics.scraping import Scraper, create_token
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e

@@ -13,6 +13,7 @@ from cli import exits
 from storectl.testing import StoreError, running_store
 from tests.support.checkout import ROOT
 from tests.support.e2e.client import Client
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 CLIENTS = ROOT / ".cache/clients"
@@ -72,10 +73,7 @@ def test_the_example_for_a_shell_works(tmp_path):
 
 
 def wait_until_empty(directory):
-    deadline = time.monotonic() + 120
-    while any(directory.iterdir()):
-        assert time.monotonic() < deadline, list(directory.iterdir())
-        time.sleep(0.02)
+    block_until(lambda: not any(directory.iterdir()), describe=lambda: list(directory.iterdir()))
 
 
 def test_a_store_keeps_what_it_is_given_and_then_leaves_nothing(tmp_path):

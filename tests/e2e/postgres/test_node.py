@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.e2e.client import Client, connect_to
+from tests.support.e2e.client import ask, connect_to
 from tests.support.e2e.cluster import ClusterOfProcesses, is_ready
 from tests.support.e2e.node import NodeProcess
 from tests.support.e2e.runbook import Runbook, read_entries
@@ -45,12 +45,6 @@ def make_node(tmp_path):
     for node in nodes:
         if node.process is not None:
             node.kill()
-
-
-def ask(node, method, path, body=b""):
-    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
-        status, _, answer = client.ask(method, path, body)
-    return status, answer
 
 
 def store_objects(node):

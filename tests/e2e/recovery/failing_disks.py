@@ -7,8 +7,8 @@ from cli.client import send_request
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.healing import StartScrub
-from tests.support.e2e.commands import wait_for
-from tests.support.e2e.fresh_client import client_of
+from tests.support.e2e.client import client_of
+from tests.support.waiting import block_until
 
 BODY = bytes(range(256)) * 400
 
@@ -39,8 +39,8 @@ def fail_disks(node, *numbers):
     """
     break_disks(node, "errors", *numbers)
     assert write(node, "meanwhile") == 503
-    wait_for(lambda: "faulty" in states(node))
+    block_until(lambda: "faulty" in states(node))
     for number in numbers:
         with suppress(AdminError):  # the drive is out of service already
             send_request(node.state, StartScrub(str(node.drive(number))))
-    wait_for(lambda: states(node).count("faulty") >= len(numbers))
+    block_until(lambda: states(node).count("faulty") >= len(numbers))

@@ -1,12 +1,12 @@
 """A node finds damage by itself and repairs it, says what is beyond repair, and obeys operators over restarts."""
 
-import json
 import random
 import time
 
 import pytest
 
 from tests.support.e2e.client import Client
+from tests.support.e2e.commands import said
 from tests.support.e2e.node import running_node
 from tests.support.e2e.shard_damage import damage, shard_files
 from tests.support.waiting import block_until
@@ -15,19 +15,13 @@ pytestmark = pytest.mark.e2e
 SIZES = (300_000, 9 << 20)
 
 
-def ask(node, *command):
-    done = node.storectl(*command, "--json")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
-
-
 def check_all(node):
     """Scrubs all drives, waits for the end, and returns the number of corruptions found."""
-    before = {row["drive"]: row["begun_ms"] for row in ask(node, "scrub", "status")["drives"]}
-    ask(node, "scrub", "start")
+    before = {row["drive"]: row["begun_ms"] for row in said(node, "scrub", "status")["drives"]}
+    said(node, "scrub", "start")
     deadline = time.monotonic() + 120
     while time.monotonic() < deadline:
-        status = ask(node, "scrub", "status")
+        status = said(node, "scrub", "status")
         if all(
             row["progress"] == 1 and row["begun_ms"] != before[row["drive"]]
             for row in status["drives"]
@@ -39,7 +33,7 @@ def check_all(node):
 
 def wait_healed(node):
     deadline = time.monotonic() + 120
-    while (status := ask(node, "heal", "status"))["missing_shards"] != 0:
+    while (status := said(node, "heal", "status"))["missing_shards"] != 0:
         assert time.monotonic() < deadline, status
         time.sleep(0.2)
 
@@ -81,7 +75,7 @@ def test_what_is_beyond_repair_is_named_until_it_comes_back(tmp_path):
         damage(node, 1, 2, 3)
         check_all(node)
         deadline = time.monotonic() + 120
-        while not (found := ask(node, "heal", "status")["lost"]):  # repair has to try first
+        while not (found := said(node, "heal", "status")["lost"]):  # repair has to try first
             assert time.monotonic() < deadline
             time.sleep(0.2)
         (lost,) = found
@@ -99,45 +93,45 @@ def test_what_is_beyond_repair_is_named_until_it_comes_back(tmp_path):
 
 def test_a_pause_lasts_over_a_restart(tmp_path):
     with running_node(tmp_path) as node:
-        assert ask(node, "heal", "speed", "50") == {
+        assert said(node, "heal", "speed", "50") == {
             "paused": False,
             "mib_per_second": 50,
             "scrub_window": None,
         }
-        assert ask(node, "heal", "pause")["paused"] is True
+        assert said(node, "heal", "pause")["paused"] is True
         assert node.storectl("heal", "speed", "fast").returncode == 3
         assert node.stop() == 0
         node.start()
         deadline = time.monotonic() + 120
-        while (status := ask(node, "heal", "status"))["paused"] is None:
+        while (status := said(node, "heal", "status"))["paused"] is None:
             assert time.monotonic() < deadline
         assert (status["paused"], status["mib_per_second"]) == (True, 50)
         assert "paused" in node.storectl("scrub", "start").stdout
-        assert ask(node, "heal", "speed", "max") == {
+        assert said(node, "heal", "speed", "max") == {
             "paused": True,
             "mib_per_second": None,
             "scrub_window": None,
         }
-        assert ask(node, "heal", "resume")["paused"] is False
+        assert said(node, "heal", "resume")["paused"] is False
 
 
 def test_the_scrub_window_is_exported_applied_and_reported_if_it_is_too_short(
     tmp_path, monkeypatch
 ):
     def is_too_short():
-        return any("scrub window" in one for one in ask(node, "cluster", "status")["warnings"])
+        return any("scrub window" in one for one in said(node, "cluster", "status")["warnings"])
 
     monkeypatch.setenv("STORECTL_HEALING_SCRUB_DAYS", "2")
     with running_node(tmp_path, drives=1) as node:
         assert "22:00-06:00" in node.storectl("scrub", "window", "nights").stderr
-        assert ask(node, "scrub", "window", "sat-sun 1:00-5:00") == {
+        assert said(node, "scrub", "window", "sat-sun 1:00-5:00") == {
             "window": "Sat,Sun 01:00-05:00"
         }
         assert "Widen" in node.storectl("scrub", "start", "--wait").stdout
         block_until(is_too_short)
         (file := tmp_path / "store.yaml").write_text(node.storectl("export").stdout)
-        assert ask(node, "scrub", "window", "always") == {"window": None}
+        assert said(node, "scrub", "window", "always") == {"window": None}
         block_until(lambda: not is_too_short())
         assert "+ scrub_window" in node.storectl("apply", str(file)).stdout
         assert "nothing to change" in node.storectl("apply", str(file)).stdout
-        assert ask(node, "scrub", "window") == {"window": "Sat,Sun 01:00-05:00"}
+        assert said(node, "scrub", "window") == {"window": "Sat,Sun 01:00-05:00"}

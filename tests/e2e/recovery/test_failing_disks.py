@@ -1,6 +1,5 @@
 """An operator learns of a failing disk from any node, and damaged small files keep no node from starting."""
 
-import contextlib
 import json
 import re
 
@@ -8,21 +7,18 @@ import pytest
 
 from cluster.state.mirror import MIRROR
 from tests.support.bit_rot import rot
-from tests.support.e2e.client import Client
+from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import Place, running_cluster
 from tests.support.e2e.node import NO_RESERVE, running_node
-from tests.support.metrics.scrape_tokens import create_token
-from tests.support.metrics.scraping import ADMIN_LISTENER, Scraper
+from tests.support.metrics.scraping import ADMIN_LISTENER, Scraper, create_token
 from tests.support.waiting import block_until
 
-
-def connect(node):
-    return contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key))
+pytestmark = pytest.mark.e2e
 
 
 def test_a_store_of_one_drive_starts_with_a_changed_digit_in_each_state_file(tmp_path):
     with running_node(tmp_path, drives=1) as node:
-        with connect(node) as client:
+        with client_of(node) as client:
             client.ask("PUT", "/bucket")
         node.stop()
         key, files = (node.state / "cluster.key").read_bytes(), list(node.state.glob("*.*"))
@@ -53,7 +49,7 @@ def test_errors_that_clients_meet_lead_to_advice_that_works(tmp_path):
         def errors():
             return json.loads(other.storectl("drive", "info", path, "--json").stdout)["disk_errors"]
 
-        with connect(owner) as client:
+        with client_of(owner) as client:
             client.ask("PUT", "/bucket")
             for number, key in enumerate(keys):
                 client.ask("PUT", key, bytes(1_000_000 + number))

@@ -6,9 +6,10 @@ import pytest
 
 from tests.e2e.recovery.failing_disks import states
 from tests.support.drives.bad_sectors import lose_index
-from tests.support.e2e.commands import said, wait_for
-from tests.support.e2e.fresh_client import client_of
+from tests.support.e2e.client import client_of
+from tests.support.e2e.commands import said
 from tests.support.e2e.node import running_node
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 BODIES = {f"/kept/{number}": random.Random(number).randbytes(600_000) for number in range(20)}
@@ -39,7 +40,7 @@ def test_large_objects_stay_readable_and_no_file_is_rewritten(tmp_path, lost):
             lose_index(node.drive(number))
         node.start()
         if len(lost) == 3:
-            wait_for(lambda: "3 of 6" in node.storectl("cluster", "status").stdout)
+            block_until(lambda: "3 of 6" in node.storectl("cluster", "status").stdout)
             check(node)
             recovery = node.storectl("cluster", "recover", "--old-members-stopped")
             assert "Every object that the survivors know of can be decoded" in recovery.stdout
@@ -51,6 +52,6 @@ def test_large_objects_stay_readable_and_no_file_is_rewritten(tmp_path, lost):
             check(node)
             return states(node) == ["active"] * 6
 
-        wait_for(is_whole)
+        block_until(is_whole)
         node.wait_caught_up()
         assert identify_files(node) == files

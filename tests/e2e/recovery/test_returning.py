@@ -8,11 +8,12 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api.drives import ListDrives
 from tests.e2e.recovery.failing_disks import BODY, break_disks, fail_disks, states, write
+from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import is_ready
-from tests.support.e2e.commands import refused, said, wait_for
-from tests.support.e2e.fresh_client import client_of
+from tests.support.e2e.commands import refused, said
 from tests.support.e2e.live_index import read_live_index
 from tests.support.e2e.node import NO_RESERVE, running_node
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -49,10 +50,10 @@ def test_a_node_of_two_workers_outlives_a_stall_and_errors_of_all_disks(tmp_path
         node.start()
         break_disks(node, "hang", 1, 2, 3)
         assert write(node, "meanwhile") == 503
-        wait_for(lambda: "hung" in states(node))
+        block_until(lambda: "hung" in states(node))
         break_disks(node, "none", 1, 2, 3)
-        wait_for(lambda: set(states(node)) == {"active"})
-        wait_for(lambda: is_ready(node))  # which includes the gateway, once it has heard of that
+        block_until(lambda: set(states(node)) == {"active"})
+        block_until(lambda: is_ready(node))  # which includes the gateway, once it has heard of that
         check(node, "before")
         assert write(node, "after") == 200
 
@@ -64,7 +65,7 @@ def test_a_faulty_drive_is_rebuilt_in_its_directory_only_while_the_others_can_fi
         status, message = refused(node, "drive", "replace", str(node.drive(1)), "--yes")
         assert (status, "storectl drive readmit" in message) == (exits.UNAVAILABLE, True)
         break_disks(node, "none", 2)
-        wait_for(lambda: states(node).count("active") == 2)
+        block_until(lambda: states(node).count("active") == 2)
         said(node, "drive", "replace", str(node.drive(1)), "--yes")
         assert states(node) == ["active"] * 3
         check(node, "before")
@@ -102,15 +103,15 @@ def test_objects_are_readable_again_after_more_indexes_were_damaged_than_the_cod
         assert write(node, "before") == 200
         node.wait_for_shards("/kept/before")
         # A forced recovery keeps only what the survivor has, which may have missed the root key pair a moment ago.
-        wait_for(lambda: read_rows(node, 1) | read_rows(node, 2) <= read_rows(node, 3))
+        block_until(lambda: read_rows(node, 1) | read_rows(node, 2) <= read_rows(node, 3))
         fail_disks(node, 1, 2)
         for number in (1, 2):
             for file in node.drive(number).glob("meta.db*"):
                 file.unlink()
             (node.drive(number) / "meta.db").write_bytes(b"no database" * 1000)
         break_disks(node, "none", 1, 2)
-        wait_for(lambda: count_damaged() == 2)
+        block_until(lambda: count_damaged() == 2)
         said(node, "cluster", "recover", "--old-members-stopped")
         said(node, "drive", "replace", "--yes", "--no-wait")
-        wait_for(lambda: states(node) == ["active"] * 3)
+        block_until(lambda: states(node) == ["active"] * 3)
         check(node, "before")

@@ -17,11 +17,11 @@ from cluster.state.key_shares import KEY_SHARE_FILE
 from cluster.transport.tls.contexts import PEER_ALPN
 from s3.objects.metadata import decode
 from tests.support.e2e.cluster import is_ready, running_cluster
-from tests.support.e2e.commands import id_of, said, wait_for
-from tests.support.e2e.key_commands import done
+from tests.support.e2e.commands import done, id_of, said
 from tests.support.e2e.node import running_node
 from tests.support.rotation.encrypted_store import fill, salvage
 from tests.support.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("passphrase")]
 SECRETS = ("master-key", "authority")
@@ -103,7 +103,7 @@ def test_three_nodes_rotate_under_load_and_lock_a_former_member_out(tmp_path):
             name = str(id_of(former))
             load.leave(former)
             former.kill()
-            wait_for(lambda: len(said(one, "drive", "list")) == 8)
+            block_until(lambda: len(said(one, "drive", "list")) == 8)
             done(one, "node", "retire", name, "--yes")
             done(one, "node", "remove", name, "--yes")
             load.nodes.append(three)
@@ -113,18 +113,18 @@ def test_three_nodes_rotate_under_load_and_lock_a_former_member_out(tmp_path):
             with load.without(three):  # it is absent when the rotation begins
                 three.stop()
                 send_request(one.state, StartRotation(frozenset(SECRETS)))
-                wait_for(lambda: progress(two) == ("distribute", [False]))
+                block_until(lambda: progress(two) == ("distribute", [False]))
                 assert "which is down" in done(two, "cluster", "secrets")
                 load.go_on()
                 three.start()
                 cluster.wait_ready(3)
-            wait_for(lambda: progress(two) == ("backup", []))
+            block_until(lambda: progress(two) == ("backup", []))
             load.go_on()
 
             with load.without(one):  # it dies in the middle, and misses the activation
                 one.kill()
                 done(two, "cluster", "backup", backup)
-                wait_for(lambda: progress(two) == ("activate", [False]))
+                block_until(lambda: progress(two) == ("activate", [False]))
                 load.go_on()
                 one.start()
                 cluster.wait_ready(0)
@@ -138,7 +138,7 @@ def test_three_nodes_rotate_under_load_and_lock_a_former_member_out(tmp_path):
                         (node.state / "cluster.key").unlink()
                     node.start()
                     cluster.wait_ready(cluster.nodes.index(node))
-                    wait_for(lambda: all(row["is_up"] for row in said(one, "node", "list")))
+                    block_until(lambda: all(row["is_up"] for row in said(one, "node", "list")))
                 load.go_on(3)
 
         assert not any(connects_with_old_authority(former, cluster, n) for n in (0, 1, 3))

@@ -8,9 +8,11 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from cli import exits
+from tests.support.e2e.commands import done
 from tests.support.e2e.node import running_node
-from tests.support.e2e.outcomes import code, done
+from tests.support.identity.clients import code
 from tests.support.migrate.stores import SESSION
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 POLICY = {
@@ -329,7 +331,4 @@ def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(tmp_p
             time.sleep(0.2)
         for number in (1, 2):
             (tmp_path / f"away{number}").rename(node.drive(number))
-        deadline = time.monotonic() + 120
-        while ask() != "NoSuchBucket":
-            assert time.monotonic() < deadline
-            time.sleep(0.2)
+        block_until(lambda: ask() == "NoSuchBucket")

@@ -2,7 +2,6 @@
 
 import contextlib
 import shutil
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,14 +13,15 @@ from cluster.admin.api.status import GetClusterStatus
 from cluster.state.directory import PEER_WATERMARKS_FILE
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import (
-    READY_SECONDS,
     ClusterOfProcesses,
     Place,
     free_port,
     running_cluster,
 )
+from tests.support.e2e.commands import said
 from tests.support.e2e.node import NodeProcess
-from tests.support.e2e.runbook_store import ask, fill, refused, verify
+from tests.support.e2e.runbook_store import fill, refused, verify
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -37,7 +37,7 @@ def test_a_copy_of_a_running_node_is_refused_and_both_say_so(tmp_path):
             shutil.copytree(original.root / name, copy.root / name, dirs_exist_ok=True)
         original.start()
         cluster.wait_connected()
-        nodes = [(row["node"], row["address"]) for row in ask(first, "node", "list")]
+        nodes = [(row["node"], row["address"]) for row in said(first, "node", "list")]
 
         try:
             assert f"127.0.0.1:{cluster.peer_ports[1]}, so these drives are copies" in " ".join(
@@ -48,15 +48,8 @@ def test_a_copy_of_a_running_node_is_refused_and_both_say_so(tmp_path):
                 copy.kill()
 
         original.wait_logged("CopyRefused")
-        assert [(row["node"], row["address"]) for row in ask(first, "node", "list")] == nodes
+        assert [(row["node"], row["address"]) for row in said(first, "node", "list")] == nodes
         verify(cluster.client(1))
-
-
-def wait_until(condition) -> None:
-    deadline = time.monotonic() + READY_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 def read_seen(node: NodeProcess) -> set[int]:
@@ -71,14 +64,14 @@ def outdated_copy(cluster: ClusterOfProcesses, root: Path) -> Iterator[NodeProce
     """Copies the second node, restarts it, and kills it once its peers have seen that. The copy is not started."""
     first, original, third = cluster.nodes
     fill(cluster)
-    wait_until(lambda: len(read_seen(first)) == len(read_seen(third)) == 4)
+    block_until(lambda: len(read_seen(first)) == len(read_seen(third)) == 4)
     copy = Place().node(root, 2, (original.access_key, original.secret_key), free_port())
     assert original.stop() == 0
     for name in ("drive1", "drive2", "state"):
         shutil.copytree(original.root / name, copy.root / name, dirs_exist_ok=True)
     before = read_seen(first) | read_seen(third)
     original.start()
-    wait_until(lambda: len(read_seen(first) - before) == len(read_seen(third) - before) == 2)
+    block_until(lambda: len(read_seen(first) - before) == len(read_seen(third) - before) == 2)
     original.kill()
     try:
         yield copy
@@ -146,8 +139,8 @@ def test_the_operator_lets_an_old_copy_replace_an_original_that_is_gone(tmp_path
         copy.arguments = (*copy.arguments, f"--take-over-from=127.0.0.1:{cluster.peer_ports[1]}")
         copy.start(wait=False)
         first.wait_logged("NodeTakenOver")
-        wait_until(lambda: copy.log.read_text().count("IndexRenewed") == 2)
-        wait_until(lambda: list_states(first) == ["active"] * 6)
+        block_until(lambda: copy.log.read_text().count("IndexRenewed") == 2)
+        block_until(lambda: list_states(first) == ["active"] * 6)
 
         original.start(wait=False)
         original.wait_logged("the original is running at")

@@ -18,7 +18,7 @@ from tests.support.e2e.client import Client
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.e2e.real_clients import in_environment, run
 from tests.support.e2e.salvage import salvage
-from tests.support.metrics.scraping import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.e2e
 MIB = 1 << 20

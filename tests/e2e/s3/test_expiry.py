@@ -1,12 +1,11 @@
 """Lifecycle rules at work, with days of one second."""
 
-import time
-
 import pytest
 
 from tests.support.e2e.client import Client
 from tests.support.e2e.expiry_rules import RULES
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 
@@ -23,12 +22,14 @@ def test_objects_and_uploads_go_when_their_time_is_over(tmp_path):
         for name in ("tmp/gone", "stays"):
             assert client.ask("PUT", f"/bucket/{name}", b"x")[0] == 200
         assert client.ask("POST", "/bucket/big", b"", "uploads")[0] == 200
-        deadline = time.monotonic() + 120
-        while client.ask("GET", "/bucket/tmp/gone")[0] != 404 or (
-            b"<Upload>" in client.ask("GET", "/bucket", b"", "uploads")[2]
-        ):
-            assert time.monotonic() < deadline
-            time.sleep(0.2)
+        block_until(
+            lambda: (
+                not (
+                    client.ask("GET", "/bucket/tmp/gone")[0] != 404
+                    or (b"<Upload>" in client.ask("GET", "/bucket", b"", "uploads")[2])
+                )
+            )
+        )
         assert client.ask("GET", "/bucket/stays")[0] == 200
         node.wait_logged("Expired bucket=bucket")
         assert node.stop() == 0

@@ -6,7 +6,6 @@ import signal
 import socket
 import ssl
 import subprocess
-import time
 from contextlib import closing, contextmanager
 from http.client import HTTPSConnection
 
@@ -19,6 +18,7 @@ from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port, is_ready
 from tests.support.e2e.node import NO_RESERVE, READY_SECONDS, NodeProcess
 from tests.support.ipv6 import needs_ipv6
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 
@@ -94,15 +94,8 @@ def test_clients_and_peers_come_over_ipv4_and_ipv6(tmp_path):
         with new_node(tmp_path / "second", *options, f"--token-file={token}") as second:
             second.secret_key = first.secret_key
             second.start()
-            wait_for(lambda: is_ready(second))
+            block_until(lambda: is_ready(second))
             assert ask(second, "GET", "/bucket/key") == (200, b"data")
-
-
-def wait_for(condition):
-    deadline = time.monotonic() + READY_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 @pytest.mark.parametrize("workers", [1, 2])
@@ -141,7 +134,7 @@ def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, wo
         )
         node.process.send_signal(signal.SIGHUP)
         node.wait_logged('"needs_restart": "s3.region"')
-        wait_for(lambda: node.log.read_text().count("CertificateRead") == workers)
+        block_until(lambda: node.log.read_text().count("CertificateRead") == workers)
         assert connect() == (new, [403, 503, 503])
         assert [connect() for _ in range(2 * workers)] == [(new, [503] * 3)] * 2 * workers
 

@@ -17,7 +17,8 @@ from ext.audit.log import (
     AuditTargetWorks,
 )
 from ext.audit.targets import AuditFile, AuditWebhook, check_audit_settings
-from tests.support.cli.audit_collector import running_collector, wait_until
+from tests.support.cli.audit_collector import running_collector
+from tests.support.waiting import block_until
 
 
 def line(number):
@@ -69,9 +70,9 @@ def test_records_wait_for_a_file_that_cannot_be_written(tmp_path):
     events, path = [], tmp_path / "later" / "audit"
     queue = open_queue(AuditFile(path, 0, 1), events)
     queue.put(line(1))
-    wait_until(lambda: queue.problem)
+    block_until(lambda: queue.problem)
     path.parent.mkdir()
-    wait_until(lambda: not queue.problem)
+    block_until(lambda: not queue.problem)
     close(queue)
     assert path.read_bytes() == line(1)
     assert [type(event) for event in events] == [AuditTargetFails, AuditTargetWorks]
@@ -93,9 +94,9 @@ def test_a_webhook_that_is_down_gets_the_buffer_and_the_number_of_losses_later(t
         queue = open_queue(AuditWebhook(server.url, str(token)), events, capacity=5 * len(line(0)))
         for number in range(9):
             queue.put(line(number))
-        wait_until(lambda: AuditRecordsLost("webhook", 4) in events)
+        block_until(lambda: AuditRecordsLost("webhook", 4) in events)
         server.status = 200
-        wait_until(lambda: not queue.problem)
+        block_until(lambda: not queue.problem)
         queue.put(line(9))
         close(queue)
     assert server.records == [*({"n": n} for n in range(5)), {"lost": 4}, {"n": 9}]
@@ -110,7 +111,7 @@ def test_a_batch_that_can_never_be_accepted_does_not_block_later_ones():
         server.status = 413
         queue = open_queue(AuditWebhook(server.url, ""), events)
         queue.put(line(1))
-        wait_until(lambda: queue.lost)
+        block_until(lambda: queue.lost)
         server.status = 200
         queue.put(line(2))
         close(queue)

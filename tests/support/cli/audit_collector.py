@@ -3,15 +3,7 @@
 import http.server
 import json
 import threading
-import time
 from contextlib import contextmanager
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
 
 
 class Collector(http.server.ThreadingHTTPServer):

@@ -2,8 +2,6 @@
 
 import random
 
-import trio
-
 from tests.support.drives.benches import BLOCK
 
 SMALL = [random.Random(1).randbytes(5000)]  # an index row in a LocalDrive
@@ -13,9 +11,3 @@ LARGE = [random.Random(2).randbytes(BLOCK), random.Random(3).randbytes(BLOCK), b
 async def read(drive, shard, blocks, first=0):
     lengths = [len(block) for block in blocks[first:]]
     return [bytes(view) for view in await drive.read_blocks(shard, first, lengths)]
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not await condition():  # noqa: ASYNC110 - a drive tells nobody when it has noted something
-            await trio.sleep(0.01)

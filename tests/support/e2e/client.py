@@ -1,5 +1,6 @@
 """A minimal S3 client on http.client for fault tests, which exposes every response status."""
 
+import contextlib
 import datetime as dt
 import hashlib
 import http.client
@@ -100,3 +101,15 @@ class Client:
             payload=hashlib.sha256(body).hexdigest(),
         )
         return {name.decode(): value.decode() for name, value in [*items, *signed]}
+
+
+def client_of(node) -> contextlib.closing[Client]:
+    """Returns a context manager for a new connection with the root key of a node."""
+    return contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key))
+
+
+def ask(node, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
+    """Sends one request on a new connection, and returns the status and the body."""
+    with client_of(node) as client:
+        status, _, received = client.ask(method, path, body)
+    return status, received

@@ -1,7 +1,6 @@
 """Runs commands against a cluster, and decodes their output."""
 
 import json
-import time
 
 from cli import exits
 
@@ -25,13 +24,12 @@ def refused(node, *command):
     return answer.returncode, answer.stderr
 
 
-def wait_for(what, seconds=120):
-    """Polls until `what` returns a true value."""
-    deadline = time.monotonic() + seconds
-    while not what():
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
-
-
 def holds_shards(node):
     return any(node.root.glob("drive*/shards/*/*"))
+
+
+def done(node, *command, status=exits.OK):
+    """Runs a command that must exit with `status`. Returns its output, or its error message if it fails."""
+    ended = node.storectl(*command)
+    assert ended.returncode == status, ended
+    return ended.stdout if status == exits.OK else ended.stderr

@@ -24,10 +24,9 @@ from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import READY_SECONDS, NodeProcess
-from tests.support.metrics.scraping import eventually
 from tests.support.notifications.receivers import Receiver, rules_xml
 from tests.support.tier.processes import run
-from tests.support.waiting import block_until
+from tests.support.waiting import block_until, eventually
 
 BUCKETS = PLAIN, VERSIONED, SHARED, LIMITED = "plain", "versioned", "shared", "limited"
 QUOTA = 12  # objects

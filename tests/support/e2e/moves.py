@@ -9,9 +9,10 @@ from pathlib import Path
 from cli.client import send_request
 from cluster.admin.api.layout import GetLayout, LayoutInfo, ListLayoutHistory
 from tests.support.e2e.cluster import ClusterOfProcesses
-from tests.support.e2e.commands import id_of, said, wait_for
+from tests.support.e2e.commands import id_of, said
 from tests.support.e2e.node import NodeProcess
 from tests.support.tier.processes import run
+from tests.support.waiting import block_until
 
 MOVE_SECONDS = 400
 
@@ -35,7 +36,7 @@ def shares_of(node: NodeProcess) -> Counter[str]:
 def wait_until(node: NodeProcess, condition: Callable[[], object]) -> None:
     """Waits for a condition, and shows the history of the layout if that is in vain."""
     try:
-        wait_for(condition, MOVE_SECONDS)
+        block_until(condition, MOVE_SECONDS)
     except AssertionError as error:
         history = send_request(node.state, ListLayoutHistory())
         raise AssertionError("\n".join(one.change for one in history[-20:])) from error

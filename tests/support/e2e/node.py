@@ -16,6 +16,7 @@ from typing import Any, TypeAlias
 import attrs
 
 from tests.support.e2e.forking import ForkedProcess, run_forked
+from tests.support.waiting import block_until
 
 Running: TypeAlias = subprocess.Popen | ForkedProcess
 _UNFORKED = (sys.executable, "-m", "cli.main")
@@ -107,10 +108,10 @@ class NodeProcess:
 
     def wait_logged(self, text: str) -> None:
         """Waits until the log contains `text`. The node writes its log asynchronously."""
-        deadline = time.monotonic() + READY_SECONDS
-        while text not in self.log.read_text():
-            assert time.monotonic() < deadline, f"{text!r} is missing:\n{self.log.read_text()}"
-            time.sleep(0.02)
+        block_until(
+            lambda: text in self.log.read_text(),
+            describe=lambda: f"{text!r} is missing:\n{self.log.read_text()}",
+        )
 
     def status(self) -> Any:
         """Returns the output of `cluster status`, regardless of its exit status."""

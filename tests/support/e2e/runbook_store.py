@@ -1,7 +1,6 @@
 """Fills and verifies the store on which the runbook is tried."""
 
 import contextlib
-import json
 import random
 import time
 
@@ -37,12 +36,6 @@ def verify(client: Client) -> None:
             while (answer := client.ask("GET", path))[0] == 503 and time.monotonic() < deadline:
                 time.sleep(0.1)
             assert (answer[0], answer[2]) == (200, body)
-
-
-def ask(node: NodeProcess, *command: str):
-    done = node.storectl(*command, "--json")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
 
 
 def refused(node: NodeProcess) -> str:

@@ -4,7 +4,9 @@ import functools
 import json
 
 import botocore.session
+import pytest
 from botocore.config import Config
+from botocore.exceptions import ClientError
 
 ROLE = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "test"}
 _session = functools.cache(botocore.session.Session)
@@ -46,3 +48,10 @@ def trusting(principal, effect="Allow", **more):
 def allowing(action, resource="*", **more):
     statement = {"Effect": "Allow", "Action": action, "Resource": resource} | more
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+
+
+def code(call, **arguments):
+    """Returns the error code of a boto3 call that must fail."""
+    with pytest.raises(ClientError) as caught:
+        call(**arguments)
+    return caught.value.response["Error"]["Code"]

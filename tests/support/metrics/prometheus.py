@@ -12,8 +12,9 @@ import attrs
 
 from tests.support.checkout import ROOT
 from tests.support.e2e.cluster import free_port
-from tests.support.metrics.scraping import eventually, fetch
+from tests.support.metrics.scraping import fetch
 from tests.support.programs import require
+from tests.support.waiting import eventually
 
 MONITORING = ROOT / "deploy/monitoring"
 _VARIABLES = {"$job": "storectl", "$node": ".*", "$__rate_interval": "5m"}

@@ -1,9 +1,7 @@
 """Reads /metrics of a real node, and checks how its values change."""
 
 import contextlib
-import http.client
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 
 import attrs
@@ -14,8 +12,10 @@ import ext.grpc.meters  # noqa: F401 - an extra, which not every node loads
 from cluster.base.meters import METERS, HistogramMeter
 from ext.loading import load_extensions
 from tests.support.e2e.client import connect_to
-from tests.support.e2e.node import READY_SECONDS, NodeProcess
+from tests.support.e2e.commands import done
+from tests.support.e2e.node import NodeProcess
 from tests.support.programs import require
+from tests.support.waiting import eventually
 
 load_extensions((), {})  # registers the meters of the built-in extensions
 
@@ -50,19 +50,6 @@ def fetch(url: str, path: str, token: str = "") -> tuple[int, str]:
         )
         answer = connection.getresponse()
         return answer.status, answer.read().decode()
-
-
-def eventually(check: Callable[[], object], seconds: float = READY_SECONDS):
-    """Repeats a check until it raises no AssertionError, and returns its result."""
-    deadline, pause = time.monotonic() + seconds, 0.05
-    while True:
-        try:
-            return check()
-        except (AssertionError, ConnectionError, http.client.HTTPException):
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(pause)
-        pause = min(2 * pause, 0.5)
 
 
 @attrs.frozen
@@ -153,3 +140,7 @@ class Scraper:
 
         eventually(check)
         self.checked |= {change.family for change in changes}
+
+
+def create_token(node, action):
+    return done(node, "token", "create", action.replace(":", "-"), "--allow", action).strip()

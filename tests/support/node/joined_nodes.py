@@ -9,7 +9,7 @@ from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.startup import open_node
 from cluster.state.config import Config
 from tests.support.node.shifted_clock import ShiftedRuntime
-from tests.support.transport.calls import wait_until
+from tests.support.waiting import until
 
 
 def start(root, name, seed=None, token=None):
@@ -29,7 +29,7 @@ def start(root, name, seed=None, token=None):
 @asynccontextmanager
 async def first_node(root):
     async with start(root, "first") as first:
-        await wait_until(lambda: first.layout.nodes[0].fingerprint)
+        await until(lambda: first.layout.nodes[0].fingerprint)
         yield first
 
 

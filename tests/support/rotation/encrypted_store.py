@@ -1,7 +1,6 @@
 """Fills a store with encrypted objects, and salvages them."""
 
-from tests.support.e2e.commands import said
-from tests.support.e2e.key_commands import done
+from tests.support.e2e.commands import done, said
 from tests.support.rotation.load import BUCKET, ask
 
 

@@ -8,7 +8,7 @@ import time
 from contextlib import closing, contextmanager
 
 from tests.support.e2e.client import Client
-from tests.support.e2e.commands import wait_for
+from tests.support.waiting import block_until
 
 BUCKET = "sealed"
 SSE_S3 = {"x-amz-server-side-encryption": "AES256"}
@@ -55,7 +55,7 @@ class EncryptedLoad:
     def go_on(self, rounds=6):
         """Waits for more rounds, and returns the paths of their objects."""
         first = len(self.written) + 1
-        wait_for(lambda: self._errors or len(self.written) >= first + rounds)
+        block_until(lambda: self._errors or len(self.written) >= first + rounds)
         assert self._errors == []
         return list(self.written)[first:]
 

@@ -57,8 +57,3 @@ async def serving(transport):
         nursery.start_soon(transport.serve, echo)
         yield
         nursery.cancel_scope.cancel()
-
-
-async def wait_until(condition):
-    while not condition():  # noqa: ASYNC110
-        await trio.sleep(0.02)

@@ -32,7 +32,8 @@ from tests.support.drives.benches import (
     stored,
     tombstone,
 )
-from tests.support.drives.shards import SMALL, until
+from tests.support.drives.shards import SMALL
+from tests.support.waiting import until
 
 OTHER = object_row(BUCKET, b"other")
 HOME = 7  # another set than the drive's, which is 0

@@ -32,7 +32,8 @@ from tests.support.drives.benches import (
     stored,
     tombstone,
 )
-from tests.support.drives.shards import LARGE, SMALL, read, until
+from tests.support.drives.shards import LARGE, SMALL, read
+from tests.support.waiting import until
 
 SIZES = pytest.mark.parametrize("blocks", [SMALL, LARGE], ids=["small", "large"])
 

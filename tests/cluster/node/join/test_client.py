@@ -9,8 +9,8 @@ from cluster.node.join import client
 from cluster.node.join.admission import JoinOptions
 from cluster.node.join.messages import JoinRequest
 from tests.cluster.node.join.tokens import token
-from tests.support.transport.calls import wait_until
 from tests.support.transport.networks import RealRuntime
+from tests.support.waiting import until
 
 REQUEST = JoinRequest(
     protocol=1, token="", signing_request=b"", address="", machine="", drives=(), now_ms=0
@@ -32,7 +32,7 @@ async def test_a_silent_seed_is_given_up_and_reported(silent_seed):
         async with trio.open_nursery() as nursery:
             join = JoinOptions(seeds=(silent_seed,), token=token())
             nursery.start_soon(client.request_join, join, REQUEST, runtime)
-            await wait_until(lambda: runtime.events)
+            await until(lambda: runtime.events)
             nursery.cancel_scope.cancel()
     advice = (
         "A seed is the peer address of a running node, and not its S3 address. A node that runs without a peer port "

@@ -21,8 +21,9 @@ from ext.identity.authenticator import Authenticator
 from ext.identity.join_tokens import CREATE_JOIN_TOKEN
 from tests.support.node.joined_nodes import fails_to_start, first_node, start
 from tests.support.node.shifted_clock import ShiftedRuntime
-from tests.support.transport.calls import in_time, wait_until
+from tests.support.transport.calls import in_time
 from tests.support.transport.networks import issue
+from tests.support.waiting import until
 
 
 @in_time
@@ -31,9 +32,9 @@ async def test_a_removed_node_gets_in_neither_as_itself_nor_as_another_nor_by_a_
         core, token = first.core, first.member.join_server.make_token(uses=5, seconds=600)
         async with start(tmp_path, "removed", first, token) as removed:
             gone = removed.core.me
-            await wait_until(lambda: core.is_up(gone) and stays.core.is_up(gone))
+            await until(lambda: core.is_up(gone) and stays.core.is_up(gone))
             await core.agreement.propose(core.table, partial(remove_node, node=gone))
-            await wait_until(lambda: removed.is_removed and not removed.member.transport.statuses())
+            await until(lambda: removed.is_removed and not removed.member.transport.statuses())
         assert removed.layout.token_salt != first.layout.token_salt
 
         runtime, authority = ShiftedRuntime(), removed.member.identity.authority
@@ -74,7 +75,7 @@ async def test_a_member_gets_its_key_back_from_its_drives_or_by_a_new_authority(
     async with start(tmp_path, "first") as first, start(tmp_path, "second") as second:
         assert second.member.identity.credentials.key != key
         authority = fingerprint(second.member.identity.authority.certificate)
-        await wait_until(lambda: all(node.pinned_key(authority) for node in first.layout.nodes))
+        await until(lambda: all(node.pinned_key(authority) for node in first.layout.nodes))
 
 
 @in_time

@@ -25,10 +25,10 @@ from cluster.transport.base import PeerDownError
 from cluster.transport.claims import MUST_CLAIM
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials, make_authority
-from tests.cluster.node.rotation.progress import until
 from tests.support.node.joined_nodes import fails_to_start, first_node, start
 from tests.support.node.shifted_clock import ShiftedRuntime
 from tests.support.transport.networks import issue
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("short_polls")
 

@@ -25,8 +25,8 @@ from cluster.state.config import Config
 from cluster.state.directory import derive_members_secret
 from cluster.state.secrets import unseal_key
 from ext.loading import load_extensions
-from tests.cluster.node.rotation.progress import until
 from tests.support.node.shifted_clock import ShiftedRuntime
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("short_polls")
 

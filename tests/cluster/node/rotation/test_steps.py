@@ -29,8 +29,8 @@ from cluster.state.directory import StateDirectory
 from cluster.state.key_shares import KEY_SHARE_FILE
 from cluster.state.secrets import KeyPair, is_sealed_with
 from ext.identity.authenticator import Authenticator
-from tests.cluster.node.rotation.progress import until
 from tests.support.node.shifted_clock import ShiftedRuntime
+from tests.support.waiting import until
 
 REMOTES = EntryKind("example", str)
 PASSWORD = "a long password"
