@@ -10,6 +10,7 @@ import click
 from cli.exits import CONFIG, fail
 from cli.target import remote_options
 from storectl import __version__
+from storectl._private import describe_load_error
 
 # The module and the name of each group of commands.
 _GROUPS = {
@@ -109,7 +110,8 @@ class _Commands(Mapping[str, click.Command]):
             if word in self._built_in:
                 raise
             return _broken_command(
-                word, f"The extension's module {module} cannot be loaded: {error!r}"
+                word,
+                f"The extension's module {module} cannot be loaded: {describe_load_error(error)}",
             )
         _keep_summaries_whole(command)
         return command

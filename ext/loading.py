@@ -9,6 +9,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 from ext.api import Extension
+from storectl._private import describe_load_error
 
 _ENTRY_POINT_GROUP = "storectl.extensions"
 # The setup functions of the extensions that every node loads, as "module:function" by name.
@@ -84,7 +85,8 @@ def _load(name: str, table: Mapping[str, Any]) -> Extension:
     except msgspec.ValidationError as error:
         raise ConfigError(f"[ext.{name}]: {error}") from error
     except Exception as error:
-        raise ConfigError(f"the extension {name!r} cannot be loaded: {error!r}") from error
+        reason = describe_load_error(error)
+        raise ConfigError(f"the extension {name!r} cannot be loaded: {reason}") from error
     if not isinstance(extension, Extension):
         raise ConfigError(f"the entry point of the extension {name!r} does not return an Extension")
     return extension

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import tempfile
 import time
+import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -21,6 +22,7 @@ _NEEDED_BYTES = 256 << 20  # in containers, /dev/shm often has only 64 MiB
 _START_SECONDS = 60.0  # the machine may be busy
 _STOP_SECONDS = 10.0
 _REGION = "us-east-1"
+_FIXED_SETTINGS = ("drives", "listen", "state", "workers")  # of the table [node]
 
 
 class StoreError(Exception):
@@ -29,12 +31,21 @@ class StoreError(Exception):
 
 @dataclass(frozen=True)
 class TemporaryStore:
-    """A running store, and what clients need to use it."""
+    """A running store, and what clients need to use it.
+
+    Attributes:
+        state: The state directory, for the option `--state` of commands.
+        log: The file with the node's log.
+        admin_url: The URL of the admin listener, if the configuration sets `admin.listen`.
+    """
 
     endpoint: str
     access_key: str
     secret_key: str = field(repr=False)
     process: "subprocess.Popen[bytes]" = field(repr=False)
+    state: Path
+    log: Path
+    admin_url: str | None
 
     @property
     def boto3(self) -> dict[str, str]:
@@ -59,7 +70,7 @@ class TemporaryStore:
 
 @contextmanager
 def running_store(
-    *, below: Path | None = None, listen: str = "127.0.0.1:0"
+    *, below: Path | None = None, listen: str = "127.0.0.1:0", config: str = ""
 ) -> Iterator[TemporaryStore]:
     """Runs an empty store for the duration of the block. The store also exits if this process dies.
 
@@ -67,11 +78,17 @@ def running_store(
         below: The directory in which the store creates its own. The default is /dev/shm if that has 256 MiB free, and
             otherwise the system's temporary directory.
         listen: The S3 address, as host:port. Port 0 picks a free port.
+        config: The text of a configuration file, for example to enable an extension.
 
     Raises:
         StoreError: The store did not start.
+        ValueError: `config` is not TOML, or sets the drives, the S3 address, the state directory or the workers.
     """
+    for name in tomllib.loads(config).get("node", ()):
+        if name in _FIXED_SETTINGS:
+            raise ValueError(f"a temporary store sets node.{name} itself: remove it from `config`")
     directory = Path(tempfile.mkdtemp(prefix="storectl-", dir=below or _find_memory()))
+    (directory / "node.toml").write_text(config)
     log = directory / "log"
     with log.open("wb") as output:
         process = subprocess.Popen(  # noqa: S603
@@ -106,12 +123,14 @@ def _environment() -> dict[str, str]:
 
 
 def _wait_until_it_serves(process: "subprocess.Popen[bytes]", directory: Path) -> TemporaryStore:
-    state = directory / "state"
+    state, log = directory / "state", directory / "log"
     deadline = time.monotonic() + _START_SECONDS
     while not (state / "endpoint.json").exists():
         if process.poll() is not None or time.monotonic() > deadline:
-            raise StoreError(f"the store did not start:\n{(directory / 'log').read_text()}")
+            raise StoreError(f"the store did not start:\n{log.read_text()}")
         time.sleep(0.005)
     keys = json.loads((state / "root-credentials.json").read_text())
-    endpoint = json.loads((state / "endpoint.json").read_text())["s3"]
-    return TemporaryStore(endpoint, keys["access_key"], keys["secret_key"], process)
+    urls = json.loads((state / "endpoint.json").read_text())
+    return TemporaryStore(
+        urls["s3"], keys["access_key"], keys["secret_key"], process, state, log, urls["admin_url"]
+    )

@@ -10,7 +10,7 @@ from cli.serve.start import start_node
 
 
 def run_temporary_node(directory: Path, listen: str) -> None:
-    """Runs a node on one drive below `directory`.
+    """Runs a node on one drive below `directory`, with the settings of the file node.toml there.
 
     The parent process holds the other end of standard input. When it closes that, or ends, the node removes the
     directory and exits.
@@ -19,8 +19,9 @@ def run_temporary_node(directory: Path, listen: str) -> None:
     drive = directory / "drive"
     drive.mkdir()
     flags = {"drives": (str(drive),), "state": str(directory / "state"), "listen": listen}
+    file = directory / "node.toml"
     start_node(
-        None, flags | {"workers": 1}, bootstrap=None, seeds=(), token_file=None, secret_file=None
+        file, flags | {"workers": 1}, bootstrap=None, seeds=(), token_file=None, secret_file=None
     )
 
 
