@@ -19,6 +19,10 @@ def test_a_command_does_not_wait_until_a_node_is_loaded():
     assert not loaded & {"trio", "apsw", "rich", "cluster.node.running", "cli.serve.node"}
 
 
+def test_the_command_of_an_extension_loads_no_node():
+    assert not modules_with("storectl.commands") & {"trio", "apsw", "rich"}
+
+
 def test_the_start_of_a_node_loads_no_other_command():
     loaded = modules_with("cli.main", "cli.main.node.commands['start']")
     assert "cli.commands.start" in loaded
@@ -28,4 +32,4 @@ def test_the_start_of_a_node_loads_no_other_command():
 def test_a_node_loads_no_command_line():
     loaded = modules_with("cli.serve.start")
     assert "cluster.node.running" in loaded
-    assert not loaded & {"click", "cli.output.console"}
+    assert not loaded & {"click", "cli.output.console", "starlette", "hypercorn"}

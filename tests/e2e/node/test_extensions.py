@@ -16,11 +16,10 @@ from tests.support.e2e.extensions import install
 from tests.support.e2e.node import running_node
 
 GUIDE = (ROOT / "docs/extending.md").read_text()
-MODULE, PROJECT, CONFIGURATION = re.findall(r"```\w+\n(.*?)```", GUIDE, re.DOTALL)
+MODULE, PROJECT, CONFIGURATION, *_ = re.findall(r"```\w+\n(.*?)```", GUIDE, re.DOTALL)
 OTHERS = """
 import msgspec, trio
-from ext.api import Extension
-from s3.answered import Answered
+from storectl.extensions import Answered, Extension
 
 class Counted(msgspec.Struct):
     buckets: int
@@ -45,6 +44,7 @@ def nothing():
     pass
 """
 OTHER_POINTS = {name: f"others:{name}" for name in ("watcher", "limited", "nothing", "absent")}
+OTHER_POINTS |= {"package": "ext.mine:setup", "module": "cli:setup"}
 
 
 @pytest.mark.e2e
@@ -74,6 +74,8 @@ def test_the_example_works_in_every_process_beside_a_consumer_that_fails(tmp_pat
     [
         (["unknown"], {}, "'unknown' is not installed .installed: absent, .*limited"),
         (["absent"], {}, "'absent' cannot be loaded: AttributeError"),
+        (["package"], {}, "has its own 'ext': storectl uses that top-level name"),
+        (["module"], {}, "has its own 'cli': storectl uses that top-level name"),
         (["nothing"], {}, "does not return an Extension"),
         (["limited"], {"limited": {"most": "many"}}, "Expected `int`, got `str` - at `..most`"),
         (["limited"], {"limited": {"least": 1}}, "unknown setting ext.limited.least"),
