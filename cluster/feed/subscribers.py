@@ -8,7 +8,7 @@ from cluster.feed.backlog import read_backlog_of
 from cluster.feed.model import Deliver, FeedBacklog, ObjectChange
 from cluster.feed.queues import ChangeQueue, in_order
 from cluster.layout.document import Layout
-from cluster.layout.placement import home_set
+from cluster.layout.version_1_0 import home_set
 from cluster.metadata.table import Table
 
 

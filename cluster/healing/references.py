@@ -87,18 +87,6 @@ def owner_ref(repair: MissingShard, set_id: int) -> RegisterRef:
     return healing_ref(repair.owner, set_id if repair.home is None else repair.home)
 
 
-async def is_in_set(table: Table, set_id: int, row: RowKey) -> bool:
-    """Returns whether a set has a row that is not a tombstone. Raises ClusterError.
-
-    A register must never be read in a set that may be the wrong one. Drives that hold both sets would return it, and
-    the read could write it back under that set. A scan returns only the rows of its own set.
-    """
-    epoch = healing_ref(row, set_id).bucket_epoch
-    span = Span(start=row, stop=RowKey(row + b"\0"), bucket_epoch=epoch, owner=row)
-    found, _ = await Scanner(table).scan([set_id], span, 1, only_live=False)
-    return bool(found)
-
-
 async def find_queued_part(table: Table, repair: MissingShard, set_id: int) -> Part | None:
     """Returns the part, of a version or an open upload, that an entry of a repair queue names. Raises ClusterError."""
     ref = owner_ref(repair, set_id)

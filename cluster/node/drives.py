@@ -21,7 +21,7 @@ from cluster.state.key_shares import remove_shares
 from cluster.state.locations import only_directories
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import placed_drives
-from cluster.topology.changes.unused_sets import freed_drives
+from cluster.topology.changes.version_1_0 import freed_drives
 
 
 class NodeDrives:

@@ -1,24 +1,23 @@
 """The stop gate: decides whether nodes can stop now without failing a request, by asking all nodes (ADR 23)."""
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 import msgspec
 import trio
 
 from cluster.base.errors import UnavailableError
-from cluster.base.ids import DriveId, NodeId, RowKey
-from cluster.drives.drive import ANSWERING, FULL, DriveError
+from cluster.base.ids import DriveId, NodeId
+from cluster.drives.drive import FULL
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
+from cluster.healing.version_1_0.pending_checks import has_pending_checks
 from cluster.layout.document import set_of
 from cluster.layout.names import node_names
 from cluster.node.gateways.group import GatewayGroup
 from cluster.objects.context import StoreContext
-from cluster.register.partitions import partition_of
-from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc import messages as rpc
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.messages import StopIntent
@@ -104,7 +103,8 @@ class StopGate:
             down=tuple(sorted(self._drives.find_down())),
             uploads=notices.count_earlier_uploads(sender) if is_notice else 0,
             settle_ms=int(1000 * notices.seconds_to_settle(sender if is_notice else None, now)),
-            has_checks=intent is StopIntent.ASK and await self._has_checks(nodes),
+            has_checks=intent is StopIntent.ASK
+            and await has_pending_checks(self._context, self._drives, self._own().values(), nodes),
         )
         return await self._gateways.add_outlooks(own, sender if is_notice else None)
 
@@ -219,34 +219,3 @@ class StopGate:
             elif any(is_down):
                 absences[ref.drive] = f"not all nodes reach node {names[ref.node]}"
         return absences
-
-    async def _has_checks(self, nodes: Sequence[NodeId]) -> bool:
-        """Returns whether a pending reference check on this node may reveal a missing shard on a remaining drive."""
-        context, layout = self._context, self._context.layout()
-        if len(layout.by_set) == 1:
-            return False
-        leaving = {*nodes, *context.stop_notices.leaving(trio.current_time())}
-
-        def reports_missing_shard(check: ReferenceCheck) -> bool:
-            found = layout.find_partition(
-                partition_of(layout.masks, check.set_id, RowKey(check.owner))
-            )
-            positions = found.positions if found is not None else ()
-            named = [p for number, p in enumerate(positions) if check.positions >> number & 1]
-            is_removal = check.seen or check.dead or len(named) == len(positions)
-            return not is_removal and any(
-                p.node not in leaving and self._drives.drive(p.ref).state in ANSWERING
-                for p in named
-            )
-
-        for drive in self._own().values():
-            checks = drive.reference_checks
-            if checks is not None and drive.state in ANSWERING:
-                try:
-                    if await checks.has_outgoing(reports_missing_shard) or (
-                        context.node_id not in leaving and await checks.has_undecided()
-                    ):
-                        return True
-                except DriveError:
-                    return True
-        return False

@@ -12,7 +12,7 @@ from cluster.drives.contention import ClientWaits
 from cluster.drives.drive import Drive
 from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
-from cluster.layout.placement import home_set
+from cluster.layout.version_1_0 import home_set
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool

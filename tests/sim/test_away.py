@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.healing.gc import reference_checks
+from cluster.healing.version_1_0.check_delivery import CheckDelivery
 from cluster.register.remote_bodies import BodyVerdict
 from tests.sim.away_world import scenario
 from tests.sim.seeds import find_violation
@@ -35,7 +36,7 @@ def test_a_hint_that_is_forgotten_before_it_is_delivered_is_noticed(monkeypatch)
         """Drops the hint."""
 
     mark_sent = reference_checks.ReferenceChecks.mark_sent
-    monkeypatch.setattr(reference_checks.ReferenceCheckWorker, "_deliver_to", forget)
+    monkeypatch.setattr(CheckDelivery, "_deliver_to", forget)
     monkeypatch.setattr(
         reference_checks.ReferenceChecks,
         "mark_sent",

@@ -80,7 +80,7 @@ def test_a_reference_check_for_an_unknown_set_is_postponed():
             [check, msgspec.structs.replace(check, data_id=b"x" * 16, owner=b"?", home=0)]
         )
         await worker.check()
-        await worker.deliver()
+        await worker.delivery.deliver()
         await trio.sleep(1)
         # the check ran, and was rescheduled
         assert not await drive.reference_checks.due(CheckKind.OWN)

@@ -57,12 +57,12 @@ async def read_beside_a_new_drive(rng, trace):
 
 def test_a_replaced_drive_that_votes_at_once_is_caught(monkeypatch):
     simulate(read_beside_a_new_drive, seed=1)
-    rebuilding = changes._rebuilding
+    rebuilding = changes.rebuilding_position
 
     def votes_at_once(layout, old, new):
         return replace(rebuilding(layout, old, new), voting=True)
 
-    monkeypatch.setattr(changes, "_rebuilding", votes_at_once)
+    monkeypatch.setattr(changes, "rebuilding_position", votes_at_once)
     find_violation(read_beside_a_new_drive, [1], "an old value was read")
 
 

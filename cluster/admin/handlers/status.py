@@ -28,8 +28,8 @@ from cluster.drives.shared_space import divide_shared_space
 from cluster.erasure.rotation import shard_positions
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import Code, Layout, Partition
-from cluster.layout.placement import home_set
 from cluster.layout.quorum import data_shards
+from cluster.layout.version_1_0 import home_set
 from cluster.metadata.table import RegisterRef
 from cluster.node.running import Node
 from cluster.objects.sharing.references import read_shared_parts

@@ -3,7 +3,7 @@
 The results may be stale, so healing reads the chosen state from a quorum before it removes anything.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -11,7 +11,7 @@ import msgspec
 from cluster.base.ids import RowKey, UploadId
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import HeadRow, IndexReads
-from cluster.engine.index.sets import find_voted_rows
+from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.layout.document import SYSTEM
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
@@ -127,3 +127,14 @@ _FINDERS: dict[RowKind, Callable[[ListRows, IndexReads], RowPage]] = {
     RowKind.TOMBSTONE: _find_tombstones,
     RowKind.STRAY_PART: _find_stray_parts,
 }
+
+
+def find_voted_rows(
+    index: IndexReads, holdings: Holdings, set_id: int, rows: Sequence[RowKey]
+) -> set[RowKey]:
+    """Returns those of the stored rows that belong to a set, and on which the drive votes."""
+    return {
+        row
+        for row, found in sets_of_rows(index, holdings, rows).items()
+        if set_id in {-1, found} and holdings.votes_on(found, row)
+    }

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from cluster.base.ids import BucketId, PartitionId, RowKey
 from cluster.engine.index.group_read import GroupRead
+from cluster.engine.index.pages import find_voted_rows
 from cluster.engine.index.rows import IndexReads
-from cluster.engine.index.sets import find_voted_rows, sets_of_rows
+from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.engine.rows.common_prefixes import ScanPage, roll_up
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.layout.document import SYSTEM, set_of

@@ -18,7 +18,7 @@ from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import IndexReads, ShardRow
-from cluster.engine.index.sets import sets_of_bodies
+from cluster.engine.index.version_1_0 import sets_of_bodies
 from cluster.engine.rows.queues.repair_queue import read_queue_page
 from cluster.engine.rows.registers import Registers
 from cluster.layout.document import SYSTEM

@@ -15,13 +15,14 @@ import trio
 
 from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
-from cluster.drives.drive import ANSWERING, Drive, DriveError
+from cluster.drives.drive import Drive, DriveError
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.rows.sync_checkpoints import SyncCheckpoint, SyncCheckpoints
 from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
 from cluster.healing.rebalance.inventory import ask_holdings
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
+from cluster.healing.version_1_0.moves import advance_moves
 from cluster.layout.document import SYSTEM, DriveRef, Layout, Partition, Position
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.quorum import Quorum
@@ -31,7 +32,6 @@ from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes import resize
 from cluster.topology.changes.handover import switched
-from cluster.topology.changes.moves import continue_move
 from cluster.topology.changes.positions import (
     Evidence,
     PositionRef,
@@ -92,15 +92,6 @@ def _find_sources(partition: Partition, number: int) -> tuple[dict[DriveRef, int
     return {ref: since.get(ref, 0) for ref in refs}, needed
 
 
-def moves_to(layout: Layout, node: NodeId) -> list[PositionRef]:
-    """Lists the positions that wait to move to a node's drives at feature level 1. Later, the rebalancer moves them."""
-    return [
-        target
-        for target, position in (list_moving(layout) if layout.feature_level < SECOND_LEVEL else ())
-        if position.learner is not None and position.learner.node == node
-    ]
-
-
 def _give_vote(
     layout: Layout, target: PositionRef, *, rebuild: Rebuild, evidence: Evidence
 ) -> Position:
@@ -152,9 +143,7 @@ class LayoutChanger:
     async def step(self) -> None:
         """Advances every change for which this node is responsible, as far as is possible now."""
         layout = self._agreement.current
-        for target in moves_to(layout, self._me):
-            with suppress(ClusterError):  # it has to wait for another change, or for a quorum
-                await self._move(layout, target)
+        await advance_moves(self._me, self._agreement, self._table, self._layout_drives)
         with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
             await self._rebuild_all(layout)
         if system_change_leader(layout, self._is_routable) == self._me:
@@ -165,13 +154,6 @@ class LayoutChanger:
             self._progress.clear()
 
     # -- a position
-
-    async def _move(self, layout: Layout, target: PositionRef) -> None:
-        learner = position_at(layout, target).learner
-        assert learner is not None
-        if self._layout_drives.drive(learner).state in ANSWERING:
-            down = self._layout_drives.find_down()
-            await self._agreement.propose(self._table, lambda now: continue_move(now, target, down))
 
     async def _rebuild_all(self, layout: Layout) -> None:
         """Copies some rows to each drive, and lets all positions that have enough take their next step in one epoch."""

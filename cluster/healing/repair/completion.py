@@ -1,9 +1,7 @@
 """Detects when the new drive of a position has all of its shards, and marks the position as complete in the layout.
 
 Most of these shards are referenced by the registers of the position's own partition. The drive copied those rows before
-it began to vote, and added the missing shards to its repair queue. Remote bodies appear in none of these rows, but the
-other drives of the partition keep reference checks for them. The new drive copies and runs these checks, which adds the
-remaining shards to its repair queue.
+it began to vote, and added the missing shards to its repair queue. CheckCopier finds the others.
 
 The previous drive deletes its shards once the position is complete (I32). In a handover it was the only source of rows,
 and it may have a shard without its row, if neither that nor a hint has reached it. So the new drive finally goes
@@ -19,27 +17,24 @@ from typing import TypeAlias
 
 import msgspec
 
-from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import ClusterError, QuorumError, StaleBucketError, UnavailableError
-from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey, data_id_hlc
+from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, data_id_hlc
 from cluster.drives.drive import ANSWERING, SHARD_MISSING, Drive, DriveError
 from cluster.engine.hosted_drive import HostedDrive
-from cluster.engine.rows.queues.reference_checks import CHECKS_AT_A_TIME
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.anti_entropy.missing_rows import find_missed_rows
-from cluster.healing.references import find_queued_part, is_in_set
+from cluster.healing.references import find_queued_part
 from cluster.healing.repair.damaged_body import DamagedBody, find_written_off
 from cluster.healing.repair.undecodable import Survey
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
+from cluster.healing.version_1_0.check_copying import CheckCopier
+from cluster.healing.version_1_0.homeless_bodies import is_in_set
 from cluster.layout.document import DriveRef, Layout, Position, set_of
-from cluster.layout.quorum import fewest_shards
 from cluster.objects.context import StoreContext
 from cluster.register.anti_entropy import (
-    CheckPage,
     FindLacking,
     Lacking,
-    ListChecks,
     ListMissingShards,
     ListShards,
     MissingShard,
@@ -73,23 +68,6 @@ def incomplete_positions(layout: Layout, drive: DriveId) -> dict[int, dict[Posit
         if position.voting and not (position.data_complete or position.handover):
             found.setdefault(target.set_id, {})[target] = position
     return found
-
-
-def others_know_all_bodies(
-    layout: Layout, partition: PartitionId, silent: Collection[DriveId]
-) -> bool:
-    """Returns whether every body of a partition must be on at least one complete drive that is not `silent`."""
-
-    def knows(position: Position) -> bool:
-        if position.was_handed_over and position.previous is not None:
-            return position.previous.drive not in silent
-        return position.data_complete and position.drive not in silent
-
-    found = layout.partition(partition)
-    return all(
-        sum(not knows(one) for one in found.positions[: code.n]) < fewest_shards(code.k, code.n)
-        for code in layout.stored_codes(found)
-    )
 
 
 def _complete(layout: Layout, target: PositionRef, *, seen: Position) -> Position:
@@ -128,10 +106,9 @@ class Completion:
         # The lost bodies of which a drive has all that is left, with the epoch in which it got their position.
         self._salvaged: set[tuple[DataId, DriveId, int]] = set()
         self._layout_drives, self._own, self._settings = layout_drives, own, settings
-        # By (new drive, set, source drive): the positions whose checks are being copied, each with the epoch in which
-        # the drive got it, and the last check that was copied, or None when all have been.
-        self._cursors: _Cursors = {}
-        # The same for the shards of previous drives, with the last one that the new drive has or does not need.
+        self._checks = CheckCopier(layout_drives)
+        # By (new drive, set, previous drive): the positions whose shards are being compared, each with the epoch in
+        # which the drive got it, and the last shard that the new drive has or does not need, or None at the end.
         self._compared: _Cursors = {}
 
     async def step(self, unnamed: Collection[DataId]) -> None:
@@ -149,7 +126,7 @@ class Completion:
                     ):
                         steps[target] = partial(_complete, seen=positions[target])
         if is_idle:
-            self._cursors.clear()
+            self._checks.clear()
             self._compared.clear()
             self._salvaged.clear()
         # After a split, the keys that were searched under a partition's id may have been only a part of it.
@@ -173,12 +150,7 @@ class Completion:
             return []
         left = {target.partition: target for target in positions}
         if len(layout.by_set) > 1:
-            silent = await self._copy_checks(copier, layout, drive, positions)
-            left = {
-                key: one
-                for key, one in left.items()
-                if not silent or others_know_all_bodies(layout, key, silent)
-            }
+            left = await self._checks.copy(copier, layout, drive, positions)
         if any(one.was_handed_over for one in positions.values()):
             # This is asked twice, because a drive that is still copying shards need not search all hints.
             await self._drop_lacking(copier, drive, left, unnamed)
@@ -279,65 +251,6 @@ class Completion:
             return True
         source.report_bad_shard(header, "every copy of its record is corrupt")
         return False
-
-    async def _copy_checks(
-        self,
-        copier: Copier,
-        layout: Layout,
-        drive: HostedDrive,
-        positions: Mapping[PositionRef, Position],
-    ) -> set[DriveId]:
-        """Copies the reference checks of the partitions' other drives, and returns those that have not responded.
-
-        Each body was durable on several drives, so a few drives may fail to respond. A second dead drive therefore does
-        not block completion.
-        """
-        others = {
-            ref: None
-            for target in positions
-            for one in layout.partition(target.partition).positions
-            for ref in (one.ref, one.previous if one.was_handed_over else None)
-            if ref is not None and ref.drive != drive.drive_id
-        }
-        wanted, silent = {(target, one.since) for target, one in positions.items()}, set[DriveId]()
-        for ref in others:
-            key = drive.drive_id, copier.set_id, ref.drive
-            covered, after = self._cursors.get(key, (set(), None))
-            if not wanted <= covered:
-                after = NO_DATA_ID
-            while after is not None:
-                before = after
-                after = await self._copy_page(copier, positions, drive, ref, after)
-                if before == after:
-                    silent.add(ref.drive)
-                    break
-            self._cursors[key] = wanted, after
-        return silent
-
-    async def _copy_page(
-        self,
-        copier: Copier,
-        targets: Collection[PositionRef],
-        drive: HostedDrive,
-        other: DriveRef,
-        after: DataId,
-    ) -> DataId | None:
-        request = ListChecks(after=after, limit=CHECKS_AT_A_TIME, epoch=copier.epoch)
-        page = await copier.ask(self._layout_drives.drive(other), request)
-        if not isinstance(page, CheckPage) or drive.reference_checks is None:
-            return after  # no progress: this drive may know of bodies that no other has reported
-        numbers, zero = {one.partition: one.position for one in targets}, BALLOT_ZERO.pack()
-        await drive.reference_checks.add_checks(
-            [
-                msgspec.structs.replace(
-                    check, positions=1 << number, seen=False, dead=False, ballot=zero
-                )
-                for check in page.checks
-                if check.set_id == copier.set_id
-                if (number := numbers.get(copier.locate(RowKey(check.owner)))) is not None
-            ]
-        )
-        return page.next
 
     async def _drop_lacking(
         self,

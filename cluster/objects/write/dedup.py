@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, NotShareableError, PreconditionError
 from cluster.base.meters import CounterMeter
-from cluster.layout.placement import home_set
+from cluster.layout.version_1_0 import home_set
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Digest, PutRequest, Seal

@@ -54,7 +54,6 @@ from cluster.topology.changes.refusals import (
     NotAdoptedError,
     NotInLayoutError,
     NotSyncedError,
-    SystemMemberError,
     TooFewRemainError,
     TooManyPositionsError,
     WrongStepError,
@@ -139,7 +138,7 @@ def replacing(
         or layout.partition(target.partition).has_joint_quorum
     ):
         return replace(old, learner=new)
-    return _rebuilding(layout, old, new)
+    return rebuilding_position(layout, old, new)
 
 
 def find_fallback(position: Position) -> DriveRef | None:
@@ -175,7 +174,7 @@ def _check_replacement(
         "wait until a rebuilding drive votes, or put another drive back first. If they are lost for good, the "
         "last resort is `storectl cluster recover`"
     )
-    _require_voters(sum(p.voting for p in others), needed, instead)
+    require_voters(sum(p.voting for p in others), needed, instead)
     if not accept_data_loss:
         _require_shards(layout, target)
 
@@ -193,7 +192,8 @@ def _require_shards(layout: Layout, target: PositionRef) -> None:
             )
 
 
-def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
+def rebuilding_position(layout: Layout, old: Position, new: DriveRef) -> Position:
+    """Returns a position as it is in the next epoch, in which `new` holds it without a vote or any data."""
     epoch = layout.epoch + 1
     if old.recovery:
         return Position(
@@ -211,23 +211,6 @@ def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
         vote_since=epoch if old.voting else old.vote_since,
         floor_ms=old.floor_ms,  # the replaced drive may not have stored it
     )
-
-
-# -- moving a position
-
-
-def switch_move(layout: Layout, target: PositionRef) -> Layout:
-    """Gives the position to its learner, which then copies rows from the other drives and from its predecessor."""
-    if holds_system_registers(layout, target):
-        raise SystemMemberError(
-            f"the drive at {target} holds system registers: change the system set to other drives first"
-        )
-    old = position_at(layout, target)
-    if old.learner is None:
-        raise WrongStepError(f"no move of {target} has begun: begin it first")
-    _require_whole_set(layout, target)
-    position = _rebuilding(layout, old, old.learner)
-    return change_positions(layout, {target: lambda *_: position})
 
 
 # -- finishing a replacement or a move
@@ -353,20 +336,8 @@ def _others(layout: Layout, target: PositionRef) -> list[Position]:
     return [p for number, p in enumerate(positions) if number != target.position]
 
 
-def _require_whole_set(layout: Layout, target: PositionRef) -> None:
-    """Refuses a voluntary move unless all other positions are voting and complete, and form an accept quorum."""
-    others = _others(layout, target)
-    for number, position in enumerate(layout.partition(target.partition).positions):
-        if number != target.position and not (position.voting and position.data_complete):
-            raise ChangeInFlightError(
-                f"{PositionRef(target.partition, number)} is {'partial' if position.voting else 'rebuilding'}: wait until "
-                "the set is complete"
-            )
-    needed = _quorum_of(layout, target).accept
-    _require_voters(len(others), needed, "copy the objects to another store instead")
-
-
-def _require_voters(remain: int, needed: int, instead: str) -> None:
+def require_voters(remain: int, needed: int, instead: str) -> None:
+    """Raises TooFewRemainError, with the advice `instead`, if fewer voters remain than are needed."""
     if remain < needed:
         raise TooFewRemainError(
             f"{remain} voting drives would remain for some objects, and {needed} must: {instead}"

@@ -21,7 +21,6 @@ replacement of a drive does. From feature level 2, the layout carries that floor
 
 from collections import Counter
 from collections.abc import Collection
-from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -40,7 +39,7 @@ from cluster.topology.changes.refusals import (
     NotSyncedError,
     WrongStepError,
 )
-from cluster.topology.changes.unused_sets import with_used_sets
+from cluster.topology.changes.version_1_0 import require_ceilings, with_used_sets
 
 
 def choose_system_drives(
@@ -103,17 +102,6 @@ def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId]
     hosts = [one.set_id for one in layout.partitions if any(p.ref in new for p in one.positions)]
     sets = with_used_sets(layout, hosts)
     return replace(layout, epoch=epoch, partitions=sets, system_next=new, system_since=epoch)
-
-
-def leave_system_set(layout: Layout, avoid: Collection[DriveId]) -> Layout:
-    """Begins to move the system registers off some drives, keeping their number if enough drives are eligible."""
-    size = 1
-    for larger in system_sizes(layout):
-        if larger <= max(len(layout.system_drives), 1):
-            with suppress(NotInLayoutError):
-                choose_system_drives(layout, larger, avoid)
-                size = larger
-    return begin_system_change(layout, size, avoid=avoid)
 
 
 def list_system_drives(layout: Layout) -> Layout:
@@ -202,7 +190,7 @@ def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
     _require_epoch(layout.system_previous, layout.system_since, evidence)
     floor_ms = layout.floor_ms
     if layout.feature_level < SECOND_LEVEL:
-        _require_ceilings(layout, evidence)
+        require_ceilings(layout, evidence)
     else:
         floors = {
             drive: floor
@@ -215,24 +203,6 @@ def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
     return replace(
         layout, epoch=layout.epoch + 1, system_previous=(), system_since=0, floor_ms=floor_ms
     )
-
-
-def _require_ceilings(layout: Layout, evidence: Evidence) -> None:
-    old = {ref.drive for ref in layout.system_previous}
-    needed = Quorum(len(old)).accept
-    left = [ref for ref in layout.system if ref.drive not in evidence.gone]
-    if len(left) < Quorum(len(layout.system)).accept:
-        left = list(layout.system)  # the remaining drives alone would have no quorum
-    for ref in left:  # a drive that is gone will never vote
-        copied = {ref.drive, *evidence.synced.get(ref.drive, ())}
-        fenced = {
-            drive for drive in old & copied if evidence.epochs.get(drive, 0) >= layout.system_since
-        }
-        if len(fenced) < needed and not old - fenced <= set(evidence.gone):
-            raise NotSyncedError(
-                f"drive {ref.drive.hex()} has the ceilings of {len(fenced)} of the old system drives, and needs those "
-                f"of {needed}, or all that are not gone: {STALL_REMEDY}"
-            )
 
 
 def _require_epoch(old: Collection[DriveRef], epoch: int, evidence: Evidence) -> None:

@@ -6,7 +6,7 @@ import trio
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import OutcomeUnknownError
 from cluster.engine.index.rows import CheckKind
-from cluster.healing.gc.homeless_bodies import find_garbage
+from cluster.healing.version_1_0.homeless_bodies import find_garbage
 from cluster.metadata.table import Table
 from cluster.register.messages import Accept, Nack, Prepare
 from cluster.register.records import encode_parts

@@ -7,7 +7,7 @@ from hypothesis import given, settings, strategies as st
 
 from cluster.layout.document import SYSTEM, check_layout, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
-from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement
 from cluster.topology.changes.refusals import LayoutRefusedError
 from cluster.topology.changes.system_set import (
     begin_system_change,
@@ -15,6 +15,7 @@ from cluster.topology.changes.system_set import (
     finish_system_change,
     switch_system_set,
 )
+from cluster.topology.changes.version_1_0 import switch_move
 from cluster.topology.tolerance import tolerates
 from tests.support.topology.layouts import activate, complete_data, drive_ref, make_layout
 from tests.support.version_1 import begin_move, cancel_move

@@ -11,8 +11,8 @@ from cli.main import main
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import Layout
-from cluster.layout.placement import home_set
 from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
+from cluster.layout.version_1_0 import home_set
 from cluster.state import secrets
 from cluster.state.config import Config, describe_settings, expand_drives, load_config
 from cluster.state.directory import StateDirectory

@@ -11,8 +11,9 @@ import attrs
 
 from cluster.base.ids import DriveId
 from cluster.layout.votes import voters_of
-from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement
 from cluster.topology.changes.refusals import LayoutRefusedError
+from cluster.topology.changes.version_1_0 import switch_move
 from tests.support.topology.layouts import (
     activate,
     complete_data,

@@ -9,7 +9,7 @@ from cluster.layout.document import SYSTEM, NodeEntry, Partition
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.holdings import Holdings
 from cluster.topology.changes.members import add_node, remove_node, set_node_state
-from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement
 from cluster.topology.changes.refusals import (
     ChangeInFlightError,
     DataLossError,
@@ -31,6 +31,7 @@ from cluster.topology.changes.system_set import (
     finish_system_change,
     switch_system_set,
 )
+from cluster.topology.changes.version_1_0 import switch_move
 from tests.support.topology.layouts import (
     activate,
     complete_data,

@@ -14,10 +14,11 @@ from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps, list_stall_warnings
 from cluster.topology.changes.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
 from cluster.topology.changes.members import add_node
-from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, switch_move
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement
 from cluster.topology.changes.refilling import refill_sources
 from cluster.topology.changes.refusals import LayoutRefusedError, NotSyncedError
 from cluster.topology.changes.system_set import begin_system_change, switch_system_set
+from cluster.topology.changes.version_1_0 import switch_move
 from cluster.topology.formation import first_layout
 from cluster.topology.growth import find_system_size
 from tests.support.topology.layouts import CLUSTER, activate, complete_data, drive_ref, make_layout

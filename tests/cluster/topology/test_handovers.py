@@ -133,7 +133,7 @@ SCHEDULES = {
     ),
     promise_of_the_old_drive: lambda: replaced(Holdings, "inherited_floor", lambda _: BALLOT_ZERO),
     new_drive_that_is_replaced_before_it_has_the_floor: lambda: edited(
-        positions._rebuilding, "floor_ms=old.floor_ms", "floor_ms=0"
+        positions.rebuilding_position, "floor_ms=old.floor_ms", "floor_ms=0"
     ),
     majority_that_only_the_new_drive_completes: counting_states_below_the_floor,
     majority_that_only_a_rebuilt_drive_completes: counting_states_below_the_floor,

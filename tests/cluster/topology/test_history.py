@@ -7,8 +7,9 @@ from cluster.base.ids import NodeId
 from cluster.layout.document import MAX_HISTORY, NodeEntry, decode_layout, encode_layout
 from cluster.topology.changes.history import add_to_history, describe_change
 from cluster.topology.changes.members import add_node, change_node, remove_node
-from cluster.topology.changes.positions import PositionRef, switch_move
+from cluster.topology.changes.positions import PositionRef
 from cluster.topology.changes.system_set import begin_system_change, cancel_system_change
+from cluster.topology.changes.version_1_0 import switch_move
 from tests.support.topology.layouts import drive_ref, make_layout
 from tests.support.version_1 import add_pool, begin_move, cancel_move
 

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
+from cluster.healing.version_1_0.moves import continue_move
 from cluster.topology.changes.members import set_node_state
-from cluster.topology.changes.moves import continue_move
 from cluster.topology.changes.positions import (
     PositionRef,
     begin_replacement,

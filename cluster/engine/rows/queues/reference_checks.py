@@ -25,7 +25,7 @@ from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
-from cluster.engine.index.sets import sets_of_rows
+from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.engine.rows.drive_clock import DriveClock
 from cluster.layout.document import SYSTEM
 from cluster.register.acceptor import Acceptor, WriteRow

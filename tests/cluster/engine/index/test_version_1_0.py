@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from cluster.base.ids import BucketId, DataId
-from cluster.engine.index.sets import BodySets, sets_of_bodies
+from cluster.engine.index.version_1_0 import BodySets, sets_of_bodies
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.register.holdings import Holdings
 from cluster.register.keys import object_row

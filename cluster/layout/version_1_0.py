@@ -1,4 +1,4 @@
-"""Placement: chooses the erasure set for a key's register.
+"""Chooses the erasure set for a key's register. Only a store that version 1.0 has extended has several.
 
 A register's set is fixed for the life of its bucket. A new body is stored in the set of its register, but version 1.0
 has stored bodies in any set.

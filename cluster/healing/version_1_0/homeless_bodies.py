@@ -10,14 +10,18 @@ would store a row in the wrong ones (see `is_in_set`). There are two cases inste
   higher ones. This proves as much as an empty state that is chosen at that ballot, and stores no row.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import DataId, DriveId, RowKey
 from cluster.drives.drive import ANSWERING, Drive
-from cluster.healing.references import decide_bodies, is_in_set
-from cluster.healing.settings import HealingSettings, is_settled
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.rows.queues.reference_checks import CHECKS_AT_A_TIME, ReferenceChecks
+from cluster.healing.references import decide_bodies
+from cluster.healing.row_repair import for_each
+from cluster.healing.settings import HealingSettings, healing_ref, is_settled
 from cluster.metadata.queries import ask_each
+from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Table
 from cluster.register.age_rule import is_collectable
 from cluster.register.eras import ANY_EPOCH
@@ -27,6 +31,29 @@ from cluster.register.records import BOTTOM, Register
 from cluster.register.remote_bodies import BodyVerdict, first_check
 
 _TRIES = 2  # the first ballot may be below a drive's floor
+
+
+async def collect_homeless_bodies(
+    table: Table, drives: Iterable[HostedDrive], settings: HealingSettings
+) -> bool:
+    """Collects the garbage among the bodies whose set a drive cannot tell. Returns whether there may be more."""
+    by_owner: dict[RowKey, dict[DataId, list[ReferenceChecks]]] = {}
+    more = False
+    for drive in drives:
+        if (keeper := drive.reference_checks) is not None:
+            found = keeper.take_homeless()
+            for data_id, owner in found.items():
+                by_owner.setdefault(owner, {}).setdefault(data_id, []).append(keeper)
+            more = more or len(found) == CHECKS_AT_A_TIME
+
+    async def collect(owner: RowKey) -> None:
+        garbage = await find_garbage(table, owner, by_owner[owner], settings)
+        for data_id in () if table.layout().is_gc_paused else garbage:
+            for keeper in by_owner[owner][data_id]:
+                keeper.collect_homeless(data_id)
+
+    await for_each(list(by_owner), settings.at_once, collect)
+    return more
 
 
 async def find_garbage(
@@ -48,6 +75,18 @@ async def find_garbage(
         for one in bodies
         if is_collectable(empty, one, seen_chosen=False, limits=settings.limits)
     ]
+
+
+async def is_in_set(table: Table, set_id: int, row: RowKey) -> bool:
+    """Returns whether a set has a row that is not a tombstone. Raises ClusterError.
+
+    A register must never be read in a set that may be the wrong one. Drives that hold both sets would return it, and
+    the read could write it back under that set. A scan returns only the rows of its own set.
+    """
+    epoch = healing_ref(row, set_id).bucket_epoch
+    span = Span(start=row, stop=RowKey(row + b"\0"), bucket_epoch=epoch, owner=row)
+    found, _ = await Scanner(table).scan([set_id], span, 1, only_live=False)
+    return bool(found)
 
 
 async def _fence_absent_row(table: Table, row: RowKey, seconds: float) -> Ballot | None:

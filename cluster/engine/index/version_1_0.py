@@ -1,4 +1,4 @@
-"""Finds the set of stored rows and shards, on a drive that may hold partitions of several. All calls block."""
+"""Finds the set of stored rows and shards, in a store to which version 1.0 may have added sets. All calls block."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -33,17 +33,6 @@ def _sets_of_stored_rows(
     index: IndexReads, holdings: Holdings, rows: Sequence[RowKey]
 ) -> dict[RowKey, int]:
     return {row: holdings.set_of(flags) for row, flags in index.flags_of(rows).items()}
-
-
-def find_voted_rows(
-    index: IndexReads, holdings: Holdings, set_id: int, rows: Sequence[RowKey]
-) -> set[RowKey]:
-    """Returns those of the stored rows that belong to a set, and on which the drive votes."""
-    return {
-        row
-        for row, found in sets_of_rows(index, holdings, rows).items()
-        if set_id in {-1, found} and holdings.votes_on(found, row)
-    }
 
 
 def sets_of_bodies(

@@ -1,0 +1,56 @@
+"""Reads the reference checks that are due on a node's drives, and groups them by body."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+import attrs
+import msgspec
+import trio
+
+from cluster.drives.drive import DriveError
+from cluster.engine.hosted_drive import HostedDrive
+from cluster.engine.index.rows import CheckKind
+from cluster.engine.rows.queues.reference_checks import CHECKS_AT_A_TIME, DueCheck, ReferenceChecks
+from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
+
+CHECKS_TIMEOUT_SECONDS = 10.0  # a drive that takes longer is tried again in the next round
+
+
+@attrs.define
+class DueBody:
+    """The due checks of several drives for one body. `check` is the highest-ranked one, with all their positions."""
+
+    check: ReferenceCheck
+    found: list[tuple[ReferenceChecks, DueCheck]] = attrs.field(factory=list)
+
+    def add(self, keeper: ReferenceChecks, due: DueCheck) -> None:
+        """Adds the check of one drive."""
+        self.found.append((keeper, due))
+        best = max(self.check, due.check, key=lambda check: check.rank)
+        positions = self.check.positions | due.check.positions
+        self.check = msgspec.structs.replace(best, positions=positions)
+
+    def finish_shared(self, verdict: BodyVerdict, again_ms: int = 0) -> None:
+        """Passes the verdict on a reference to a shared body to each drive."""
+        for keeper, due in self.found:
+            keeper.finish_shared(due, verdict, again_ms)
+
+
+async def read_due_checks(
+    drives: Iterable[HostedDrive], kind: CheckKind
+) -> tuple[list[DueBody], bool]:
+    """Reads a page of due checks from each drive. Returns them grouped by body, and whether there may be more."""
+    bodies: dict[tuple[int, bytes], DueBody] = {}
+    more = False
+    for drive in drives:
+        if drive.reference_checks is None:
+            continue
+        found: list[DueCheck] = []
+        with suppress(DriveError), trio.move_on_after(CHECKS_TIMEOUT_SECONDS):
+            # A drive that fails or is busy keeps its checks for the next round.
+            found = await drive.reference_checks.due(kind)
+        for due in found:
+            key = due.check.set_id, due.check.data_id
+            bodies.setdefault(key, DueBody(due.check)).add(drive.reference_checks, due)
+        more = more or len(found) == CHECKS_AT_A_TIME
+    return list(bodies.values()), more
