@@ -84,53 +84,10 @@ class Core(Coordinator):
         )
         self._state_numbers = count()
         self.gateways = GatewayGroup(self._describe_node)
-        self.copies = CopyGuard(
-            me, self.addresses, own, lambda node: self.peers.node(node).watermarks, runtime,
-            process=self._identity.start,
-        )  # fmt: skip
-        self.clock_watch = ClockWatch(
-            me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
-        )
-        switch = background or BackgroundSwitch()
-        switch.count_waiting = lambda: count_competitors(
-            self._count_waiting(), [peer.load for peer in self.peers.known() if peer.is_up]
-        )
-        self.reference_checks = ReferenceCheckWorker(
-            table=self.table,
-            drives_of=self.layout_drives.drives_of,
-            own=own,
-            runtime=runtime,
-            settings=settings.healing,
-            throttle=switch.throttle(),
-        )
-        self.background = BackgroundControl(
-            self.table, switch, self._notify, settings.healing.layout_seconds
-        )
-        self.healing = Healing(
-            me,
-            self.agreement,
-            self.table,
-            self.layout_drives,
-            self.peers.is_routable,
-            own,
-            runtime.emit,
-            settings.healing,
-            switch.throttle(),
-            count_outages=self._count_outages,
-            may_sleep=lambda: switch.closed_seconds(runtime.wall_ms()) > 0,
-        )
-        self.repair = ShardRepair(self.store.context, settings.healing, switch)
-        self._completion = Completion(
-            self.agreement, self.store.context, self.layout_drives, own, settings.healing,
-            self.repair.count.may_be_lost,
-        )  # fmt: skip
-        self.recoder = Recoder(self.store.context, own, settings.healing, self.background.switch)
-        notices = self.store.context.stop_notices
-        self.rebalancer = Rebalancer(
-            me, self.agreement, self.table, self.layout_drives, self.peers.is_routable,
-            lambda node: notices.is_in_maintenance(node, trio.current_time()), runtime,
-            settings.healing, self.background.switch,
-        )  # fmt: skip
+        self._create_guards()
+        self.background = self._make_background_control(background or BackgroundSwitch())
+        self._create_healing()
+        self._create_data_movers()
         self._feed = ChangeFeed(
             self.table, lambda: self.layout, own, self.drive_statuses, runtime.emit, settings.feed
         )
@@ -138,13 +95,78 @@ class Core(Coordinator):
             self.store.context, self.peers, self.layout_drives, own, settings.healing, self.gateways
         )
         self.maintenance = Maintenance(self.store.context, self.stop_gate)
-        self.server = DriveServer(
-            cluster=layout.cluster,
-            node=me,
+        self.server = self._make_server()
+
+    def _create_guards(self) -> None:
+        """Creates the components that ask the peers whether this node is a copy, and whether its clock is right."""
+        me, own, runtime = self.me, self._own, self.runtime
+        self.copies = CopyGuard(
+            me, self.addresses, own, lambda node: self.peers.node(node).watermarks, runtime,
+            process=self._identity.start,
+        )  # fmt: skip
+        self.clock_watch = ClockWatch(
+            me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
+        )
+
+    def _make_background_control(self, switch: BackgroundSwitch) -> BackgroundControl:
+        """Lets the switch follow the load of the cluster and the operator's settings."""
+        switch.count_waiting = lambda: count_competitors(
+            self._count_waiting(), [peer.load for peer in self.peers.known() if peer.is_up]
+        )
+        return BackgroundControl(
+            self.table, switch, self._notify, self._settings.healing.layout_seconds
+        )
+
+    def _create_healing(self) -> None:
+        """Creates the components that restore missing rows and shards, and collect garbage."""
+        own, settings, switch = self._own, self._settings.healing, self.background.switch
+        self.reference_checks = ReferenceCheckWorker(
+            table=self.table,
+            drives_of=self.layout_drives.drives_of,
+            own=own,
+            runtime=self.runtime,
+            settings=settings,
+            throttle=switch.throttle(),
+        )
+        self.healing = Healing(
+            self.me,
+            self.agreement,
+            self.table,
+            self.layout_drives,
+            self.peers.is_routable,
+            own,
+            self.runtime.emit,
+            settings,
+            switch.throttle(),
+            count_outages=self._count_outages,
+            may_sleep=lambda: switch.closed_seconds(self.runtime.wall_ms()) > 0,
+        )
+        self.repair = ShardRepair(self.store.context, settings, switch)
+        self._completion = Completion(
+            self.agreement, self.store.context, self.layout_drives, own, settings,
+            self.repair.count.may_be_lost,
+        )  # fmt: skip
+
+    def _create_data_movers(self) -> None:
+        """Creates the components that move data to another code or to other drives."""
+        settings, switch = self._settings.healing, self.background.switch
+        self.recoder = Recoder(self.store.context, self._own, settings, switch)
+        notices = self.store.context.stop_notices
+        self.rebalancer = Rebalancer(
+            self.me, self.agreement, self.table, self.layout_drives, self.peers.is_routable,
+            lambda node: notices.is_in_maintenance(node, trio.current_time()), self.runtime,
+            settings, switch,
+        )  # fmt: skip
+
+    def _make_server(self) -> DriveServer:
+        """Returns the server that answers the RPCs of peers and gateways."""
+        return DriveServer(
+            cluster=self.layout.cluster,
+            node=self.me,
             epoch=lambda: self.layout.epoch,
-            drives=own,
+            drives=self._own,
             clock=self.clock,
-            runtime=runtime,
+            runtime=self.runtime,
             is_member=self.addresses.is_member,
             on_newer=self.gossip.fetch_layout,
             is_excluded=lambda peer: peer in self.layout.given_up_nodes,
@@ -152,10 +174,10 @@ class Core(Coordinator):
             on_stop=self.stop_gate.answer,
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,
             may_be_copy=lambda: bool(self.outbound.sign_of_copy),
-            load=lambda: NodeLoad(self._count_waiting(), switch.is_repairing),
+            load=lambda: NodeLoad(self._count_waiting(), self.background.switch.is_repairing),
             rumors_for=self.gossip.rumors_for,
             invalidate=self._invalidate,
-            settings=settings.server,
+            settings=self._settings.server,
         )
 
     @property
