@@ -35,9 +35,9 @@ class ClientConnection:
         self.host, self._keys = urlsplit(endpoint).netloc, keys
         self._connection = make_connection(endpoint, 30)
 
-    def ask(self, method: str, path: str, body: bytes = b"", query: str = "") -> tuple[int, bytes]:
+    def ask(self, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
         """Sends a request, and returns the status and body of the response. Raises OSError or HTTPException."""
-        reply = self.send(HttpRequest(method, path, query, body))
+        reply = self.send(HttpRequest(method, path, "", body))
         return reply.status, reply.body
 
     def send(self, request: HttpRequest) -> HttpReply:

@@ -42,11 +42,9 @@ class ReadTimes:
         self._drives: dict[DriveId, _Drive] = {}
         self._slow: set[DriveId] = set()
         self.delay = max(_FIRST_DELAY, least_seconds)  # seconds after which a read is late
-        self.started = self.hedged = 0
 
     def note_start(self) -> None:
-        """Counts a new read, which adds to the budget for hedged reads."""
-        self.started += 1
+        """Adds the share of a new read to the budget for hedged reads."""
         self._tokens = min(self._tokens + self._share, _BURST)
 
     def note(self, drive: DriveId, seconds: float, now: float) -> None:
@@ -97,5 +95,4 @@ class ReadTimes:
         if self._tokens < 1:
             return False
         self._tokens -= 1
-        self.hedged += 1
         return True

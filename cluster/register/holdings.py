@@ -112,11 +112,9 @@ class Holdings:
         self.votes = is_idle or any(one.role is not DriveRole.REBUILDING for one in roles)
 
     @classmethod
-    def formatted_for(
-        cls, set_id: int, position: int, role: DriveRole = DriveRole.VOTER
-    ) -> "Holdings":
+    def formatted_for(cls, set_id: int, position: int) -> "Holdings":
         """Returns the holdings of a drive that has no layout yet."""
-        roles = [Holding(one, position, role) for one in (PartitionId(set_id), SYSTEM)]
+        roles = [Holding(one, position, DriveRole.VOTER) for one in (PartitionId(set_id), SYSTEM)]
         return cls(DriveId(b""), roles)
 
     @classmethod

@@ -51,7 +51,6 @@ class SignedBody:
         verified: Verified,
         *,
         with_checksum: bool = True,
-        limit: int = MAX_PUT_BYTES,
     ) -> None:
         self._raw, self._verified = raw, verified
         self._wanted = announced_checksum(head.headers) if with_checksum else None
@@ -82,9 +81,10 @@ class SignedBody:
             aws_chunked.SIGNED_TRAILER, aws_chunked.UNSIGNED_TRAILER,
         }:  # fmt: skip
             raise S3Error("MalformedTrailerError")
-        if self.size_hint is not None and self.size_hint > limit:
-            raise S3Error("EntityTooLarge", ProposedSize=self.size_hint, MaxSizeAllowed=limit)
-        self._limit = limit
+        if self.size_hint is not None and self.size_hint > MAX_PUT_BYTES:
+            raise S3Error(
+                "EntityTooLarge", ProposedSize=self.size_hint, MaxSizeAllowed=MAX_PUT_BYTES
+            )
         self._seen = 0
         self._md5 = hashlib.md5(usedforsecurity=False)
         self._sha256 = (
@@ -134,8 +134,8 @@ class SignedBody:
             else self._read_chunked(self._decoder, buffer)
         )
         self._seen += count
-        if self._seen > self._limit:
-            raise S3Error("EntityTooLarge", MaxSizeAllowed=self._limit)
+        if self._seen > MAX_PUT_BYTES:
+            raise S3Error("EntityTooLarge", MaxSizeAllowed=MAX_PUT_BYTES)
         self._ended = count == 0
         return count
 

@@ -17,7 +17,6 @@ from cluster.layout.document import SYSTEM, NodeEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.votes import voters_of
 from cluster.objects.model import VersionPosition
-from cluster.objects.write import sharded_put
 from cluster.topology.changes.drive_list import set_drive_state, usable_drives
 from cluster.topology.changes.members import add_node, raise_feature_level, set_node_state
 from cluster.topology.changes.positions import PositionRef
@@ -34,6 +33,7 @@ from tests.support.sim.shapes import Shape
 from tests.support.sim.workload import STILL_BUCKET
 from tests.support.sim.world import persist
 from tests.support.topology.layouts import list_positions
+from tests.support.version_1 import bodies_go_to
 
 PROFILES = (
     Profile(4, 2),
@@ -117,7 +117,7 @@ class MovingWorld(ChangingWorld):
         with suppress(ClusterError):
             await store.create_bucket(STILL_BUCKET, "root", b"")
         self.still = await persist(partial(store.get_bucket, STILL_BUCKET))
-        with replaced(sharded_put, "body_set", lambda _: lambda *_: self.rng.choice(sets)):
+        with bodies_go_to(lambda *_: self.rng.choice(sets)):
             for key in STILL:
                 await persist(partial(self._put_still, store, key))
         await trio.sleep(3)  # until every drive has every row

@@ -18,6 +18,24 @@ pytestmark = pytest.mark.sim
 HEDGED, PLAIN = ObjectSettings(), ObjectSettings(hedge_share=0.0)
 
 
+class ReadCounter:
+    """Counts the reads that a node starts from now on, and those that it hedges."""
+
+    def __init__(self, times):
+        self.started = self.hedged = 0
+        self._note_start, self._try_hedge = times.note_start, times.try_hedge
+        times.note_start, times.try_hedge = self.note_start, self.try_hedge
+
+    def note_start(self):
+        self.started += 1
+        self._note_start()
+
+    def try_hedge(self):
+        is_allowed = self._try_hedge()
+        self.hedged += is_allowed
+        return is_allowed
+
+
 async def timed_reads(world: Spread, count: int) -> list[float]:
     store = world.lives[world.nodes[0]].store
     bucket = await store.create_bucket("sim", "me", b"")
@@ -111,8 +129,7 @@ def test_a_node_that_becomes_slow_does_not_make_reads_slow(objects):
         slow_disks(world, world.nodes[1], 1.0)
         store = world.lives[world.nodes[0]].store
         bucket = await store.get_bucket("sim")
-        times = world.lives[world.nodes[0]].store.context.read_times
-        begun = times.started
+        reads = ReadCounter(store.context.read_times)
         after = [await timed(store, bucket) for _ in range(100)]
         usual = sorted(before)[len(before) // 2]
         if objects is HEDGED:
@@ -120,7 +137,7 @@ def test_a_node_that_becomes_slow_does_not_make_reads_slow(objects):
             assert sum(after) / len(after) < usual + 0.01
         else:
             assert max(after) > 0.4
-        assert times.hedged <= 10 + 0.03 * (times.started - begun)
+        assert reads.hedged <= 10 + 0.03 * reads.started
 
     run(work, Plan(objects=objects))
 
@@ -142,14 +159,13 @@ def test_hedged_reads_stay_within_their_budget_when_all_drives_are_slow():
         await timed_reads(world, 20)
         store = world.lives[world.nodes[0]].store
         bucket = await store.get_bucket("sim")
-        times = store.context.read_times
+        reads = ReadCounter(store.context.read_times)
         for node in world.nodes:
             slow_disks(world, node, 1.0)
-        begun, hedged = times.started, times.hedged
         for _ in range(60):
             await timed(store, bucket)
-        assert times.hedged - hedged <= 10 + 0.03 * (times.started - begun) + 1
-        assert times.hedged > hedged
+        assert reads.hedged <= 10 + 0.03 * reads.started + 1
+        assert reads.hedged > 0
 
     run(work)
 

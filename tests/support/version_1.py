@@ -1,6 +1,6 @@
 """What only version 1.0 did, and what later versions must cope with: added sets, and bodies outside their home set."""
 
-from contextlib import aclosing
+from contextlib import aclosing, contextmanager
 
 from msgspec.structs import replace
 
@@ -13,6 +13,7 @@ from cluster.objects.model import PutRequest, Seal
 from cluster.objects.read.get import StoredObject
 from cluster.objects.read.source import object_source
 from cluster.objects.write import sharded_put
+from cluster.objects.write.sharded_put import TargetChoice, _store
 from cluster.register import mutations
 from cluster.register.records import make_part_list
 from cluster.register.tiering import LocalData, SetTiered
@@ -64,6 +65,26 @@ def _refuse_in_flight(layout):
         raise ChangeInFlightError("the system set is changing")
 
 
+@contextmanager
+def bodies_go_to(choose_set):
+    """Within this block, a new body goes to the set `choose_set(context, ref)` instead of that of its register."""
+    partition = None
+
+    async def store(context, ref, *arguments):
+        nonlocal partition
+        partition = context.partition_for(choose_set(context, ref), ref.row)
+        return await _store(context, ref, *arguments)  # chooses its target before it first waits
+
+    def choose_target(context, _, *arguments, **options):
+        return TargetChoice(context, partition, *arguments, **options)
+
+    with (
+        replaced(sharded_put, "_store", lambda _: store),
+        replaced(sharded_put, "TargetChoice", lambda _: choose_target),
+    ):
+        yield
+
+
 def bodies_leave_weak_sets():
     """Within this block, a new body goes to the set that lacks the fewest drives, and by preference to its home set."""
 
@@ -74,13 +95,13 @@ def bodies_leave_weak_sets():
         used = [one.set_id for one in context.layout().partitions if one.is_used]
         return min([ref.set_id, *used], key=count_lacking)
 
-    return replaced(sharded_put, "body_set", lambda _: choose)
+    return bodies_go_to(choose)
 
 
 async def move_body(context, ref, version, set_id):
     """Copies all parts of a version to another set, and lets the record refer to the copies instead."""
     stored, copies, offset = StoredObject(context, ref, version, {}), [], 0
-    with replaced(sharded_put, "body_set", lambda _: lambda *_: set_id):
+    with bodies_go_to(lambda *_: set_id):
         for part in await stored.parts():
             copies.append(await _copy_part(context, ref, stored, offset, part))
             offset += part.size

@@ -48,11 +48,6 @@ class _Pools(msgspec.Struct, frozen=True):
 _FORMAT, _POOLS = msgspec.json.Decoder(_Format), msgspec.msgpack.Decoder(_Pools)
 
 
-def is_minio_drive(path: Path) -> bool:
-    """Returns whether MinIO has formatted a directory."""
-    return os.path.lexists(path / _FORMAT_FILE)
-
-
 def open_volume(paths: Sequence[Path]) -> Volume:
     """Opens the drives of all pools, in any order. Other paths count as missing drives. Raises ConfigError."""
     formats, problems = {}, []

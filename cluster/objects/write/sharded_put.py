@@ -94,11 +94,6 @@ async def _store_again(
     return copy
 
 
-def body_set(_context: StoreContext, ref: RegisterRef) -> int:
-    """Returns the set for a new body, which is that of its register. Version 1.0 also chose other sets."""
-    return ref.set_id
-
-
 async def _store(
     context: StoreContext,
     ref: RegisterRef,
@@ -109,10 +104,7 @@ async def _store(
     on_received: _OnReceived,
 ) -> tuple[Part, Seal]:
     layout = context.layout()
-    partition, size = (
-        context.partition_for(body_set(context, ref), ref.row),
-        request.source.size_hint,
-    )
+    partition, size = context.partition_for(ref.set_id, ref.row), request.source.size_hint
     choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
     hasher = _BodyHasher(request.digests)
     target = choice.first()

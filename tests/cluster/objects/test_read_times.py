@@ -64,19 +64,15 @@ def test_no_drive_is_slow_before_the_usual_latency_is_known():
 
 def test_the_budget_is_a_share_of_the_reads_and_a_small_burst():
     times = ReadTimes(0.03, 0.02)
-    while times.try_hedge():
-        pass
-    assert times.hedged == 10
+    assert sum(iter(times.try_hedge, False)) == 10
+    hedged = 0
     for _ in range(1000):
         times.note_start()
-        times.try_hedge()
-    assert 29 <= times.hedged - 10 <= 30
+        hedged += times.try_hedge()
+    assert 29 <= hedged <= 30
     for _ in range(1000):
         times.note_start()
-    before = times.hedged
-    while times.try_hedge():
-        pass
-    assert times.hedged - before == 10
+    assert sum(iter(times.try_hedge, False)) == 10
 
 
 def test_no_read_is_hedged_if_the_hedge_share_is_zero():

@@ -7,6 +7,7 @@ import attrs
 from cluster.base.clock import floor_at
 from cluster.base.ids import RowKey
 from cluster.engine.rows.common_prefixes import roll_up
+from cluster.layout.document import SYSTEM
 from cluster.register.acceptor import CORRUPT, Control, GivePromise, MarkChosen, WriteRow
 from cluster.register.age_rule import is_collectable
 from cluster.register.anti_entropy import (
@@ -17,7 +18,7 @@ from cluster.register.anti_entropy import (
     MissingRows,
     Purge,
 )
-from cluster.register.holdings import DriveRole, Holdings
+from cluster.register.holdings import DriveRole, Holding, Holdings
 from cluster.register.keys import is_part
 from cluster.register.messages import (
     CHOSEN,
@@ -85,7 +86,9 @@ class Drive:
     def vote(self, voting):
         self.voting, (position,) = voting, self.acceptor.holdings.positions
         role = DriveRole.VOTER if voting else DriveRole.REBUILDING
-        self.acceptor.holdings = Holdings.formatted_for(0, position, role)
+        self.acceptor.holdings = Holdings(
+            b"", [Holding(one, position, role) for one in (0, SYSTEM)]
+        )
 
     def held(self, row):
         return self.rows.get(row, BOTTOM)
