@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from cluster.access.records import R, Record, decode_record, document_name, encode_record
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Table
 from cluster.register.keys import end_of, system_row

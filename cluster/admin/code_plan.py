@@ -9,7 +9,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, FULL
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import FULL_FRACTION
-from cluster.layout.document import Code
+from cluster.layout.partitions import Code
 from cluster.topology.changes.code import begin_code_change, has_extra_positions
 from cluster.topology.index_disks import becomes_dependent
 from cluster.topology.outcome import as_repaired, expect_layout

@@ -7,8 +7,10 @@ from statistics import median_low
 from cluster.admin.api.status import CodeAdvice, CodeChangeInfo, MoveInfo
 from cluster.drives.drive import ANSWERING, FULL, STAGING, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import RecodingProgress
-from cluster.layout.document import Code, DriveEntry, Layout
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.members import DriveEntry
+from cluster.layout.partitions import Code
 from cluster.node.core import Core
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.planner.code_advice import Rating, advise_code

@@ -23,7 +23,8 @@ from cluster.base.ids import PartitionId
 from cluster.drives.disk_errors import RECENT_DAYS
 from cluster.drives.drive import ANSWERING, FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
-from cluster.layout.document import EXCLUDED, REMOVED, describe_partition
+from cluster.layout.document import describe_partition
+from cluster.layout.members import EXCLUDED, REMOVED
 from cluster.layout.names import node_names
 from cluster.node.core import Core
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings

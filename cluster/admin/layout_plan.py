@@ -10,8 +10,10 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING
 from cluster.drives.shared_space import find_shared_disks
 from cluster.healing.rebalance.inventory import Inventory
-from cluster.layout.document import MAX_NODE_ID, DriveEntry, Layout, NodeEntry
+from cluster.layout.document import Layout
+from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.names import node_names
+from cluster.layout.validation import MAX_NODE_ID
 from cluster.topology.outcome import expect_layout, plan_final_spaces
 from cluster.topology.planner import forecast
 from cluster.topology.planner.model import Disk, KeySpace

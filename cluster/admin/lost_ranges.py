@@ -13,7 +13,8 @@ from cluster.engine.index.losses import LostRange
 from cluster.engine.rows.lost_rows import LostRows
 from cluster.healing.anti_entropy.lost_ranges import refill_page
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM
 from cluster.node.core import Core
 from cluster.register.keys import AFTER_SYSTEM, end_of, object_key, object_row
 from cluster.register.shared import SpacePart

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from cluster.drives.drive import DriveStatus
 from cluster.drives.shared_space import find_index_disks, find_shared_disks
-from cluster.layout.document import Layout, Machines, Partition
-from cluster.layout.names import node_names
+from cluster.layout.document import Layout
+from cluster.layout.names import Machines, node_names
+from cluster.layout.partitions import Partition
 from cluster.topology.index_disks import depends_on_one
 from cluster.topology.planner.domains import Domains
 from cluster.topology.planning import disks_of

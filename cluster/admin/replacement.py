@@ -21,8 +21,10 @@ from cluster.admin.known_drives import (
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, DriveState
-from cluster.layout.document import SYSTEM, DriveEntry, DriveRef, Layout
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.members import DriveEntry
+from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
 from cluster.topology.changes.drive_list import replace_everywhere

@@ -13,9 +13,10 @@ from cluster.admin.api.nodes import DegradedSet, NodeRetirement
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.healing.rebalance.removal import find_shortage
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import name_of
+from cluster.layout.partitions import SYSTEM
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
 from cluster.topology.changes.members import is_in_use

@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Sequence
 
 from cluster.drives.drive import FULL, DriveStatus
-from cluster.layout.document import Layout, Partition
+from cluster.layout.document import Layout
+from cluster.layout.partitions import Partition
 
 _EQUAL_ENOUGH = 0.9  # disks of one nominal size differ by less than this ratio
 _NOTABLE_RATIO = 0.02  # of a drive; an index keeps a fifth of that as free pages on purpose

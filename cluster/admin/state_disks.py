@@ -10,8 +10,8 @@ import attrs
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.drives.drive import ANSWERING, DriveStatus
-from cluster.layout.document import Code
 from cluster.layout.names import name_of
+from cluster.layout.partitions import Code
 from cluster.node.running import Node
 from cluster.state.key_shares import choose_threshold
 

@@ -11,7 +11,7 @@ OpId = NewType("OpId", bytes)  # 16 random bytes, one per client request
 UploadId = NewType("UploadId", bytes)  # 16 random bytes
 DriveId = NewType("DriveId", bytes)  # 16 random bytes, generated when a drive is formatted
 NodeId = NewType("NodeId", int)  # 32 bits
-PartitionId = NewType("PartitionId", int)  # see cluster.layout.document.Partition
+PartitionId = NewType("PartitionId", int)  # see cluster.layout.partitions.Partition
 ClusterId = NewType("ClusterId", bytes)  # 16 random bytes
 RowKey = NewType("RowKey", bytes)  # a register's name on a drive; see register.keys
 

@@ -19,7 +19,8 @@ from cluster.feed.limit import QueueLimiter, QueueOwner, queue_limits
 from cluster.feed.model import Deliver, FeedSettings
 from cluster.feed.queues import is_deferred
 from cluster.feed.subscribers import SubscriberQueues
-from cluster.layout.document import SET_BITS, Layout, set_of
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SET_BITS, set_of
 from cluster.metadata.table import Table
 from cluster.register.keys import is_segment
 from cluster.register.partitions import partition_of

@@ -12,8 +12,8 @@ from cluster.base.errors import ClusterError, CorruptError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
-from cluster.layout.document import SYSTEM
 from cluster.layout.levels import THIRD_LEVEL
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.queries import ask_each, ask_one
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import (

@@ -33,7 +33,9 @@ from cluster.healing.rebalance.growth import ClusterGrowth
 from cluster.healing.rebalance.layout_changes import LayoutChanger
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, span_of
-from cluster.layout.document import SYSTEM, DriveRef, Layout, LayoutError
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, DriveRef
+from cluster.layout.validation import LayoutError
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
 from cluster.objects.buckets.records import recorded_buckets

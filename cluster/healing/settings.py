@@ -3,7 +3,8 @@
 import attrs
 
 from cluster.base.ids import PartitionId, RowKey
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.table import RegisterRef
 from cluster.register.age_rule import Limits
 from cluster.register.eras import ANY_EPOCH

@@ -1,301 +1,37 @@
 """The layout document, which lists the nodes of the cluster and the drives of each partition.
 
-An erasure set is a key space with one erasure code. It is cut into partitions by a hash of the key, and each partition
-has its own ordered list of n drives (ADR 55). At feature level 1, a set has one partition, and a drive one position.
-
 Every change raises its epoch by one (I18), except that a forced recovery raises it by more (ADR 21).
-
-It is stored and sent as `SCLY` ‖ feature level ‖ MessagePack (docs/formats/layout.md). Two versions of storectl may
-encode one layout differently, so layouts are compared after decoding.
 """
 
-from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
-from functools import cached_property, lru_cache
+from functools import cached_property
 from typing import Literal, TypeAlias
 
 import msgspec
 
-from cluster.base.errors import ClusterError
 from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL, check_supported
-from cluster.layout.names import node_names
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
+from cluster.layout.members import DriveEntry, NodeEntry
+from cluster.layout.names import Machines, machines_of
+from cluster.layout.partitions import SYSTEM, Code, CodeChange, DriveRef, Partition
 from cluster.layout.quorum import needed_shards
 
 BLOCK_BYTES = 64 * 1024
-# The first read of a PUT, which decides whether the object is stored inline, must fit into one stripe.
-MIN_BLOCK_BYTES = 8 * 1024
 CHUNK_BYTES = 4 * 1024 * 1024
 
-LAYOUT_MAGIC = b"SCLY"
-MAX_LAYOUT_BYTES = 4 << 20  # enough for 60,000 positions
-MAX_NODES = 1024
-MAX_PARTITIONS = 16_384  # of all sets together
-SET_BITS = 16  # the low bits of a partition's id, which are the id of its set
-MAX_SYSTEM_DRIVES = 11  # from level 2 on; with the drives of a partition, they fit into 32 bits
-_MAX_TEXT = 255  # maximum length of an address, a name or a codec
-MAX_NODE_ID = (1 << 32) - 1
-MAX_EPOCH = (1 << 48) - 1
-MAX_HISTORY = 100  # changes kept in the layout; older ones are only in the log
-DRIVE_ID_BYTES = 16
-FINGERPRINT_BYTES = 32
-SYSTEM_SIZES = (1, 3, 5, 7)
-# The id of the pseudo set, and of its only partition, that holds the system registers. As the value of
-# `Layout.system_set`, it means that `Layout.system` lists their drives.
-SYSTEM = PartitionId(-1)
-# The end of the message with which a node refuses a peer that it does not know.
-NOT_A_MEMBER = "is not in the layout"
-REMOVED = (
-    "the node was removed from the cluster (`storectl node remove` or `revoke`). Stop it. It can only join again as "
-    "a new node, with empty drives and a new state directory"
-)
-# The message for a node that a forced recovery has excluded. It must fit into the reply to a greeting.
-EXCLUDED = (
-    "the node was excluded by a forced recovery (`storectl cluster recover`), and its data is outdated. Stop it. It "
-    "can only join again as a new node, with empty drives and a new state directory"
-)
 
 # The kinds of work with which a store changes other systems; see cluster.layout.forks.
 Outbound: TypeAlias = Literal["replication", "tiers", "notifications"]
 
 
-class LayoutError(ClusterError):
-    """A layout, or its encoded form, is invalid."""
-
-
-class _Document(msgspec.Struct, frozen=True, array_like=True):
-    pass
-
-
-class DriveRef(_Document, frozen=True):
-    """A drive, and the node that hosts it."""
-
-    drive: DriveId
-    node: NodeId
-
-
-class Position(_Document, frozen=True):
-    """One position of a partition, and the drive that holds it.
-
-    While the position changes drives, `learner` is the designated successor, which holds nothing until a handover
-    begins. `previous` is the last drive that voted at this position. It is a source of rows until the new drive votes,
-    and of shards until the new drive's data is complete.
-    """
-
-    drive: DriveId
-    node: NodeId
-    voting: bool = True  # a rebuilding drive stores states and shards, but does not vote
-    data_complete: bool = True
-    since: int = 1  # the epoch in which the drive got the position
-    learner: DriveRef | None = None
-    previous: DriveRef | None = None
-    vote_since: int = 1  # the epoch in which the position last started or stopped voting
-    # Set from a forced recovery until the position votes again (ADR 21). "lost" means that its drive was abandoned.
-    # "refilling" means that its drive counts in quorums but may lack any row; `previous` is then only a source of
-    # shards.
-    recovery: Literal["", "lost", "refilling"] = ""
-    # Level 2; see cluster.topology.changes.handover. An ACCEPT also needs a majority with `learner` ("copying") or with
-    # `previous` ("switched") in this position.
-    handover: Literal["", "copying", "switched"] = ""
-    handover_since: int = 0  # the epoch in which that step began
-    floor_ms: int = 0  # hybrid time; the drive that last handed over has promised nothing above it
-    has_copied: bool = False  # the drive has the rows that the partition's Resize needs of it
-
-    @property
-    def ref(self) -> DriveRef:
-        """The drive that holds the position."""
-        return DriveRef(self.drive, self.node)
-
-    @property
-    def partner(self) -> DriveRef | None:
-        """The second drive that accepts states at this position during a handover."""
-        if not self.handover:
-            return None
-        return self.learner if self.handover == "copying" else self.previous
-
-    @property
-    def receiver(self) -> DriveId:
-        """The drive that holds the position once the handover that has begun, if any, is over."""
-        return (self.learner if self.handover == "copying" and self.learner else self).drive
-
-    @property
-    def was_handed_over(self) -> bool:
-        """Whether `previous` had all shards when it gave up the position, and keeps them until this drive has them."""
-        return self.handover == "switched" or (self.voting and self.floor_ms > 0)
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether the position's drive votes and has all its shards, and no other drive holds any of them."""
-        return self.voting and self.data_complete and not self.handover
-
-    @property
-    def is_moving(self) -> bool:
-        """Whether the position is about to get a new drive, or its new drive lacks some of its data."""
-        return self.learner is not None or not self.is_settled
-
-
-class Code(_Document, frozen=True):
-    """An erasure code: k data shards and m parity shards."""
-
-    k: int
-    m: int
-
-    @property
-    def n(self) -> int:
-        """The number of drives in a partition."""
-        return self.k + self.m
-
-    def __str__(self) -> str:
-        return f"{self.k}+{self.m}"
-
-
-class CodeChange(_Document, frozen=True):
-    """A change of the store's erasure code that is in progress (level 2). See cluster.topology.changes.code."""
-
-    target: Code
-    former: tuple[Code, ...]  # the other codes that stored bodies may still have
-    step: Literal["widening", "recoding", "verifying", "narrowing"] = "widening"
-
-
-class Resize(_Document, frozen=True):
-    """A change of the number of a partition's positions (level 2). See cluster.topology.changes.resize.
-
-    An ACCEPT needs a majority of the first `old` positions, and one of the first `new`.
-    """
-
-    old: int
-    new: int
-    since: int  # the epoch in which it began
-    switched_since: int = 0  # the epoch from which reads use the new positions, or 0
-
-
-class Partition(_Document, frozen=True):
-    """The keys of a set whose hashes end with the `bits` bits of `index`, and the n = k + m drives that store them.
-
-    Shard p of a body is stored at `positions[p]`. A split adds a bit, so one half keeps the index and with it the id.
-    While the code changes, there may be more than n positions. All of them hold the records, and each body has its
-    shards at the first of them.
-    """
-
-    set_id: int
-    positions: tuple[Position, ...]
-    code: Code | None = None  # None means the first pool's code; use Layout.code_of
-    # An unused set is empty and can be removed. Nothing is stored in a set until a layout marks it as used.
-    is_used: bool = True
-    # Level 2.
-    index: int = 0
-    bits: int = 0  # the same in all partitions of a set
-    resize: Resize | None = None
-
-    @property
-    def id(self) -> PartitionId:
-        """The id of the partition. That of a set's first partition is the id of the set."""
-        return PartitionId(self.set_id | self.index << SET_BITS)
-
-    @property
-    def is_handing_over(self) -> bool:
-        """Whether a position is moving between two drives that both accept its states."""
-        return any(position.handover for position in self.positions)
-
-    @property
-    def has_joint_quorum(self) -> bool:
-        """Whether an ACCEPT needs two majorities. No other change of the partition can begin meanwhile."""
-        return self.resize is not None or self.is_handing_over
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether no change of the partition has begun."""
-        return self.resize is None and all(position.is_settled for position in self.positions)
-
-    @property
-    def readers(self) -> int:
-        """The number of positions, from the first on, whose drives are asked for promises and reads."""
-        if self.resize is None:
-            return len(self.positions)
-        return self.resize.new if self.resize.switched_since else self.resize.old
-
-    @property
-    def width(self) -> int:
-        """The number of positions that the partition has both before and after its resize."""
-        resize = self.resize
-        return len(self.positions) if resize is None else min(resize.old, resize.new)
-
-    @property
-    def lost(self) -> int:
-        """The number of positions whose drives were abandoned in a forced recovery and not yet replaced."""
-        return sum(position.recovery == "lost" for position in self.positions)
-
-    def count_lost(self, code: Code) -> int:
-        """Like `lost`, but only among the positions at which a body with this code has its shards."""
-        return sum(position.recovery == "lost" for position in self.positions[: code.n])
-
-    @property
-    def is_recovering(self) -> bool:
-        """Whether the partition has the reduced quorums that follow a forced recovery."""
-        return any(position.recovery for position in self.positions)
-
-
-class Machines(dict[NodeId, str]):
-    """The machine of each node, as named in messages. A node without a configured machine counts as its own."""
-
-    def __missing__(self, node: NodeId) -> str:
-        return f"node {node}"
-
-
-class NodeEntry(_Document, frozen=True):
-    """A member of the cluster."""
-
-    node: NodeId
-    address: str
-    fingerprint: bytes = b""  # SHA-256 of the certificate's public key; empty: no certificate yet
-    state: Literal["active", "draining"] = "active"
-    machine: str = ""  # the failure domain; empty if the node is its own
-    name: str = ""  # the setting node.name; it need not be unique (see cluster.layout.names)
-    authority: bytes = b""  # SHA-256 of the CA certificate that signed the key
-    version: str = ""  # of the storectl that the node last ran
-    supported_level: int = FIRST_LEVEL  # the highest feature level of that version
-    zone: str = ""  # level 2: the failure domain above the machine, such as a rack
-    in_maintenance: bool = False  # level 2: its drives are not rebuilt, however long it is away
-
-    def at_level(self, level: int) -> "NodeEntry":
-        """Returns the entry of a new member, as a layout of this feature level may store it."""
-        return self if level >= SECOND_LEVEL else msgspec.structs.replace(self, zone="")
-
-    def pinned_key(self, authority: bytes) -> bytes:
-        """Returns the fingerprint of the only key accepted for the node under this CA, or b"" if any key is.
-
-        Pinning keeps out former members, which know the CA's private key. They do not know the key of a new CA, so no
-        pin is needed there.
-        """
-        return self.fingerprint if authority == self.authority else b""
-
-
-class DriveEntry(_Document, frozen=True):
-    """A drive over which partitions are placed, or from which they are taken (level 2)."""
-
-    drive: DriveId
-    node: NodeId
-    capacity: int  # bytes
-    # A "retiring" drive is emptied, and then removed from its node. A "failed" one has been out of service for so long
-    # that it is rebuilt on the others, and becomes active again if it returns.
-    state: Literal["active", "retiring", "failed"] = "active"
-    # Equal for drives whose indexes are on one other disk, or are about to move there; otherwise 0 (level 3).
-    index_disk: int = 0
-
-    @property
-    def ref(self) -> DriveRef:
-        """The drive and its node."""
-        return DriveRef(self.drive, self.node)
-
-
-class Pool(_Document, frozen=True):
+class Pool(msgspec.Struct, frozen=True, array_like=True):
     """A group of sets that version 1.0 has added together."""
 
     name: str
     sets: tuple[int, ...]
 
 
-class LayoutChange(_Document, frozen=True):
+class LayoutChange(msgspec.Struct, frozen=True, array_like=True):
     """A history entry that describes to operators the change that produced an epoch."""
 
     epoch: int
@@ -303,7 +39,7 @@ class LayoutChange(_Document, frozen=True):
     text: str
 
 
-class Recovery(_Document, frozen=True):
+class Recovery(msgspec.Struct, frozen=True, array_like=True):
     """The effects of the last forced recovery that remain in force (ADR 21)."""
 
     epoch: int  # of the forced layout
@@ -314,7 +50,7 @@ class Recovery(_Document, frozen=True):
     rolled_back: tuple[DriveId, ...] = ()  # drives whose loss of commits the operator has accepted
 
 
-class Layout(_Document, frozen=True, dict=True):
+class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """The cluster layout. It is stored in a system register, and every drive keeps a copy."""
 
     epoch: int
@@ -570,11 +306,6 @@ class Layout(_Document, frozen=True, dict=True):
         return tuple(found)
 
 
-def set_of(partition: PartitionId) -> int:
-    """Returns the set to which a partition belongs."""
-    return SYSTEM if partition == SYSTEM else partition & (1 << SET_BITS) - 1
-
-
 def describe_partition(layout: Layout, partition: PartitionId) -> str:
     """Returns the name of a partition for operators, who see sets only at feature level 1."""
     if layout.feature_level < SECOND_LEVEL:
@@ -582,211 +313,3 @@ def describe_partition(layout: Layout, partition: PartitionId) -> str:
     if partition == SYSTEM:
         return "the cluster's configuration"
     return "a part of the store" if len(layout.partitions) > 1 else "the store"
-
-
-def machines_of(nodes: Sequence[NodeEntry]) -> Machines:
-    """Returns the machine of each of these nodes."""
-    names = node_names(nodes)
-    return Machines(
-        {
-            one.node: f"machine {one.machine}" if one.machine else f"node {names[one.node]}"
-            for one in nodes
-        }
-    )
-
-
-def encode_layout(layout: Layout) -> bytes:
-    """Returns the stored form of a layout. Raises LayoutError if the layout is inconsistent or too large."""
-    check_layout(layout)
-    data = LAYOUT_MAGIC + bytes([layout.feature_level]) + msgspec.msgpack.encode(layout)
-    if len(data) > MAX_LAYOUT_BYTES:
-        raise LayoutError(f"the layout is {len(data)} bytes long; {MAX_LAYOUT_BYTES} is the limit")
-    return data
-
-
-@lru_cache(maxsize=2)  # each drive of a node decodes each new layout
-def decode_layout(data: bytes) -> Layout:
-    """Decodes the result of encode_layout.
-
-    Raises:
-        FeatureLevelError: This version of storectl is too old for the layout's feature level.
-        LayoutError: The data is not a valid layout.
-    """
-    if len(data) > MAX_LAYOUT_BYTES:
-        raise LayoutError(
-            f"{len(data)} bytes are too long for a layout; {MAX_LAYOUT_BYTES} is the limit"
-        )
-    if data[: len(LAYOUT_MAGIC)] != LAYOUT_MAGIC or len(data) == len(LAYOUT_MAGIC):
-        raise LayoutError("not a layout")
-    level = data[len(LAYOUT_MAGIC)]
-    check_supported(level)
-    layout = _decode(data[len(LAYOUT_MAGIC) + 1 :])
-    _check(layout.feature_level == level, "it has two feature levels")
-    return layout
-
-
-_decoder = msgspec.msgpack.Decoder(Layout)
-
-
-def _decode(data: bytes) -> Layout:
-    try:
-        layout = _decoder.decode(data)
-    except (msgspec.DecodeError, RecursionError, UnicodeDecodeError) as error:
-        raise LayoutError(f"not a layout: {error}") from error
-    check_layout(layout)
-    return layout
-
-
-def check_layout(layout: Layout) -> None:
-    """Raises LayoutError if the layout is inconsistent."""
-    _check(1 <= layout.epoch <= MAX_EPOCH, f"epoch {layout.epoch}")
-    _check(layout.feature_level >= FIRST_LEVEL, f"feature level {layout.feature_level}")
-    _check(len(layout.cluster) == 16, "the cluster's id is not 16 bytes long")
-    _check(bool(layout.ancestors) or not layout.turned_off, "only a fork has work turned off")
-    _check(layout.k >= 1 and 0 <= layout.m <= layout.k, f"no code {layout.k}+{layout.m}")
-    _check(0 < len(layout.codec) <= _MAX_TEXT, "the codec's name")
-    _check(layout.block >= MIN_BLOCK_BYTES, f"blocks of {layout.block} bytes")
-    _check(layout.chunk > 0, f"chunks of {layout.chunk} bytes")
-    _check(len(layout.history) <= MAX_HISTORY, f"{len(layout.history)} changes")
-    _check_nodes(layout)
-    _check_sets(layout)
-    _check_positions(layout)
-    _check_pools(layout)
-    _check_system(layout)
-
-
-def _check(holds: bool, what: str) -> None:
-    if not holds:
-        raise LayoutError(f"the layout is inconsistent: {what}")
-
-
-def _check_nodes(layout: Layout) -> None:
-    _check(len(layout.nodes) <= MAX_NODES, f"{len(layout.nodes)} nodes")
-    ids = {node.node for node in layout.nodes}
-    _check(len(ids) == len(layout.nodes), "a node is named twice")
-    for node in layout.nodes:
-        _check(0 <= node.node <= MAX_NODE_ID, f"node id {node.node}")
-        _check(len(node.address) <= _MAX_TEXT, f"the address of node {node.node}")
-        _check(len(node.machine) <= _MAX_TEXT, f"the machine of node {node.node}")
-        _check(len(node.zone) <= _MAX_TEXT, f"the zone of node {node.node}")
-        _check(len(node.name) <= _MAX_TEXT, f"the name of node {node.node}")
-        _check(len(node.version) <= _MAX_TEXT, f"the version of node {node.node}")
-        _check(len(node.fingerprint) in {0, FINGERPRINT_BYTES}, f"fingerprint of node {node.node}")
-        _check(len(node.authority) in {0, FINGERPRINT_BYTES}, f"authority of node {node.node}")
-    if ids:
-        for ref in (*layout.all_drives(), *(entry.ref for entry in layout.drives)):
-            _check(ref.node in ids, f"drive {ref.drive.hex()} is on an unknown node {ref.node}")
-
-
-def _check_sets(layout: Layout) -> None:
-    count, sets = len(layout.partitions), layout.by_set
-    _check(1 <= count <= MAX_PARTITIONS, f"{count} partitions")
-    in_order = tuple(one for partitions in sets.values() for one in partitions)
-    _check(in_order == layout.partitions, "the partitions of a set are out of order")
-    before = -1
-    for index, (set_id, partitions) in enumerate(sets.items()):
-        first, code = partitions[0], partitions[0].code or Code(layout.k, layout.m)
-        is_next = before < set_id <= max(before, layout.last_removed_set or -1) + 1
-        _check(is_next and not set_id >> SET_BITS, f"set {set_id} is out of order at index {index}")
-        before = set_id
-        _check(code.k >= 1 and 0 <= code.m <= code.k, f"set {set_id}: no code {code}")
-        _check(
-            first.bits == len(partitions).bit_length() - 1 and len(partitions).bit_count() == 1,
-            f"set {set_id} has {len(partitions)} partitions of {first.bits} bits",
-        )
-        for number, one in enumerate(partitions):
-            is_alike = (one.index, one.bits, one.code) == (number, first.bits, first.code)
-            _check(is_alike, f"set {set_id}: partition {number} does not fit the others")
-            count = len(one.positions)
-            fits = count == code.n if layout.code_change is None else one.width >= code.n
-            _check(fits, f"set {set_id} has {count} positions, not {code.n}")
-    has_additions = bool(layout.masks or layout.drives) or any(p.is_handing_over for p in in_order)
-    has_additions |= layout.code_change is not None
-    _check(layout.feature_level >= SECOND_LEVEL or not has_additions, "it needs feature level 2")
-    _check(
-        layout.feature_level >= THIRD_LEVEL or not layout.index_disks, "it needs feature level 3"
-    )
-    _check(len(layout.entries) == len(layout.drives), "a drive is listed twice")
-
-
-def _check_positions(layout: Layout) -> None:
-    """Checks the positions. A drive appears once in a partition and, at level 1, once in the layout."""
-    taken: Counter[tuple[int, DriveId]] = Counter()
-    for partition in layout.partitions:
-        scope = partition.id if layout.feature_level >= SECOND_LEVEL else 0
-        for number, position in enumerate(partition.positions):
-            if fault := _find_fault(position, layout.epoch):
-                _check(False, f"partition {partition.id} position {number}: {fault}")
-            # A drive may be designated to take a position back while it is still a source of shards.
-            is_waiting = position.handover != "copying" and layout.feature_level >= SECOND_LEVEL
-            refs = (position, None if is_waiting else position.learner, position.previous)
-            taken.update((scope, ref.drive) for ref in refs if ref is not None)
-        if partition.is_handing_over:
-            others = [one for one in partition.positions if not one.is_settled]
-            _check(len(others) == 1, "a handover overlaps with another change of its partition")
-            _check(partition.id != layout.system_set, "a handover moves the system registers")
-        if partition.resize is not None:
-            _check_resize(layout, partition, partition.resize)
-    ids = (ref.drive for ref in layout.all_drives())
-    _check(all(len(drive) == DRIVE_ID_BYTES for drive in ids), "a drive id is not 16 bytes long")
-    twice = [drive.hex() for (_, drive), count in taken.items() if count > 1]
-    _check(not twice, f"drives that appear twice: {', '.join(twice)}")
-
-
-def _check_resize(layout: Layout, partition: Partition, resize: Resize) -> None:
-    fewer, more = sorted((resize.old, resize.new))
-    _check(1 <= fewer < more == len(partition.positions), "a resize does not fit its positions")
-    _check(layout.code_change is not None, "a resize without a change of the code")
-    is_alone = all(one.is_settled for one in partition.positions)
-    _check(is_alone, "a resize overlaps with another change of its partition")
-    _check(partition.id != layout.system_set, "a resize changes the voters of the system registers")
-
-
-def _find_fault(position: Position, epoch: int) -> str:
-    if not 1 <= position.since <= epoch:
-        return f"since epoch {position.since}"
-    if not 1 <= position.vote_since <= epoch:
-        return f"vote since epoch {position.vote_since}"
-    if position.recovery and position.voting:
-        return "both voting and recovering"
-    if position.handover and not (position.voting and position.partner):
-        return "a handover without two drives"
-    return ""
-
-
-def _check_pools(layout: Layout) -> None:
-    if layout.pools:
-        pooled = sorted(set_id for pool in layout.pools for set_id in pool.sets)
-        _check(pooled == list(layout.by_set), "not every set is in one pool")
-        names = [pool.name for pool in layout.pools]
-        _check(len(set(names)) == len(names), "two pools have the same name")
-        _check(all(len(name) <= _MAX_TEXT for name in names), "the name of a pool")
-
-
-def system_sizes(layout: Layout) -> Sequence[int]:
-    """Returns how many drives a system set may list. From level 2 on, it can survive five failures."""
-    return range(1, MAX_SYSTEM_DRIVES + 1) if layout.feature_level >= SECOND_LEVEL else SYSTEM_SIZES
-
-
-def _check_system(layout: Layout) -> None:
-    if layout.system_set == SYSTEM:
-        is_allowed = len(layout.system) in system_sizes(layout) or (
-            layout.system_forced and layout.system
-        )
-        _check(bool(is_allowed), f"{len(layout.system)} system drives")
-    else:
-        _check(
-            layout.find_partition(layout.system_set) is not None, f"system set {layout.system_set}"
-        )
-        _check(not layout.system, "the system set is both a set and a list of drives")
-    for refs in (layout.system, layout.system_next, layout.system_previous):
-        drives = {ref.drive for ref in refs}
-        _check(len(drives) == len(refs), "a drive appears twice in the system set")
-        _check(all(len(drive) == DRIVE_ID_BYTES for drive in drives), "the id of a system drive")
-    following, leaving = layout.system_next, layout.system_previous
-    changing = bool(following or leaving)
-    _check(not (following and leaving), "two changes of the system set at once")
-    _check(not following or len(following) in system_sizes(layout), "the next system set's size")
-    _check(not leaving or layout.system_set == SYSTEM, "the system set that was left")
-    _check(changing == (layout.system_since > 0), "the beginning of the system set's change")
-    _check(layout.system_since <= layout.epoch, f"system set since epoch {layout.system_since}")

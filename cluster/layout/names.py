@@ -11,31 +11,18 @@ stored name, so the display name adds a suffix where necessary:
 import re
 from collections import Counter
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
+from cluster.layout.members import NodeEntry
 
 
-class _Node(Protocol):
-    """What this module reads of a NodeEntry. The layout's module imports this one, to name its machines."""
+class _Layout(Protocol):
+    """What this module reads of a Layout, whose module imports this one to name its machines."""
 
     @property
-    def node(self) -> NodeId: ...
-    @property
-    def name(self) -> str: ...
-    @property
-    def address(self) -> str: ...
-    @property
-    def machine(self) -> str: ...
-
-
-_N_co = TypeVar("_N_co", bound=_Node, covariant=True)
-
-
-class _Layout(Protocol[_N_co]):
-    @property
-    def nodes(self) -> Sequence[_N_co]: ...
+    def nodes(self) -> Sequence[NodeEntry]: ...
 
 
 class NodeNames(dict[NodeId, str]):
@@ -45,7 +32,14 @@ class NodeNames(dict[NodeId, str]):
         return str(node)
 
 
-def node_names(nodes: Sequence[_Node]) -> NodeNames:
+class Machines(dict[NodeId, str]):
+    """The machine of each node, as named in messages. A node without a configured machine counts as its own."""
+
+    def __missing__(self, node: NodeId) -> str:
+        return f"node {node}"
+
+
+def node_names(nodes: Sequence[NodeEntry]) -> NodeNames:
     """Returns the display names of these nodes. A node without a stored name is shown by its id."""
     named = [entry for entry in nodes if entry.name]
     with_name = Counter(entry.name for entry in named)
@@ -59,19 +53,30 @@ def node_names(nodes: Sequence[_Node]) -> NodeNames:
     return names
 
 
-def name_of(layout: _Layout[_Node], node: NodeId) -> str:
+def machines_of(nodes: Sequence[NodeEntry]) -> Machines:
+    """Returns the machine of each of these nodes."""
+    names = node_names(nodes)
+    return Machines(
+        {
+            one.node: f"machine {one.machine}" if one.machine else f"node {names[one.node]}"
+            for one in nodes
+        }
+    )
+
+
+def name_of(layout: _Layout, node: NodeId) -> str:
     """Returns the display name of one node. This takes O(nodes); for many names, call `node_names` once."""
     return node_names(layout.nodes)[node]
 
 
-def with_node_names(layout: _Layout[_Node], text: str) -> str:
+def with_node_names(layout: _Layout, text: str) -> str:
     """Replaces "node ID" with "node NAME" in a message of a layer that knows only ids, such as the transport."""
     return re.sub(
         r"(?<=\bnode )[0-9]{1,10}\b", lambda found: name_of(layout, NodeId(int(found[0]))), text
     )
 
 
-def find_node(layout: _Layout[_N_co], text: str) -> list[_N_co]:
+def find_node(layout: _Layout, text: str) -> list[NodeEntry]:
     """Returns the node with this name, id, peer address or host, or all nodes of the machine with this name.
 
     Raises:

@@ -17,7 +17,8 @@ from collections.abc import Collection, Iterable, Sequence
 import msgspec
 
 from cluster.base.ids import DriveId, PartitionId
-from cluster.layout.document import SYSTEM, DriveRef, Layout, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, DriveRef, Position
 from cluster.layout.quorum import Electorate, Group, Quorum, all_vote
 
 

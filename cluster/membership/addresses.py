@@ -12,7 +12,8 @@ import msgspec
 
 from cluster.base.ids import NodeId
 from cluster.base.wire import Wire
-from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, Layout
+from cluster.layout.document import Layout
+from cluster.layout.members import EXCLUDED, NOT_A_MEMBER
 
 
 class NodeAddress(Wire, frozen=True):

@@ -14,8 +14,10 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Emit, run_together
 from cluster.base.wire import Wire
-from cluster.layout.document import MAX_LAYOUT_BYTES, MAX_NODES, Layout
+from cluster.layout.document import Layout
+from cluster.layout.encoding import MAX_LAYOUT_BYTES
 from cluster.layout.names import name_of
+from cluster.layout.validation import MAX_NODES
 from cluster.membership.addresses import AddressBook, NodeAddress
 
 

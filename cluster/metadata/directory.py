@@ -7,7 +7,8 @@ import attrs
 
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import PartitionId, RowKey
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.metadata.cover import Cover
 from cluster.metadata.members import DrivesOf, Members

@@ -30,8 +30,9 @@ from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import Drive
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Committer, Revise, TableSettings, UnreleasedError, date_version
 from cluster.metadata.cover import AskCover, Cover, CoverQuery

@@ -7,7 +7,7 @@ from cluster.base.errors import ConfigError, QuorumError, UnavailableError
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.engine.local.file_ops import FileOps
-from cluster.layout.document import EXCLUDED
+from cluster.layout.members import EXCLUDED
 from cluster.node.initial_layout import agree_on_layout
 from cluster.node.join.admission import Admission, forget_admission
 from cluster.node.join.token_uses import add_uses

@@ -29,8 +29,9 @@ from cluster.engine.rows.layout_copy import LayoutCopy
 from cluster.feed.model import FeedSettings
 from cluster.feed.subscribers import SubscriberQueues
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM, Layout, describe_partition
+from cluster.layout.document import Layout, describe_partition
 from cluster.layout.names import name_of
+from cluster.layout.partitions import SYSTEM
 from cluster.membership.addresses import AddressBook
 from cluster.membership.gossip import Gossip
 from cluster.metadata.commit import TableSettings

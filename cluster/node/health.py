@@ -9,7 +9,8 @@ import math
 import trio
 
 from cluster.drives.drive import ANSWERING
-from cluster.layout.document import SYSTEM, describe_partition
+from cluster.layout.document import describe_partition
+from cluster.layout.partitions import SYSTEM
 from cluster.node.running import Node
 
 _YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # how long a result of the stop gate is cached

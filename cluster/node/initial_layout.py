@@ -11,9 +11,10 @@ from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.external.notes import LAYOUT_NOTE, read_note
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import parse_profile
-from cluster.layout.document import Layout, NodeEntry as LayoutNode
+from cluster.layout.document import Layout
 from cluster.layout.forks import inherit_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry as LayoutNode
 from cluster.layout.names import name_of
 from cluster.node.core import Core
 from cluster.node.join.admission import Admission

@@ -5,8 +5,9 @@ from collections.abc import Collection
 import msgspec
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import SYSTEM, Layout, describe_partition
+from cluster.layout.document import Layout, describe_partition
 from cluster.layout.names import node_names
+from cluster.layout.partitions import SYSTEM
 from cluster.topology.changes.refusals import STALL_REMEDY
 from cluster.topology.changes.stalls import find_stalled_partitions
 from cluster.topology.tolerance import tolerates

@@ -22,7 +22,9 @@ from cluster.base.errors import (
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.drive import Drive
-from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.members import EXCLUDED, NOT_A_MEMBER, REMOVED
+from cluster.layout.partitions import SYSTEM
 from cluster.node.copy_suspicion import CopySuspicion
 from cluster.node.core import Core
 from cluster.node.drive_return import is_needed

@@ -14,8 +14,8 @@ from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.healing.version_1_0.pending_checks import has_pending_checks
-from cluster.layout.document import set_of
 from cluster.layout.names import node_names
+from cluster.layout.partitions import set_of
 from cluster.node.gateways.group import GatewayGroup
 from cluster.objects.context import StoreContext
 from cluster.rpc import messages as rpc

@@ -15,7 +15,8 @@ from cluster.base.ids import NodeId, PartitionId, UploadId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, run_for_each
 from cluster.drives.drive import Drive
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.table import RegisterRef, Table
 from cluster.metadata.usage import read_usage
 from cluster.objects import multipart

@@ -8,7 +8,8 @@ import mmap
 from zlib import crc32
 
 from cluster.base.ids import SYSTEM_BUCKET, NodeId, RowKey
-from cluster.layout.document import SYSTEM, Layout, set_of
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, set_of
 from cluster.layout.votes import voters_of
 
 WriteCounters = tuple[int, int]  # the counters of the system registers and of one row's slot

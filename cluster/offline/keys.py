@@ -11,7 +11,8 @@ from cluster.access.master_key import ESCROW_DOCUMENT
 from cluster.access.records import ROOT
 from cluster.access.rotation import ROTATION_DECODER, ROTATION_DOCUMENT, RotationRecord
 from cluster.base.errors import SealedError
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.registers import OfflineRegisters
 from cluster.offline.store import OfflineStore

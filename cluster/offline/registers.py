@@ -17,8 +17,9 @@ from cluster.base.clock import BALLOT_BYTES, BALLOT_ZERO, Ballot
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.engine.index.group_commit import ROLLBACK
 from cluster.engine.index.rows import HeadRow, unpack_bodies
-from cluster.layout.document import SYSTEM, Layout, Partition
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.partitions import SYSTEM, Partition
 from cluster.layout.votes import Voters, voters_of
 from cluster.offline.drives import OfflineDrive
 from cluster.offline.index import ReadOnlyIndex

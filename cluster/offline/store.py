@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError, CorruptError
 from cluster.base.ids import BucketId
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM
 from cluster.objects.buckets.records import bucket_name, decode_bucket
 from cluster.objects.tier_format import unpack_outlines
 from cluster.offline.copies import OfflineCopies

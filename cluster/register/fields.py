@@ -7,7 +7,7 @@ from msgspec import Meta
 
 from cluster.base.clock import BALLOT_BYTES
 from cluster.base.ids import BucketId, DataId, RowKey
-from cluster.layout.document import MAX_PARTITIONS
+from cluster.layout.validation import MAX_PARTITIONS
 from cluster.register.keys import MAX_OBJECT_KEY, SPILL_ROW_BYTES
 from cluster.register.records import BodyId
 

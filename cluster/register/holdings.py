@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import DriveId, PartitionId, RowKey
-from cluster.layout.document import SET_BITS, SYSTEM, Code, Layout, Partition, set_of
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
+from cluster.layout.partitions import SET_BITS, SYSTEM, Code, Partition, set_of
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.partitions import family_of, partition_of
 from cluster.register.records import Part

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from xxhash import xxh3_64_intdigest
 
 from cluster.base.ids import PartitionId, RowKey
-from cluster.layout.document import SET_BITS
+from cluster.layout.partitions import SET_BITS
 from cluster.register.keys import bucket_of, is_segment, owner_row
 from cluster.register.shared import SpacePart, is_shared, split_referrer_row
 

@@ -18,8 +18,8 @@ from cluster.base.wire import CallRefused, Header, WireError, make_header, merge
 from cluster.drives.contention import NodeLoad
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import DriveState
-from cluster.layout.document import EXCLUDED
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL
+from cluster.layout.members import EXCLUDED
 from cluster.membership.detector import DetectorSettings
 from cluster.membership.gossip import Rumors
 from cluster.membership.monitor import PeerMonitor

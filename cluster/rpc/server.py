@@ -27,7 +27,7 @@ from cluster.base.wire import (
 )
 from cluster.drives.contention import NodeLoad
 from cluster.engine.hosted_drive import HostedDrive
-from cluster.layout.document import EXCLUDED, NOT_A_MEMBER
+from cluster.layout.members import EXCLUDED, NOT_A_MEMBER
 from cluster.membership.gossip import Rumors
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call

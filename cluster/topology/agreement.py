@@ -20,9 +20,11 @@ from cluster.base.errors import (
 )
 from cluster.drives.drive import DriveError
 from cluster.engine.rows.layout_copy import LayoutCopy
-from cluster.layout.document import Layout, LayoutError, decode_layout, encode_layout
+from cluster.layout.document import Layout
+from cluster.layout.encoding import decode_layout, encode_layout
 from cluster.layout.forks import inherit_layout
 from cluster.layout.levels import FeatureLevelError
+from cluster.layout.validation import LayoutError
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
 from cluster.register.records import Version

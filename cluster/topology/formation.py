@@ -10,17 +10,11 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import MAX_SHARDS, Profile, default_profile, require_drives
-from cluster.layout.document import (
-    DriveEntry,
-    DriveRef,
-    Layout,
-    Machines,
-    NodeEntry,
-    Partition,
-    Position,
-    machines_of,
-)
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.members import DriveEntry, NodeEntry
+from cluster.layout.names import Machines, machines_of
+from cluster.layout.partitions import DriveRef, Partition, Position
 from cluster.topology.planning import as_planned, plan_spaces
 
 _CHOICES_NAMED = 3  # the number of other codes that a refusal suggests

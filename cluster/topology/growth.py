@@ -4,7 +4,9 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import DriveRef, Layout, system_sizes
+from cluster.layout.document import Layout
+from cluster.layout.partitions import DriveRef
+from cluster.layout.validation import system_sizes
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.refusals import NotInLayoutError
 from cluster.topology.changes.system_set import choose_system_drives

@@ -8,7 +8,8 @@ from cluster.drive_lifecycle.absent_drive import AbsentDrive
 from cluster.drive_lifecycle.lost_drive import LostDrive
 from cluster.drives.drive import ANSWERING, Drive, DriveStatus
 from cluster.drives.succeeding_drive import SucceedingDrive
-from cluster.layout.document import SYSTEM, DriveRef, Layout, Partition, set_of
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, DriveRef, Partition, set_of
 from cluster.layout.votes import voters_of
 from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import RemoteNode

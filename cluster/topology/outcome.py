@@ -4,7 +4,8 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from cluster.layout.document import SYSTEM, Layout, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, Position
 from cluster.topology.changes.system_set import choose_system_drives
 from cluster.topology.growth import find_system_size, is_system_set_leaving
 from cluster.topology.planner.assignment import assign

@@ -5,7 +5,9 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import Code, DriveEntry, DriveRef, Layout, Partition, Position
+from cluster.layout.document import Layout
+from cluster.layout.members import DriveEntry
+from cluster.layout.partitions import Code, DriveRef, Partition, Position
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import WrongStepError

@@ -9,7 +9,8 @@ from functools import cached_property
 
 import attrs
 
-from cluster.layout.document import Code, DriveRef, Layout, Partition, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import Code, DriveRef, Partition, Position
 from cluster.topology.tolerance import Tolerance, placement_tolerates, weakest
 
 

@@ -6,7 +6,8 @@ This module only counts drives. cluster.healing.repair.exposure checks whether t
 from collections.abc import Collection, Set as AbstractSet
 
 from cluster.base.ids import DriveId, NodeId, PartitionId
-from cluster.layout.document import SYSTEM, Layout, describe_partition
+from cluster.layout.document import Layout, describe_partition
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.topology.tolerance import partition_tolerates
 

@@ -17,7 +17,8 @@ import msgspec
 from msgspec.structs import astuple
 
 from cluster.base.ids import DriveId, PartitionId
-from cluster.layout.document import SYSTEM, Code, DriveRef, Layout, Partition, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, Code, DriveRef, Partition, Position
 from cluster.layout.quorum import adaptive_data_shards, all_vote
 from cluster.layout.votes import Voters, voters_of
 

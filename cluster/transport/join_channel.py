@@ -13,7 +13,7 @@ from typing import Final
 import trio
 from trio.abc import Stream
 
-from cluster.layout.document import MAX_LAYOUT_BYTES
+from cluster.layout.encoding import MAX_LAYOUT_BYTES
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.greeting import receive_exactly
 from cluster.transport.tls.contexts import make_joining_context

@@ -12,7 +12,7 @@ import attrs
 import msgspec
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import NOT_A_MEMBER
+from cluster.layout.members import NOT_A_MEMBER
 from cluster.transport.base import PREFERRED_MEDIUM, Medium, Traffic
 from cluster.transport.claims import Claimant
 from cluster.transport.mux.link import MuxLink

@@ -12,7 +12,7 @@ from cluster.base.capacity import memory_bytes
 from cluster.engine.local.block_devices import is_rotational
 from cluster.engine.local.drive import LocalDrive
 from cluster.healing.rebalance.inventory import Inventory, take_inventory
-from cluster.layout.document import DriveRef
+from cluster.layout.partitions import DriveRef
 from cluster.node.running import Node
 from ext.doctor.hardware import DriveHardware, check_hardware
 from ext.doctor.machine import inspect_drive_directory

@@ -21,8 +21,9 @@ from cli.serve.machine import Machine, tune_garbage_collector
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.supervision import TaskFailed
 from cluster.erasure.profile import Profile
-from cluster.layout.document import NodeEntry, encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
 from cluster.node.join.server import BootstrapNode

@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId, NodeId
-from cluster.layout.document import SYSTEM, DriveRef, NodeEntry
 from cluster.layout.levels import FIRST_LEVEL
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.layout.votes import voters_of
 from cluster.topology.changes.members import add_node, remove_node
 from cluster.topology.changes.positions import (

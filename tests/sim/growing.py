@@ -8,7 +8,8 @@ from collections import Counter
 
 import trio
 
-from cluster.layout.document import DriveRef, NodeEntry
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import DriveRef
 from cluster.topology.changes.members import add_node
 from cluster.topology.changes.positions import PositionRef
 from cluster.topology.changes.system_set import begin_system_change

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.drives.drive import ANSWERING
 from cluster.erasure.profile import Profile
-from cluster.layout.document import SYSTEM, NodeEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.objects.model import VersionPosition
 from cluster.topology.changes.drive_list import set_drive_state, usable_drives

@@ -9,7 +9,7 @@ from functools import partial
 import trio
 
 from cluster.erasure.profile import Profile
-from cluster.layout.document import Code
+from cluster.layout.partitions import Code
 from cluster.topology.changes.code import begin_code_change
 from tests.sim import moving
 from tests.sim.moving import MovingWorld

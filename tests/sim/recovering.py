@@ -13,8 +13,9 @@ from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.healing.repair.undecodable import Survey
 from cluster.healing.settings import span_of
-from cluster.layout.document import DriveRef, NodeEntry
 from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import DriveRef
 from cluster.layout.quorum import Quorum
 from cluster.register.keys import object_key
 from cluster.topology.changes.forced_recovery import Risk

@@ -24,8 +24,9 @@ from cluster.drives.drive import DriveError
 from cluster.erasure.profile import Profile
 from cluster.healing.rebalance.removal import find_shortage
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import Code, NodeEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import Code
 from cluster.node.coordinator import CoreSettings
 from cluster.register.keys import object_row
 from cluster.topology.changes.drive_list import set_drive_state, usable_drives

@@ -9,7 +9,7 @@ from functools import partial
 import trio
 
 from cluster.erasure.profile import Profile
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_ALL, AFTER_SYSTEM

@@ -18,7 +18,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveState
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import DriveRef
+from cluster.layout.partitions import DriveRef
 from cluster.objects.model import PartChoice, Seal
 from cluster.objects.read.source import object_source
 from cluster.register.age_rule import Limits

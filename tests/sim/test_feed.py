@@ -13,7 +13,7 @@ from cluster.feed.delivery import SetDelivery
 from cluster.feed.model import SubscriberUnavailableError
 from cluster.feed.outboxes import ChosenChanges
 from cluster.feed.queues import ChangeQueue
-from cluster.layout.document import DriveRef
+from cluster.layout.partitions import DriveRef
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buckets.deletion import Deletions
 from cluster.objects.model import Resubscribe

@@ -19,7 +19,7 @@ from cluster.base.errors import (
 from cluster.base.ids import BucketId, DataId, DriveId
 from cluster.healing import scheduler as service
 from cluster.healing.anti_entropy.missing_rows import DeliveredHints, FilledRows
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.cover import Cover
 from cluster.objects.buckets.fence import fence_set
 from cluster.objects.model import PutRequest, Seal

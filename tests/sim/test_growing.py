@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.objects.context import StoreContext
 from cluster.topology.changes.system_set import choose_system_drives
 from tests.sim import growing

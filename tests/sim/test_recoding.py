@@ -18,8 +18,9 @@ from cluster.healing.recoding.recoder import Recoder
 from cluster.healing.repair.damaged_body import find_written_off
 from cluster.healing.repair.giving_up import GivingUp
 from cluster.layout import votes
-from cluster.layout.document import Code, Layout
+from cluster.layout.document import Layout
 from cluster.layout.levels import THIRD_LEVEL
+from cluster.layout.partitions import Code
 from cluster.objects.model import PartChoice, Seal, Versioning
 from cluster.objects.sharing.spaces import set_dedup
 from cluster.register.keys import object_row

@@ -12,7 +12,8 @@ from cluster.erasure.profile import Profile
 from cluster.healing.gc import outdated_buckets
 from cluster.healing.settings import HealingSettings
 from cluster.layout import votes
-from cluster.layout.document import DriveRef, encode_layout
+from cluster.layout.encoding import encode_layout
+from cluster.layout.partitions import DriveRef
 from cluster.layout.quorum import Electorate, Group
 from cluster.objects.model import Versioning
 from cluster.register.age_rule import Limits

@@ -5,8 +5,8 @@ from functools import partial
 import pytest
 import trio
 
-from cluster.layout.document import NodeEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.topology.changes.members import add_node, is_in_use, remove_node, set_node_state
 from cluster.topology.changes.positions import PositionRef
 from tests.sim.changing import GUEST

@@ -8,7 +8,7 @@ import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.drives.drive import DriveState
-from cluster.layout.document import DriveRef
+from cluster.layout.partitions import DriveRef
 from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
 from tests.sim.returning import scenario

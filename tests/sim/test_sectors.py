@@ -15,7 +15,7 @@ from cluster.engine.rows.lost_rows import LostRows
 from cluster.healing.anti_entropy import lost_ranges
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.buckets.records import record_ref
 from cluster.register.anti_entropy import Install, Purge, RowAt

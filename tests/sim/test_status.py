@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from cluster.admin.health_warnings import _warn_of_nodes
 from cluster.drives.drive import Backlog, DriveState
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.node.recent_writes import RecentWrites, discount_recent_writes
 from cluster.rpc.messages import Ping
 from cluster.topology.changes.members import change_node

@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, UnavailableError
-from cluster.layout.document import SYSTEM, DriveRef
+from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.objects.context import StoreContext
 from cluster.topology.changes import positions as changes, system_set as system_changes
 from cluster.topology.changes.positions import PositionRef, begin_replacement

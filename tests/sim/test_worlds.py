@@ -5,7 +5,7 @@ import math
 import pytest
 import trio
 
-from cluster.layout.document import decode_layout
+from cluster.layout.encoding import decode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.table import Table
 from tests.sim.seeds import sweep

@@ -7,8 +7,8 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
-from cluster.layout.document import NodeEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.metadata.commit import TableSettings
 from cluster.topology.changes.members import add_node, change_node
 from cluster.topology.planner import assignment

@@ -8,7 +8,7 @@ from collections import Counter
 from functools import partial
 from itertools import combinations
 
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.quorum import adaptive_data_shards
 from cluster.layout.votes import voters_of
 from cluster.register.messages import CHOSEN

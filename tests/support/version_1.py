@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from cluster.base.clock import MAX_HLC
 from cluster.drives.drive import STAGING
 from cluster.erasure.profile import Profile
-from cluster.layout.document import Code, DriveRef, Partition, Pool, Position
+from cluster.layout.document import Pool
+from cluster.layout.partitions import Code, DriveRef, Partition, Position
 from cluster.layout.quorum import Quorum
 from cluster.objects.model import PutRequest, Seal
 from cluster.objects.read.get import StoredObject

@@ -25,7 +25,7 @@ _EDITS = (
         '    written_by: str = ""\n\n    @property\n    def order(',
     ),
     (
-        "cluster/layout/document.py",
+        "cluster/layout/members.py",
         "\n    def pinned_key(",
         '    rack: str = ""\n\n    def pinned_key(',
     ),

@@ -6,8 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from cli import exits
-from cluster.layout.document import NodeEntry, Recovery
+from cluster.layout.document import Recovery
 from cluster.layout.levels import SUPPORTED_LEVEL, FeatureLevelError
+from cluster.layout.members import NodeEntry
 from cluster.topology.changes.members import add_node, change_node, raise_feature_level
 from cluster.topology.changes.refusals import WrongStepError
 from storectl import __version__

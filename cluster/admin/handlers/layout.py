@@ -15,9 +15,10 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.state_disks import check_code, find_shared_state_disks, warn_of_state_disk
 from cluster.erasure.profile import parse_profile
 from cluster.healing.rebalance.inventory import Inventory
-from cluster.layout.document import Code, DriveRef, Layout, Position
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import NodeNames, node_names
+from cluster.layout.partitions import Code, DriveRef, Position
 from cluster.node.running import Node
 from cluster.topology.changes.checked import rechecking
 

@@ -14,8 +14,9 @@ from cluster.admin.revocation import revoke
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
-from cluster.layout.document import Layout, NodeEntry
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.layout.names import find_node, name_of, node_names, with_node_names
 from cluster.node.join.own_entry import record_maintenance
 from cluster.node.join.server import JoinServer

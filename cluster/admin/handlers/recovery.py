@@ -15,8 +15,9 @@ from cluster.drives.drive import DriveStatus
 from cluster.healing.gc.lost_referrers import restore_referrers
 from cluster.healing.repair.undecodable import Survey, Undecodable
 from cluster.healing.settings import span_of
-from cluster.layout.document import SYSTEM, Layout, set_of
+from cluster.layout.document import Layout
 from cluster.layout.names import node_names
+from cluster.layout.partitions import SYSTEM, set_of
 from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
 from cluster.node.running import Node

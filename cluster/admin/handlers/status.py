@@ -27,7 +27,8 @@ from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, Drive
 from cluster.drives.shared_space import divide_shared_space
 from cluster.erasure.rotation import shard_positions
 from cluster.healing.rebalance.progress import MoveProgress
-from cluster.layout.document import Code, Layout, Partition
+from cluster.layout.document import Layout
+from cluster.layout.partitions import Code, Partition
 from cluster.layout.quorum import data_shards
 from cluster.layout.version_1_0 import home_set
 from cluster.metadata.table import RegisterRef

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from cluster.drives.drive import CommitWatermark
 from cluster.engine.index.group_commit import GroupCommit, describe_rollback
-from cluster.layout.document import LAYOUT_MAGIC
+from cluster.layout.encoding import LAYOUT_MAGIC
 from cluster.layout.levels import SECOND_LEVEL
 
 INCARNATIONS = "incarnations"  # control value: the history, oldest first

@@ -12,7 +12,7 @@ from cluster.base.ids import RowKey, UploadId
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import HeadRow, IndexReads
 from cluster.engine.index.version_1_0 import sets_of_rows
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.holdings import Holdings

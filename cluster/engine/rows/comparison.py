@@ -21,7 +21,7 @@ from cluster.engine.index.rows import ROWS_PASSED, HeadRow, IndexReads, unpack_b
 from cluster.engine.rows.deleted_buckets import DeletedBuckets
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.engine.rows.scan_cursors import ScanCursors
-from cluster.layout.document import set_of
+from cluster.layout.partitions import set_of
 from cluster.register.acceptor import (
     CORRUPT,
     REBUILDING,

@@ -9,8 +9,11 @@ from cluster.base.clock import floor_at
 from cluster.base.ids import DriveId, PartitionId
 from cluster.drives.drive import VOTING, DriveError, DriveState
 from cluster.engine.index.group_commit import GroupCommit
-from cluster.layout.document import SYSTEM, Layout, LayoutError, decode_layout
+from cluster.layout.document import Layout
+from cluster.layout.encoding import decode_layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.partitions import SYSTEM
+from cluster.layout.validation import LayoutError
 from cluster.register.acceptor import Acceptor
 from cluster.register.holdings import Holdings, HoldingsRecord
 

@@ -13,7 +13,7 @@ from cluster.engine.index.rows import IndexReads
 from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.engine.rows.common_prefixes import ScanPage, roll_up
 from cluster.engine.rows.register_rows import RegisterRows
-from cluster.layout.document import SYSTEM, set_of
+from cluster.layout.partitions import SYSTEM, set_of
 from cluster.register.acceptor import REBUILDING, ROW_DAMAGED, Acceptor
 from cluster.register.counts import DriveCounts, ReadCounts
 from cluster.register.holdings import DriveRole, Holdings

@@ -21,7 +21,7 @@ from cluster.engine.index.rows import IndexReads, ShardRow
 from cluster.engine.index.version_1_0 import sets_of_bodies
 from cluster.engine.rows.queues.repair_queue import read_queue_page
 from cluster.engine.rows.registers import Registers
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.holdings import TAG_SHIFT, Holdings
 from cluster.register.keys import AFTER_SYSTEM

@@ -22,7 +22,7 @@ from cluster.engine.index.losses import LostRange
 from cluster.engine.rows.lost_rows import LostRows
 from cluster.healing.row_repair import Copier, make_install
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.members import Members
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow

@@ -13,7 +13,7 @@ from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import span_of
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.register.anti_entropy import (
     DropHints,
     GetBallots,

@@ -27,7 +27,8 @@ from cluster.healing.anti_entropy.pages import ScannedPage, ask_ballots, find_mi
 from cluster.healing.anti_entropy.schedule import ScanSchedule
 from cluster.healing.anti_entropy.tombstones import purge
 from cluster.healing.row_repair import Copier
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM
 from cluster.register.anti_entropy import (
     RowKind,
 )

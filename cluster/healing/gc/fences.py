@@ -19,8 +19,9 @@ from cluster.base.ids import BucketId
 from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import is_settled
-from cluster.layout.document import DriveRef, Layout
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.partitions import DriveRef
 from cluster.objects.buckets.records import begin_era
 from cluster.register.anti_entropy import BucketFence, DropFences, RaiseFloor, Sync, SyncPage
 from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch

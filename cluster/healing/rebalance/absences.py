@@ -12,7 +12,8 @@ import attrs
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import DriveEntry, Layout
+from cluster.layout.document import Layout
+from cluster.layout.members import DriveEntry
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.drive_list import usable_drives
 

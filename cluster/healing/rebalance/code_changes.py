@@ -16,7 +16,8 @@ from cluster.drives.drive import VOTING, DriveState
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.next_steps import is_whole
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM, Layout, Partition
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, Partition
 from cluster.layout.votes import voters_of
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.changes import resize

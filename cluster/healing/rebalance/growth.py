@@ -15,7 +15,7 @@ from cluster.base.ids import NodeId
 from cluster.drives.drive import VOTING
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM, DriveRef
+from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
 from cluster.register.messages import StaleEpoch

@@ -14,7 +14,9 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import run_together
 from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveState, DriveStatus, DriveUsage
 from cluster.drives.shared_space import divide_shared_space
-from cluster.layout.document import DriveEntry, DriveRef, Layout, Partition
+from cluster.layout.document import Layout
+from cluster.layout.members import DriveEntry
+from cluster.layout.partitions import DriveRef, Partition
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import HoldingsReport, ReadHoldings
 from cluster.topology.changes.drive_list import list_drives, usable_drives

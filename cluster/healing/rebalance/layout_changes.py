@@ -23,8 +23,9 @@ from cluster.healing.rebalance.inventory import ask_holdings
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.healing.version_1_0.moves import advance_moves
-from cluster.layout.document import SYSTEM, DriveRef, Layout, Partition, Position
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
 from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import HoldingsReport, ListMissing, MissingRows, ReadHoldings

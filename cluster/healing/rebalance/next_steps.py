@@ -14,7 +14,9 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, PartitionId
 from cluster.drives.drive import STAGING, VOTING, DriveState
 from cluster.healing.rebalance.inventory import Inventory
-from cluster.layout.document import MAX_SYSTEM_DRIVES, SYSTEM, DriveRef, Layout, Partition, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
+from cluster.layout.validation import MAX_SYSTEM_DRIVES
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.handover import begun, cancelled
 from cluster.topology.changes.positions import (

@@ -21,7 +21,7 @@ from cluster.drives.drive import FULL
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.next_steps import find_movable, plan_wave
 from cluster.healing.rebalance.rebalancer import Rebalancer
-from cluster.layout.document import Position
+from cluster.layout.partitions import Position
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
 from cluster.topology.changes.code import list_witnesses

@@ -32,8 +32,10 @@ from cluster.healing.rebalance.next_steps import (
 )
 from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import Code, DriveEntry, DriveRef, Layout
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.members import DriveEntry
+from cluster.layout.partitions import Code, DriveRef
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.agreement import LayoutAgreement

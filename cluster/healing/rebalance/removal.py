@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
 from cluster.healing.rebalance.inventory import Inventory
-from cluster.layout.document import DriveEntry
+from cluster.layout.members import DriveEntry
 from cluster.topology.index_disks import becomes_dependent
 from cluster.topology.outcome import as_repaired, expect_layout, plan_final_spaces
 from cluster.topology.planner.assignment import assign

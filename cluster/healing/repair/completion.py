@@ -30,7 +30,8 @@ from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.healing.version_1_0.check_copying import CheckCopier
 from cluster.healing.version_1_0.homeless_bodies import is_in_set
-from cluster.layout.document import DriveRef, Layout, Position, set_of
+from cluster.layout.document import Layout
+from cluster.layout.partitions import DriveRef, Position, set_of
 from cluster.objects.context import StoreContext
 from cluster.register.anti_entropy import (
     FindLacking,

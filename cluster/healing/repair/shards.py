@@ -28,7 +28,8 @@ from cluster.healing.repair.kept_files import confirm_lacking
 from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
-from cluster.layout.document import Code, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import Code
 from cluster.metadata.members import DrivesOf
 from cluster.objects.context import StoreContext
 from cluster.register.anti_entropy import (

@@ -20,7 +20,8 @@ from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.healing.references import find_queued_part
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
-from cluster.layout.document import SYSTEM, DriveRef, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
 from cluster.objects.buckets.records import bucket_name, decode_bucket

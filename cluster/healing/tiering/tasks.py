@@ -7,7 +7,7 @@ import msgspec
 from cluster.base.errors import StaleBucketError
 from cluster.base.ids import RowKey
 from cluster.healing.settings import healing_ref
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.spill.registers import locate_version

@@ -13,7 +13,8 @@ from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, RowKey
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.rows.queues.reference_checks import CHECKS_AT_A_TIME
 from cluster.healing.row_repair import Copier
-from cluster.layout.document import DriveRef, Layout, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import DriveRef, Position
 from cluster.layout.quorum import fewest_shards
 from cluster.register.anti_entropy import CheckPage, ListChecks
 from cluster.topology.changes.positions import PositionRef

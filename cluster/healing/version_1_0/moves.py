@@ -12,8 +12,9 @@ from functools import partial
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING
-from cluster.layout.document import Layout, system_sizes
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.validation import system_sizes
 from cluster.metadata.table import Table
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import (

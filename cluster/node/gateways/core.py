@@ -16,7 +16,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.engine.rows.small_shards import row_shard_limit
-from cluster.layout.document import decode_layout
+from cluster.layout.encoding import decode_layout
 from cluster.node.clock_watch import explain_doubt
 from cluster.node.coordinator import Coordinator, CoreSettings
 from cluster.node.gateways.drive import OwnNodeDrive

@@ -13,7 +13,8 @@ from cluster.access.key_server import KeyServer
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drive_lifecycle.start_plan import AssignedNames
-from cluster.layout.document import Layout, decode_layout
+from cluster.layout.document import Layout
+from cluster.layout.encoding import decode_layout
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import TokenUse

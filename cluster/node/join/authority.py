@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from cluster.access.rotation import Rotation, RotationRecord
 from cluster.base.errors import ConfigError, UnavailableError
-from cluster.layout.document import NodeEntry
+from cluster.layout.members import NodeEntry
 from cluster.layout.names import name_of
 from cluster.node.core import Core
 from cluster.node.join.member import ClusterMember

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 from cluster.base.ids import ClusterId, NodeId
 from cluster.erasure.profile import parse_profile
-from cluster.layout.document import NOT_A_MEMBER, Layout
+from cluster.layout.document import Layout
+from cluster.layout.members import NOT_A_MEMBER
 from cluster.node.join.server import BootstrapNode, JoiningNode, JoinPendingError
 from cluster.node.join.tokens import TokenUse, use_for
 from cluster.topology.formation import first_layout

@@ -12,8 +12,10 @@ from cluster.access.master_key import master_key_made
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
-from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.layout.document import Layout
+from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.node.join.address import listen_for_proof, peer_address
 from cluster.node.join.admission import (
     Admission,

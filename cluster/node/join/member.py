@@ -12,8 +12,9 @@ import trio
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
 from cluster.layout.names import name_of
+from cluster.layout.partitions import SYSTEM
 from cluster.membership.addresses import AddressBook
 from cluster.node.core import Core
 from cluster.node.join.address import peer_address

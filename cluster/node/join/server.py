@@ -9,7 +9,9 @@ from cluster.base.clock import MAX_SKEW_MS
 from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
-from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.layout.document import Layout
+from cluster.layout.encoding import encode_layout
+from cluster.layout.members import NodeEntry
 from cluster.layout.names import name_of
 from cluster.node.join.address import check_address
 from cluster.node.join.cluster_secret import QUERY_PREFIX, ClusterSecret, SeedState

@@ -8,7 +8,7 @@ import msgspec
 from cluster.base.clock import Ballot
 from cluster.base.errors import NotFoundError, PreconditionError
 from cluster.base.ids import BucketId, RowKey
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.model import Quota, Sharing, Versioning

@@ -7,7 +7,7 @@ import trio
 
 from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.supervision import run_for_each
-from cluster.layout.document import Code
+from cluster.layout.partitions import Code
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Seal

@@ -11,7 +11,8 @@ from cluster.base.ids import RowKey
 from cluster.drives.drive import Drive, DriveError
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
-from cluster.layout.document import Code, Layout, Partition, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import Code, Partition, Position
 from cluster.layout.quorum import needed_shards
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext

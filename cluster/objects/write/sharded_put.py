@@ -22,8 +22,9 @@ from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import block_bytes
 from cluster.erasure.rotation import rotate_codec
 from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
-from cluster.layout.document import Code, Layout
+from cluster.layout.document import Layout
 from cluster.layout.levels import THIRD_LEVEL
+from cluster.layout.partitions import Code
 from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import ClientWindow, Lease
 from cluster.objects.context import StoreContext

@@ -12,7 +12,7 @@ import trio
 from cluster.base.errors import QuorumError, StorageFullError, UnavailableError
 from cluster.base.ids import PartitionId
 from cluster.drives.drive import FULL, STAGING, Drive
-from cluster.layout.document import Code, Partition
+from cluster.layout.partitions import Code, Partition
 from cluster.layout.quorum import Quorum, data_shards
 from cluster.objects.context import StoreContext
 

@@ -19,7 +19,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
-from cluster.layout.document import Code, CodeChange, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import Code, CodeChange
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import WrongStepError
 

@@ -7,7 +7,8 @@ from typing import Literal
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import DriveEntry, Layout
+from cluster.layout.document import Layout
+from cluster.layout.members import DriveEntry
 from cluster.topology.changes.positions import (
     change_positions,
     find_positions,

@@ -9,7 +9,7 @@ N are down, because none of them can vote in the new epoch without the floor.
 from collections.abc import Collection, Mapping
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import DriveRef
+from cluster.layout.partitions import DriveRef
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.refusals import STALL_REMEDY, NotAdoptedError
 

@@ -12,15 +12,9 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId, PartitionId
-from cluster.layout.document import (
-    SYSTEM,
-    DriveRef,
-    Layout,
-    Partition,
-    Position,
-    Recovery,
-    check_layout,
-)
+from cluster.layout.document import Layout, Recovery
+from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
+from cluster.layout.validation import check_layout
 from cluster.layout.votes import voters_of
 from cluster.topology.changes import resize
 from cluster.topology.changes.history import add_to_history

@@ -22,7 +22,8 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import Layout, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import Position
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.positions import PositionRef, position_at, refuse_member
 from cluster.topology.changes.refusals import (

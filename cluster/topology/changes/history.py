@@ -6,18 +6,12 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from cluster.layout.document import (
-    MAX_HISTORY,
-    SYSTEM,
-    Layout,
-    LayoutChange,
-    NodeEntry,
-    Partition,
-    Position,
-    describe_partition,
-)
+from cluster.layout.document import Layout, LayoutChange, describe_partition
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.layout.names import node_names
+from cluster.layout.partitions import SYSTEM, Partition, Position
+from cluster.layout.validation import MAX_HISTORY
 from cluster.topology.changes.positions import PositionRef
 
 _MAX_TEXT = 500

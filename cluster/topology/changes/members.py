@@ -6,8 +6,9 @@ from typing import Literal
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import EXCLUDED, REMOVED, Layout, NodeEntry
+from cluster.layout.document import Layout
 from cluster.layout.levels import THIRD_LEVEL, FeatureLevelError
+from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
     next_epoch,

@@ -31,19 +31,12 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId, PartitionId
-from cluster.layout.document import (
-    SET_BITS,
-    DriveRef,
-    Layout,
-    LayoutError,
-    Partition,
-    Position,
-    check_layout,
-    set_of,
-)
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import name_of
+from cluster.layout.partitions import SET_BITS, DriveRef, Partition, Position, set_of
 from cluster.layout.quorum import Quorum
+from cluster.layout.validation import LayoutError, check_layout
 from cluster.topology.changes.refilling import require_refilled
 from cluster.topology.changes.refusals import (
     STALL_REMEDY,

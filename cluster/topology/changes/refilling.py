@@ -8,7 +8,7 @@ chosen before that epoch.
 from collections.abc import Collection, Mapping
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import DriveRef, Partition
+from cluster.layout.partitions import DriveRef, Partition
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.refusals import NotSyncedError, WrongStepError
 

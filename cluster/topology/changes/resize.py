@@ -21,7 +21,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import DriveRef, Layout, Partition, Position, Resize
+from cluster.layout.document import Layout
+from cluster.layout.partitions import DriveRef, Partition, Position, Resize
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.floors import find_floor
 from cluster.topology.changes.positions import PositionRef, next_epoch, position_at

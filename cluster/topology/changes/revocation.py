@@ -6,8 +6,9 @@ No voter and no quorum changes. To the protocol, a revoked node is one that is d
 from collections.abc import Collection, Set as AbstractSet
 
 from cluster.base.ids import DriveId, NodeId
-from cluster.layout.document import SYSTEM, Layout, describe_partition
+from cluster.layout.document import Layout, describe_partition
 from cluster.layout.levels import THIRD_LEVEL, require_level
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import StillInUseError, WrongStepError

@@ -9,7 +9,8 @@ from collections.abc import Callable, Collection
 from functools import partial
 
 from cluster.base.ids import DriveId, PartitionId
-from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM
 from cluster.topology.changes.positions import Evidence, PositionRef, activated
 from cluster.topology.changes.refusals import LayoutRefusedError
 from cluster.topology.changes.system_set import finish_system_change

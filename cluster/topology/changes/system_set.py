@@ -25,9 +25,11 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import SYSTEM, DriveRef, Layout, system_sizes
+from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.layout.quorum import Quorum
+from cluster.layout.validation import system_sizes
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.floors import find_floor
 from cluster.topology.changes.positions import Evidence, next_epoch

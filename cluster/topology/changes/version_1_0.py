@@ -11,7 +11,8 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.layout.document import Layout, Partition
+from cluster.layout.document import Layout
+from cluster.layout.partitions import Partition
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes.positions import (
     Evidence,

@@ -9,7 +9,7 @@ from cluster.base.clock import HybridClock
 from cluster.base.ids import NodeId
 from cluster.healing.rebalance.layout_changes import LayoutChanger
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table
 from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement

@@ -10,7 +10,7 @@ from cluster.engine.rows.queues.undecided_rows import UNDECIDED_SECONDS
 from cluster.healing.anti_entropy.missing_rows import FilledRows, deliver_hints, fill_missing_rows
 from cluster.healing.anti_entropy.pages import ScannedPage
 from cluster.healing.anti_entropy.scan import compare_rows
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.register.anti_entropy import (
     DropHints,
     GetBallots,

@@ -7,7 +7,7 @@ import trio
 
 from cluster.healing.rebalance.growth import ClusterGrowth
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from tests.cluster.healing.changing_world import ME, World
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.sim.run import SimRuntime

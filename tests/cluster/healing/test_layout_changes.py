@@ -5,7 +5,7 @@ import trio
 from cluster.drives.drive import DriveState
 from cluster.engine.rows.sync_checkpoints import SyncCheckpoint
 from cluster.healing.rebalance.layout_changes import PAGES
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.metadata.table import RegisterRef
 from cluster.register.keys import object_row
 from cluster.topology.agreement import LAYOUT_DOCUMENT

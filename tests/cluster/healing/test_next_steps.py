@@ -13,8 +13,8 @@ from cluster.healing.rebalance.progress import MoveProgress, measure_moves
 from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
 from cluster.healing.version_1_0.moves import leave_system_set
-from cluster.layout.document import DriveEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import DriveEntry
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.changes.positions import change_positions, list_moving
 from cluster.topology.changes.system_set import list_system_drives

@@ -11,7 +11,7 @@ from cluster.drives.throttle import BackgroundSwitch
 from cluster.healing.row_repair import for_each
 from cluster.healing.scheduler import Healing
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.metadata.table import RegisterRef
 from cluster.register.keys import object_row
 from cluster.register.mutations import AbortUpload, OpenUpload

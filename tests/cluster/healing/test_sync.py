@@ -8,7 +8,7 @@ import xxhash
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.drives.drive import DriveState
 from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.register.anti_entropy import Install, RaiseFloor
 from cluster.register.messages import (
     Accept,

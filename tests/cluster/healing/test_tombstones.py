@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from cluster.healing.anti_entropy.pages import ScannedPage
 from cluster.healing.anti_entropy.tombstones import purge
 from cluster.healing.settings import HealingSettings, is_settled
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.register.order import DELETIONS_KEPT_MS, NoteDeletion
 from cluster.register.records import BOTTOM
 from tests.support.healing.world import world

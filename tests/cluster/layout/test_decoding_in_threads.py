@@ -3,13 +3,13 @@
 import subprocess
 import sys
 
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from tests.support.topology.layouts import make_layout
 
 # Only the first decoding of a process is at risk, so that each try needs a new process.
 SCRIPT = """
 import os, sys, threading
-from cluster.layout.document import decode_layout
+from cluster.layout.encoding import decode_layout
 
 def decode():
     barrier.wait()

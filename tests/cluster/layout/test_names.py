@@ -6,7 +6,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
-from cluster.layout.document import Layout, NodeEntry
+from cluster.layout.document import Layout
+from cluster.layout.members import NodeEntry
 from cluster.layout.names import find_node, node_names
 
 NODES = (

@@ -5,7 +5,9 @@ from itertools import combinations
 
 from hypothesis import given, settings, strategies as st
 
-from cluster.layout.document import SYSTEM, check_layout, decode_layout, encode_layout
+from cluster.layout.encoding import decode_layout, encode_layout
+from cluster.layout.partitions import SYSTEM
+from cluster.layout.validation import check_layout
 from cluster.layout.votes import voters_of
 from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement
 from cluster.topology.changes.refusals import LayoutRefusedError

@@ -2,7 +2,8 @@
 
 from msgspec.structs import replace
 
-from cluster.layout.document import Layout, NodeEntry
+from cluster.layout.document import Layout
+from cluster.layout.members import NodeEntry
 from cluster.membership.addresses import AddressBook, NodeAddress
 
 

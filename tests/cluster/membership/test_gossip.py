@@ -7,7 +7,7 @@ from random import Random
 import trio
 from msgspec.structs import replace
 
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.membership.gossip import LayoutNotAdopted, Rumors
 from cluster.node.core import Core
 from tests.support.sim.network import SimNetwork

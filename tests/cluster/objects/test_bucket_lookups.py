@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import NodeId
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.objects.model import Versioning
 from cluster.objects.write_counts import WriteCounts
 from cluster.register.keys import object_row, system_row

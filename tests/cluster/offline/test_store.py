@@ -14,7 +14,9 @@ from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.engine.index.sqlite import Index
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import digest_root, stripe_digest
-from cluster.layout.document import DriveRef, Layout, Partition, Position, encode_layout
+from cluster.layout.document import Layout
+from cluster.layout.encoding import encode_layout
+from cluster.layout.partitions import DriveRef, Partition, Position
 from cluster.objects.buckets.records import BucketRecord
 from cluster.objects.tier_format import Frames, copy_name
 from cluster.offline.drives import OfflineDrive, OfflineDrives

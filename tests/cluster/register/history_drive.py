@@ -7,7 +7,7 @@ import attrs
 from cluster.base.clock import floor_at
 from cluster.base.ids import RowKey
 from cluster.engine.rows.common_prefixes import roll_up
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.register.acceptor import CORRUPT, Control, GivePromise, MarkChosen, WriteRow
 from cluster.register.age_rule import is_collectable
 from cluster.register.anti_entropy import (

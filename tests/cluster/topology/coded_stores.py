@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from cluster.layout.document import DriveEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import DriveEntry
 from cluster.topology.changes.system_set import list_system_drives
 from tests.support.topology.inventories import TB
 from tests.support.topology.layouts import drive_ref, make_layout

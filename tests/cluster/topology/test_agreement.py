@@ -10,7 +10,9 @@ from msgspec.structs import replace
 from cluster.base.clock import HybridClock
 from cluster.base.errors import OutcomeUnknownError, QuorumError, UnavailableError
 from cluster.base.ids import ClusterId, NodeId
-from cluster.layout.document import LayoutError, NodeEntry, encode_layout
+from cluster.layout.encoding import encode_layout
+from cluster.layout.members import NodeEntry
+from cluster.layout.validation import LayoutError
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table
 from cluster.topology.agreement import (

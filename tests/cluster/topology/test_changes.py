@@ -5,8 +5,9 @@ from msgspec.structs import replace
 
 from cluster.base.clock import floor_at
 from cluster.base.ids import NodeId
-from cluster.layout.document import SYSTEM, NodeEntry, Partition
 from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import SYSTEM, Partition
 from cluster.register.holdings import Holdings
 from cluster.topology.changes.members import add_node, remove_node, set_node_state
 from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement

@@ -9,7 +9,8 @@ from cluster.admin.code_plan import plan_code
 from cluster.admin.layout_plan import plan_layout
 from cluster.base.errors import ConfigError
 from cluster.drives.drive import DriveState
-from cluster.layout.document import Code, decode_layout, encode_layout
+from cluster.layout.encoding import decode_layout, encode_layout
+from cluster.layout.partitions import Code
 from cluster.layout.votes import voters_of
 from cluster.topology.changes import code, resize
 from cluster.topology.changes.positions import PositionRef, change_positions, next_epoch

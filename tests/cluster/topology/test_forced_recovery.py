@@ -9,7 +9,9 @@ from msgspec.structs import replace
 from cluster.admin.handlers.recovery import describe_risks
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
-from cluster.layout.document import SYSTEM, NodeEntry, decode_layout, encode_layout
+from cluster.layout.encoding import decode_layout, encode_layout
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps, list_stall_warnings
 from cluster.topology.changes.forced_recovery import Risk, Survivors, plan_recovery, resume_gc

@@ -9,8 +9,9 @@ from hypothesis import given, settings, strategies as st
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile, parse_profile
-from cluster.layout.document import NodeEntry, check_layout
 from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
+from cluster.layout.validation import check_layout
 from cluster.topology.formation import first_layout, interleave
 from cluster.topology.tolerance import tolerates
 from tests.support.topology.layouts import CLUSTER, drive, drive_ref

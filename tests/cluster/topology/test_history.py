@@ -4,7 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import MAX_HISTORY, NodeEntry, decode_layout, encode_layout
+from cluster.layout.encoding import decode_layout, encode_layout
+from cluster.layout.members import NodeEntry
+from cluster.layout.validation import MAX_HISTORY
 from cluster.topology.changes.history import add_to_history, describe_change
 from cluster.topology.changes.members import add_node, change_node, remove_node
 from cluster.topology.changes.positions import PositionRef

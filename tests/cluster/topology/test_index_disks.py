@@ -10,8 +10,9 @@ from cluster.drives.drive import DriveState, DriveStatus, DriveUsage, IndexStatu
 from cluster.erasure.profile import parse_profile
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import find_shortage
-from cluster.layout.document import Code, DriveEntry, NodeEntry
 from cluster.layout.levels import THIRD_LEVEL
+from cluster.layout.members import DriveEntry, NodeEntry
+from cluster.layout.partitions import Code
 from cluster.topology.formation import first_layout
 from cluster.topology.outcome import expect_layout, plan_final_spaces
 from cluster.topology.remaining import remaining_tolerance

@@ -6,20 +6,12 @@ from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId
-from cluster.layout.document import (
-    LAYOUT_MAGIC,
-    MAX_LAYOUT_BYTES,
-    SYSTEM,
-    DriveRef,
-    LayoutError,
-    NodeEntry,
-    Partition,
-    Pool,
-    check_layout,
-    decode_layout,
-    encode_layout,
-)
+from cluster.layout.document import Pool
+from cluster.layout.encoding import LAYOUT_MAGIC, MAX_LAYOUT_BYTES, decode_layout, encode_layout
 from cluster.layout.levels import FeatureLevelError
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import SYSTEM, DriveRef, Partition
+from cluster.layout.validation import LayoutError, check_layout
 from tests.support.topology.layouts import drive, drive_ref, make_layout
 
 LAYOUT = make_layout(3, 4, 2, 1, sets=2, system=3)

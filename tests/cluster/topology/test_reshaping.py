@@ -17,8 +17,9 @@ from cluster.erasure.profile import Profile
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.next_steps import find_movable, plan_endings, plan_system_change
 from cluster.healing.rebalance.removal import find_shortage
-from cluster.layout.document import Code, DriveEntry, NodeEntry, Position
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import DriveEntry, NodeEntry
+from cluster.layout.partitions import Code, Position
 from cluster.topology.changes import code, resize
 from cluster.topology.changes.drive_list import list_drives, set_drive_state, usable_drives
 from cluster.topology.changes.handover import begun, switched

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from cluster.healing.rebalance.absences import find_overdue
 from cluster.healing.repair.damaged_body import find_written_off
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import DriveEntry
 from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL, FeatureLevelError
+from cluster.layout.members import DriveEntry
 from cluster.topology.changes.history import describe_change
 from cluster.topology.changes.refusals import StillInUseError, WrongStepError
 from cluster.topology.changes.revocation import revoke_nodes

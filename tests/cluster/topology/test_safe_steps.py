@@ -8,8 +8,9 @@ from msgspec.structs import replace
 from cluster.admin.redundancy import warn_of_placement
 from cluster.drives.drive import Backlog, DriveState, DriveStatus
 from cluster.healing.rebalance.next_steps import plan_system_change
-from cluster.layout.document import SYSTEM, Code, CodeChange, DriveEntry, Partition, Position
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import DriveEntry
+from cluster.layout.partitions import SYSTEM, Code, CodeChange, Partition, Position
 from cluster.topology.changes.checked import OutdatedCheckError, as_checked
 from cluster.topology.changes.code import begin_code_change
 from cluster.topology.changes.drive_list import set_drive_state

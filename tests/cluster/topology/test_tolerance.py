@@ -7,7 +7,8 @@ from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import SYSTEM, Layout, Partition, Position
+from cluster.layout.document import Layout
+from cluster.layout.partitions import SYSTEM, Partition, Position
 from cluster.layout.quorum import adaptive_data_shards
 from cluster.topology.tolerance import Tolerance, tolerates
 from tests.support.topology.layouts import CLUSTER, drive, drive_ref, make_layout

@@ -10,8 +10,9 @@ from cluster.base.ids import DriveId
 from cluster.base.meters import METERS
 from cluster.drives.drive import CommitWatermark
 from cluster.erasure.codec import CODEC
-from cluster.layout.document import Layout, NodeEntry
+from cluster.layout.document import Layout
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.membership.addresses import AddressBook
 from cluster.node.copy_guard import CopyGuard
 from cluster.transport.base import PeerDownError, PeerRefusedError

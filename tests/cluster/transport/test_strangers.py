@@ -12,7 +12,7 @@ import trio
 from hypothesis import example, given, strategies as st
 
 from cluster.base.clock import HybridClock
-from cluster.layout.document import EXCLUDED
+from cluster.layout.members import EXCLUDED
 from cluster.rpc.node import CallerIdentity, RemoteNode
 from cluster.transport import acceptor
 from cluster.transport.base import PeerDownError, StreamBrokenError, Traffic

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from cli import exits
-from cluster.layout.document import REMOVED
+from cluster.layout.members import REMOVED
 from cluster.state.config import Config
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port, is_ready
 from tests.support.e2e.commands import holds_shards, id_of, refused, said

@@ -12,7 +12,7 @@ from cluster.base.ids import BucketId, DataId, NodeId, UploadId, new_data_id
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import RegisterRef, Table

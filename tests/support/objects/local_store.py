@@ -23,8 +23,10 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.settings import DriveSettings
 from cluster.erasure.profile import Profile
-from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.layout.document import Layout
+from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.metadata.table import Table
 from cluster.objects.model import Bucket, Object, PutRequest, Seal
 from cluster.objects.settings import ObjectSettings

@@ -13,7 +13,7 @@ from cluster.base.ids import SYSTEM_BUCKET
 from cluster.drives.drive import ANSWERING, VOTING
 from cluster.engine.index.rows import unpack_bodies
 from cluster.erasure.shard_format import block_crc
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.quorum import Quorum, durable_shards
 from cluster.layout.votes import voters_of
 from cluster.register.acceptor import introduced_parts

@@ -2,7 +2,7 @@
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import SYSTEM_BUCKET
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.register.holdings import DriveRole
 from cluster.register.keys import bucket_of, is_part, owner_row

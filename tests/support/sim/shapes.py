@@ -4,8 +4,8 @@ import attrs
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import DriveEntry, NodeEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.topology.formation import first_layout
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planning import as_planned, disks_of, key_spaces

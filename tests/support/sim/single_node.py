@@ -10,7 +10,7 @@ from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.supervision import Background
 from cluster.erasure.profile import Profile
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.layout.quorum import Quorum
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table

@@ -12,8 +12,10 @@ from cluster.drives.drive import DriveError
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import Code, Layout, NodeEntry, Partition, Position
+from cluster.layout.document import Layout
 from cluster.layout.levels import FIRST_LEVEL
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import Code, Partition, Position
 from cluster.metadata.commit import TableSettings
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core

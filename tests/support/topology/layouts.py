@@ -5,7 +5,9 @@ from functools import partial
 from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.layout.document import SYSTEM, DriveRef, Layout, NodeEntry, Partition, Position
+from cluster.layout.document import Layout
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
 from cluster.topology.changes.positions import PositionRef, activated, change_positions, completed
 from cluster.topology.formation import interleave
 

@@ -9,7 +9,7 @@ from cluster.base.ids import DriveId, RowKey
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import IndexReads
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.register.anti_entropy import DropHints, ListHints, RowAt, RowPage
 from cluster.register.holdings import Holdings

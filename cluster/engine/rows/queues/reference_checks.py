@@ -27,7 +27,7 @@ from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
 from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.engine.rows.drive_clock import DriveClock
-from cluster.layout.document import SYSTEM
+from cluster.layout.partitions import SYSTEM
 from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.holdings import DriveRole, Holdings
 from cluster.register.keys import bucket_of, is_object, spills_from

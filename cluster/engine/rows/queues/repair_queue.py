@@ -15,7 +15,7 @@ from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import CheckKind, IndexReads
 from cluster.engine.index.version_1_0 import sets_of_bodies
 from cluster.engine.rows.queues.hints import find_hinted_drives
-from cluster.layout.document import set_of
+from cluster.layout.partitions import set_of
 from cluster.register.acceptor import Acceptor, all_parts
 from cluster.register.anti_entropy import (
     CheckPage,

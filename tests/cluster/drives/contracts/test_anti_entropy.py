@@ -6,7 +6,8 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import BucketId, DataId, RowKey
-from cluster.layout.document import Partition, encode_layout
+from cluster.layout.encoding import encode_layout
+from cluster.layout.partitions import Partition
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.anti_entropy import (
     BucketFence,

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
 from cluster.engine.index.incarnations import INCARNATIONS, MAX_INCARNATIONS
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.sim.run import SimRuntime, simulate

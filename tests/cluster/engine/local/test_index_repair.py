@@ -25,8 +25,9 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.index_pages import LivePages
 from cluster.engine.local.index_trees import IndexTrees
 from cluster.erasure.profile import Profile
-from cluster.layout.document import NodeEntry, encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SECOND_LEVEL, SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.register.counts import Counts
 from cluster.register.keys import object_row
 from cluster.register.messages import CHANGES, CHOSEN, GONE, LIVE

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.drives.drive import CommitWatermark, DriveState
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Failed
 from cluster.topology.changes.forced_recovery import Survivors, plan_recovery

@@ -7,8 +7,9 @@ from cluster.base.ids import NodeId
 from cluster.engine.index.rows import Batch, HeadRow
 from cluster.engine.rows.queues import undecided_rows
 from cluster.engine.rows.queues.undecided_rows import UNDECIDED_SECONDS
-from cluster.layout.document import Partition, Position, encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.partitions import Partition, Position
 from cluster.register.anti_entropy import GetBallots, HeldBallots, ListMissing, MissingRows, RowAt
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, WITHDRAWN, Accepted, Done, Failed, Value

@@ -1,7 +1,7 @@
 """Sample messages of nodes that form a cluster."""
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.layout.document import NodeEntry
+from cluster.layout.members import NodeEntry
 from cluster.node.join.bootstrap import ClusterBootstrap
 from cluster.node.join.server import BootstrapNode, JoiningNode
 from cluster.node.join.tokens import Token

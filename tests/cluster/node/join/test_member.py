@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.start_plan import Plan
-from cluster.layout.document import encode_layout
+from cluster.layout.encoding import encode_layout
 from cluster.node.initial_layout import find_layout
 from cluster.node.join.address import check_address
 from cluster.node.join.messages import JoinError

@@ -8,8 +8,8 @@ import pytest
 from cluster.admin.handlers.status import describe_cluster
 from cluster.admin.revocation import revoke
 from cluster.base.errors import ConfigError, UnavailableError
-from cluster.layout.document import NodeEntry
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.members import NodeEntry
 from cluster.membership.addresses import AddressBook
 from cluster.node.join.peer_identity import make_identity, read_identity, recover_identity
 from cluster.node.join.server import JoiningNode

@@ -4,7 +4,9 @@ from collections import Counter
 
 import attrs
 
-from cluster.layout.document import Layout, NodeEntry, Partition, Position
+from cluster.layout.document import Layout
+from cluster.layout.members import NodeEntry
+from cluster.layout.partitions import Partition, Position
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.model import Disk, KeySpace
 from cluster.topology.tolerance import tolerates

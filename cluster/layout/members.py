@@ -1,0 +1,67 @@
+"""The nodes and drives that the layout lists, and the messages for nodes that are not members."""
+
+from typing import Literal
+
+import msgspec
+
+from cluster.base.ids import DriveId, NodeId
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
+from cluster.layout.partitions import DriveRef
+
+# The end of the message with which a node refuses a peer that it does not know.
+NOT_A_MEMBER = "is not in the layout"
+REMOVED = (
+    "the node was removed from the cluster (`storectl node remove` or `revoke`). Stop it. It can only join again as "
+    "a new node, with empty drives and a new state directory"
+)
+# The message for a node that a forced recovery has excluded. It must fit into the reply to a greeting.
+EXCLUDED = (
+    "the node was excluded by a forced recovery (`storectl cluster recover`), and its data is outdated. Stop it. It "
+    "can only join again as a new node, with empty drives and a new state directory"
+)
+
+
+class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
+    """A member of the cluster."""
+
+    node: NodeId
+    address: str
+    fingerprint: bytes = b""  # SHA-256 of the certificate's public key; empty: no certificate yet
+    state: Literal["active", "draining"] = "active"
+    machine: str = ""  # the failure domain; empty if the node is its own
+    name: str = ""  # the setting node.name; it need not be unique (see cluster.layout.names)
+    authority: bytes = b""  # SHA-256 of the CA certificate that signed the key
+    version: str = ""  # of the storectl that the node last ran
+    supported_level: int = FIRST_LEVEL  # the highest feature level of that version
+    zone: str = ""  # level 2: the failure domain above the machine, such as a rack
+    in_maintenance: bool = False  # level 2: its drives are not rebuilt, however long it is away
+
+    def at_level(self, level: int) -> "NodeEntry":
+        """Returns the entry of a new member, as a layout of this feature level may store it."""
+        return self if level >= SECOND_LEVEL else msgspec.structs.replace(self, zone="")
+
+    def pinned_key(self, authority: bytes) -> bytes:
+        """Returns the fingerprint of the only key accepted for the node under this CA, or b"" if any key is.
+
+        Pinning keeps out former members, which know the CA's private key. They do not know the key of a new CA, so no
+        pin is needed there.
+        """
+        return self.fingerprint if authority == self.authority else b""
+
+
+class DriveEntry(msgspec.Struct, frozen=True, array_like=True):
+    """A drive over which partitions are placed, or from which they are taken (level 2)."""
+
+    drive: DriveId
+    node: NodeId
+    capacity: int  # bytes
+    # A "retiring" drive is emptied, and then removed from its node. A "failed" one has been out of service for so long
+    # that it is rebuilt on the others, and becomes active again if it returns.
+    state: Literal["active", "retiring", "failed"] = "active"
+    # Equal for drives whose indexes are on one other disk, or are about to move there; otherwise 0 (level 3).
+    index_disk: int = 0
+
+    @property
+    def ref(self) -> DriveRef:
+        """The drive and its node."""
+        return DriveRef(self.drive, self.node)

@@ -1,0 +1,182 @@
+"""The limits of a layout, and the rules that every consistent layout obeys."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId
+from cluster.layout.document import Layout
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL
+from cluster.layout.partitions import SET_BITS, SYSTEM, Code, Partition, Position, Resize
+
+# The first read of a PUT, which decides whether the object is stored inline, must fit into one stripe.
+MIN_BLOCK_BYTES = 8 * 1024
+MAX_NODES = 1024
+MAX_PARTITIONS = 16_384  # of all sets together
+MAX_SYSTEM_DRIVES = 11  # from level 2 on; with the drives of a partition, they fit into 32 bits
+_MAX_TEXT = 255  # maximum length of an address, a name or a codec
+MAX_NODE_ID = (1 << 32) - 1
+MAX_EPOCH = (1 << 48) - 1
+MAX_HISTORY = 100  # changes kept in the layout; older ones are only in the log
+DRIVE_ID_BYTES = 16
+FINGERPRINT_BYTES = 32
+SYSTEM_SIZES = (1, 3, 5, 7)
+
+
+class LayoutError(ClusterError):
+    """A layout, or its encoded form, is invalid."""
+
+
+def check_layout(layout: Layout) -> None:
+    """Raises LayoutError if the layout is inconsistent."""
+    _check(1 <= layout.epoch <= MAX_EPOCH, f"epoch {layout.epoch}")
+    _check(layout.feature_level >= FIRST_LEVEL, f"feature level {layout.feature_level}")
+    _check(len(layout.cluster) == 16, "the cluster's id is not 16 bytes long")
+    _check(bool(layout.ancestors) or not layout.turned_off, "only a fork has work turned off")
+    _check(layout.k >= 1 and 0 <= layout.m <= layout.k, f"no code {layout.k}+{layout.m}")
+    _check(0 < len(layout.codec) <= _MAX_TEXT, "the codec's name")
+    _check(layout.block >= MIN_BLOCK_BYTES, f"blocks of {layout.block} bytes")
+    _check(layout.chunk > 0, f"chunks of {layout.chunk} bytes")
+    _check(len(layout.history) <= MAX_HISTORY, f"{len(layout.history)} changes")
+    _check_nodes(layout)
+    _check_sets(layout)
+    _check_positions(layout)
+    _check_pools(layout)
+    _check_system(layout)
+
+
+def system_sizes(layout: Layout) -> Sequence[int]:
+    """Returns how many drives a system set may list. From level 2 on, it can survive five failures."""
+    return range(1, MAX_SYSTEM_DRIVES + 1) if layout.feature_level >= SECOND_LEVEL else SYSTEM_SIZES
+
+
+def _check(holds: bool, what: str) -> None:
+    if not holds:
+        raise LayoutError(f"the layout is inconsistent: {what}")
+
+
+def _check_nodes(layout: Layout) -> None:
+    _check(len(layout.nodes) <= MAX_NODES, f"{len(layout.nodes)} nodes")
+    ids = {node.node for node in layout.nodes}
+    _check(len(ids) == len(layout.nodes), "a node is named twice")
+    for node in layout.nodes:
+        _check(0 <= node.node <= MAX_NODE_ID, f"node id {node.node}")
+        _check(len(node.address) <= _MAX_TEXT, f"the address of node {node.node}")
+        _check(len(node.machine) <= _MAX_TEXT, f"the machine of node {node.node}")
+        _check(len(node.zone) <= _MAX_TEXT, f"the zone of node {node.node}")
+        _check(len(node.name) <= _MAX_TEXT, f"the name of node {node.node}")
+        _check(len(node.version) <= _MAX_TEXT, f"the version of node {node.node}")
+        _check(len(node.fingerprint) in {0, FINGERPRINT_BYTES}, f"fingerprint of node {node.node}")
+        _check(len(node.authority) in {0, FINGERPRINT_BYTES}, f"authority of node {node.node}")
+    if ids:
+        for ref in (*layout.all_drives(), *(entry.ref for entry in layout.drives)):
+            _check(ref.node in ids, f"drive {ref.drive.hex()} is on an unknown node {ref.node}")
+
+
+def _check_sets(layout: Layout) -> None:
+    count, sets = len(layout.partitions), layout.by_set
+    _check(1 <= count <= MAX_PARTITIONS, f"{count} partitions")
+    in_order = tuple(one for partitions in sets.values() for one in partitions)
+    _check(in_order == layout.partitions, "the partitions of a set are out of order")
+    before = -1
+    for index, (set_id, partitions) in enumerate(sets.items()):
+        first, code = partitions[0], partitions[0].code or Code(layout.k, layout.m)
+        is_next = before < set_id <= max(before, layout.last_removed_set or -1) + 1
+        _check(is_next and not set_id >> SET_BITS, f"set {set_id} is out of order at index {index}")
+        before = set_id
+        _check(code.k >= 1 and 0 <= code.m <= code.k, f"set {set_id}: no code {code}")
+        _check(
+            first.bits == len(partitions).bit_length() - 1 and len(partitions).bit_count() == 1,
+            f"set {set_id} has {len(partitions)} partitions of {first.bits} bits",
+        )
+        for number, one in enumerate(partitions):
+            is_alike = (one.index, one.bits, one.code) == (number, first.bits, first.code)
+            _check(is_alike, f"set {set_id}: partition {number} does not fit the others")
+            count = len(one.positions)
+            fits = count == code.n if layout.code_change is None else one.width >= code.n
+            _check(fits, f"set {set_id} has {count} positions, not {code.n}")
+    has_additions = bool(layout.masks or layout.drives) or any(p.is_handing_over for p in in_order)
+    has_additions |= layout.code_change is not None
+    _check(layout.feature_level >= SECOND_LEVEL or not has_additions, "it needs feature level 2")
+    _check(
+        layout.feature_level >= THIRD_LEVEL or not layout.index_disks, "it needs feature level 3"
+    )
+    _check(len(layout.entries) == len(layout.drives), "a drive is listed twice")
+
+
+def _check_positions(layout: Layout) -> None:
+    """Checks the positions. A drive appears once in a partition and, at level 1, once in the layout."""
+    taken: Counter[tuple[int, DriveId]] = Counter()
+    for partition in layout.partitions:
+        scope = partition.id if layout.feature_level >= SECOND_LEVEL else 0
+        for number, position in enumerate(partition.positions):
+            if fault := _find_fault(position, layout.epoch):
+                _check(False, f"partition {partition.id} position {number}: {fault}")
+            # A drive may be designated to take a position back while it is still a source of shards.
+            is_waiting = position.handover != "copying" and layout.feature_level >= SECOND_LEVEL
+            refs = (position, None if is_waiting else position.learner, position.previous)
+            taken.update((scope, ref.drive) for ref in refs if ref is not None)
+        if partition.is_handing_over:
+            others = [one for one in partition.positions if not one.is_settled]
+            _check(len(others) == 1, "a handover overlaps with another change of its partition")
+            _check(partition.id != layout.system_set, "a handover moves the system registers")
+        if partition.resize is not None:
+            _check_resize(layout, partition, partition.resize)
+    ids = (ref.drive for ref in layout.all_drives())
+    _check(all(len(drive) == DRIVE_ID_BYTES for drive in ids), "a drive id is not 16 bytes long")
+    twice = [drive.hex() for (_, drive), count in taken.items() if count > 1]
+    _check(not twice, f"drives that appear twice: {', '.join(twice)}")
+
+
+def _check_resize(layout: Layout, partition: Partition, resize: Resize) -> None:
+    fewer, more = sorted((resize.old, resize.new))
+    _check(1 <= fewer < more == len(partition.positions), "a resize does not fit its positions")
+    _check(layout.code_change is not None, "a resize without a change of the code")
+    is_alone = all(one.is_settled for one in partition.positions)
+    _check(is_alone, "a resize overlaps with another change of its partition")
+    _check(partition.id != layout.system_set, "a resize changes the voters of the system registers")
+
+
+def _find_fault(position: Position, epoch: int) -> str:
+    if not 1 <= position.since <= epoch:
+        return f"since epoch {position.since}"
+    if not 1 <= position.vote_since <= epoch:
+        return f"vote since epoch {position.vote_since}"
+    if position.recovery and position.voting:
+        return "both voting and recovering"
+    if position.handover and not (position.voting and position.partner):
+        return "a handover without two drives"
+    return ""
+
+
+def _check_pools(layout: Layout) -> None:
+    if layout.pools:
+        pooled = sorted(set_id for pool in layout.pools for set_id in pool.sets)
+        _check(pooled == list(layout.by_set), "not every set is in one pool")
+        names = [pool.name for pool in layout.pools]
+        _check(len(set(names)) == len(names), "two pools have the same name")
+        _check(all(len(name) <= _MAX_TEXT for name in names), "the name of a pool")
+
+
+def _check_system(layout: Layout) -> None:
+    if layout.system_set == SYSTEM:
+        is_allowed = len(layout.system) in system_sizes(layout) or (
+            layout.system_forced and layout.system
+        )
+        _check(bool(is_allowed), f"{len(layout.system)} system drives")
+    else:
+        _check(
+            layout.find_partition(layout.system_set) is not None, f"system set {layout.system_set}"
+        )
+        _check(not layout.system, "the system set is both a set and a list of drives")
+    for refs in (layout.system, layout.system_next, layout.system_previous):
+        drives = {ref.drive for ref in refs}
+        _check(len(drives) == len(refs), "a drive appears twice in the system set")
+        _check(all(len(drive) == DRIVE_ID_BYTES for drive in drives), "the id of a system drive")
+    following, leaving = layout.system_next, layout.system_previous
+    changing = bool(following or leaving)
+    _check(not (following and leaving), "two changes of the system set at once")
+    _check(not following or len(following) in system_sizes(layout), "the next system set's size")
+    _check(not leaving or layout.system_set == SYSTEM, "the system set that was left")
+    _check(changing == (layout.system_since > 0), "the beginning of the system set's change")
+    _check(layout.system_since <= layout.epoch, f"system set since epoch {layout.system_since}")
