@@ -55,7 +55,7 @@ def prepare_backup(
     file: Path, passphrase_file: Path | None, state: Path | None
 ) -> Callable[[], None]:
     """Checks the arguments of a backup, asks for its passphrase, and returns the function that writes it."""
-    from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
+    from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
     from cluster.state import backup as backups  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
@@ -128,7 +128,7 @@ def new_authority(drive: str, state: Path | None) -> None:
     state directories of all other nodes. If any node still has its state directory, use `storectl cluster backup` and
     `restore` instead: that also keeps the master key, and with it the access keys and the encrypted objects.
     """
-    from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
+    from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
     from cluster.drive_lifecycle.start_plan import inspect_directories  # noqa: PLC0415 - slow to load
     from cluster.state.backup import create_authority  # noqa: PLC0415 - slow to load
 

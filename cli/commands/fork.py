@@ -132,7 +132,7 @@ def _choose_identity(
     node: "CopiedNode", given: Path | None, to_write: Path | None, confirmation: str
 ) -> "ForkIdentity":
     """Returns the identity from a file, or that of an earlier run of this command, or a new one."""
-    from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
+    from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
     from cluster.state.fork_identity import make_fork_identity, read_fork_identity  # noqa: PLC0415 - slow to load
 
     begun, own, form = node.find_interrupted(), node.find_own_identity(), node.newest

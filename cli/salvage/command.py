@@ -82,7 +82,7 @@ def salvage_command(
     all objects.
     """
     from cli.salvage.run import Selection, salvage  # noqa: PLC0415 - slow to load
-    from cli.serve.machine import raise_open_file_limit  # noqa: PLC0415 - slow to load
+    from cli.serve.runtime import raise_open_file_limit  # noqa: PLC0415 - slow to load
 
     refuse_remote("it reads the drives of a stopped store")
     os.umask(0o077)  # the objects are written decrypted

@@ -1,6 +1,6 @@
 """Handles the admin operations that inject faults into a drive, the network or the clock of this node."""
 
-from cli.serve.machine import Machine
+from cli.serve.runtime import SystemRuntime
 from cluster.admin.api.faults import InjectClockError, InjectDriveFault, InjectPartition
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
@@ -24,9 +24,9 @@ async def _partition(context: AdminContext, request: InjectPartition) -> None:
 
 
 async def _shift_clock(context: AdminContext, request: InjectClockError) -> None:
-    machine = context.node.core.runtime
-    assert isinstance(machine, Machine)
-    machine.clock_error_ms = request.error_ms
+    runtime = context.node.core.runtime
+    assert isinstance(runtime, SystemRuntime)
+    runtime.clock_error_ms = request.error_ms
 
 
 FAULT_OPERATIONS = (

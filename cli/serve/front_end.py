@@ -9,8 +9,8 @@ from pathlib import Path
 import trio
 
 from cli.serve.log import Log
-from cli.serve.machine import (
-    Machine,
+from cli.serve.runtime import (
+    SystemRuntime,
     files_for_clients,
     trio_clock_offset,
 )
@@ -49,7 +49,7 @@ class FrontEnd:
         health: Health,
         refusal: Callable[[], str],
         certificate: Certificate | None,
-        machine: Machine,
+        runtime: SystemRuntime,
         log: Log,
         shared: SharedState,
         extensions: Iterable[Extension],
@@ -68,14 +68,14 @@ class FrontEnd:
             dialect=next((one.s3_dialect for one in extensions if one.s3_dialect), None),
             keeps_raw_metadata=any(one.keeps_raw_metadata for one in extensions),
             contributions=[each for one in extensions for each in one.contributions],
-            emit=machine.emit,
+            emit=runtime.emit,
             objects=core.store,
             region=config.region,
-            now=machine.now,
+            now=runtime.now,
             clock_doubt=core.clock_doubt,
             has_level=lambda level: core.layout.feature_level >= level,
             day_seconds=config.lifecycle_day_seconds,
-            offload=machine.offload,
+            offload=runtime.offload,
             key_encryption_keys=core.key_encryption_keys,
             find_id=core.directory.find_id,
             find_registered=core.registries.find_settings,
@@ -86,10 +86,10 @@ class FrontEnd:
             health=health,
             credentials=credentials,
             execute=execute,
-            now=machine.now,
+            now=runtime.now,
             context=context,
-            emit=machine.emit,
-            rng=machine.rng,
+            emit=runtime.emit,
+            rng=runtime.rng,
             find_s3=lambda: self.delegated,
         )
         self._tasks = [one.process_task for one in extensions if one.process_task is not None]
@@ -104,8 +104,8 @@ class FrontEnd:
                 LdapSessions(core, execute),
             ),
             health=health,
-            rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
-            emit=machine.emit,
+            rng=random.Random(runtime.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
+            emit=runtime.emit,
             operations=operations,
             paths={
                 path: partial(answer, site)
@@ -121,7 +121,7 @@ class FrontEnd:
             front_pages=[one.s3_front_page for one in extensions if one.s3_front_page is not None],
         )
         self._server = HttpServer(
-            self.service, self.server_settings(config), emit=machine.emit, certificate=certificate,
+            self.service, self.server_settings(config), emit=runtime.emit, certificate=certificate,
             counts=shared.connections.for_process(number),
         )  # fmt: skip
         self.serve, self.stop = self._server.serve, self._server.stop
@@ -195,11 +195,11 @@ def client_limits(config: Config, max_connections: int) -> ServerSettings:
 
 
 def load_certificate(
-    config: Config, machine: Machine, fallback: PemFiles | None = None
+    config: Config, runtime: SystemRuntime, fallback: PemFiles | None = None
 ) -> Certificate | None:
     """Loads the TLS certificate of the S3 port. Returns None for plain HTTP. Raises ConfigError."""
     if not config.tls_certificate:
         return None
     return Certificate(
-        Path(config.tls_certificate), Path(config.tls_key), machine.emit, machine.now, fallback
+        Path(config.tls_certificate), Path(config.tls_key), runtime.emit, runtime.now, fallback
     )

@@ -14,7 +14,7 @@ from cli.serve.front_end import FrontEnd, load_certificate
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
 from cli.serve.loop_lag import measure_loop_lag
-from cli.serve.machine import Machine, tune_garbage_collector
+from cli.serve.runtime import SystemRuntime, tune_garbage_collector
 from cli.serve.shared_state import SharedState
 from cluster.admin.service import execute_in_storage
 from cluster.base.ids import NodeId
@@ -94,8 +94,8 @@ class _Gateway:
     ) -> None:
         self._shared, self._number, self._log = shared, number, log
         self._extensions, self._events = extensions, connect_consumers(log, extensions.values())
-        self._machine = Machine(self._emit, shared.boot_ns)
-        self._recorder = Recorder(log, self._events, self._machine)
+        self._runtime = SystemRuntime(self._emit, shared.boot_ns)
+        self._recorder = Recorder(log, self._events, self._runtime)
         log.on_event = self._recorder.add_log_event
         self._channel = GatewayChannel(sockets[:SOCKETS_PER_GATEWAY], is_gateway=True)
         self._listeners = [
@@ -129,7 +129,7 @@ class _Gateway:
         transport = GatewayTransport(state.node, self._channel)
         self._log.configure(config)
         self._recorder.configure(config)
-        self._machine.clock_error_ms = process.clock_error_ms
+        self._runtime.clock_error_ms = process.clock_error_ms
         async with AsyncExitStack() as stack:
             stack.callback(self._recorder.close)
             signals = stack.enter_context(trio.open_signal_receiver(signal.SIGTERM))
@@ -140,7 +140,7 @@ class _Gateway:
                 Background(nursery, self._emit), FileOps(), config.drive_timeout_seconds,
             )  # fmt: skip
             core = self._core = GatewayCore(
-                state, transport=transport, runtime=self._machine, nursery=nursery,
+                state, transport=transport, runtime=self._runtime, nursery=nursery,
                 settings=core_settings(shared.for_process(config), shared.write_locks),
                 writes=WriteCounts(state.node, shared.write_counters), files=self._files,
             )  # fmt: skip
@@ -151,7 +151,7 @@ class _Gateway:
                 transport.network = self._network = await stack.enter_async_context(
                     open_peer_transport(
                         credentials,
-                        self._machine,
+                        self._runtime,
                         "",
                         core.addresses,
                         config.transport,
@@ -179,8 +179,8 @@ class _Gateway:
             self._front_end = FrontEnd(
                 config, core, health=_ForwardedHealth(self._ask, core),
                 refusal=lambda: self._update.process.refusal,
-                certificate=load_certificate(config, self._machine, process.s3_certificate),
-                machine=self._machine, log=self._log,
+                certificate=load_certificate(config, self._runtime, process.s3_certificate),
+                runtime=self._runtime, log=self._log,
                 shared=shared, extensions=self._extensions.values(), number=self._number,
                 execute=partial(execute_in_storage, self._ask),
             )  # fmt: skip
@@ -233,7 +233,7 @@ class _Gateway:
     async def _apply(self, update: GatewayUpdate) -> GatewayReport:
         if update.node.number >= self._update.node.number:
             before, process, self._update = self._update.process, update.process, update
-            self._machine.clock_error_ms = process.clock_error_ms
+            self._runtime.clock_error_ms = process.clock_error_ms
             self._files.paths = process.drive_paths
             self._files.inject_delays(process.drive_delays)
             self._files.report_activity()

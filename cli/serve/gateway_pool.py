@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from cli.serve.machine import Machine
+from cli.serve.runtime import SystemRuntime
 from cli.serve.shared_state import SharedState
 from cli.serve.supervisor import GATEWAY_EXIT, START_GATEWAY, describe_exit
 from cluster.admin.service import AdminService
@@ -92,14 +92,14 @@ class GatewayPool:
         service: AdminService,
         health: NodeHealth,
         config: Config,
-        machine: Machine,
+        runtime: SystemRuntime,
         shared: SharedState,
         supervisor: SupervisorClient,
         certificate: Certificate | None,
     ) -> None:
         self._certificate = certificate
         self._service, self._node = service, service.node
-        self._health, self._machine = health, machine
+        self._health, self._runtime = health, runtime
         self._shared, self._supervisor = shared, supervisor
         self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
         self._reloads = 0
@@ -156,14 +156,14 @@ class GatewayPool:
         self._node.core.gateways.wake()
 
     async def _supervise(self, work: Callable[[], Awaitable[None]], task: str) -> None:
-        await keep_running(work, task=task, emit=self._machine.emit)
+        await keep_running(work, task=task, emit=self._runtime.emit)
 
     async def _log_exits(self) -> None:
         while True:
             number, reason = await self._supervisor.wait_for_exit()
             if not self._is_stopping:
                 _RESTARTS.add()
-                self._machine.emit(GatewayReplaced(number, reason))
+                self._runtime.emit(GatewayReplaced(number, reason))
 
     async def _keep_gateway(self, number: int, started: trio.Event) -> None:
         while not self._is_stopping:
@@ -191,14 +191,14 @@ class GatewayPool:
 
         async def watch() -> None:
             await core.gateways.follow(send)
-            self._machine.emit(GatewayHangs(number))
+            self._runtime.emit(GatewayHangs(number))
             nursery.cancel_scope.cancel()
 
         answer, serve = partial(self._answer, leases), partial(core.server.handle, core.me)
         with cleanup:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch)
-                await channel.run(_REQUESTS, answer, self._machine.emit, serve)
+                await channel.run(_REQUESTS, answer, self._runtime.emit, serve)
                 nursery.cancel_scope.cancel()
         core.gateways.serving.pop(number, None)
         self._shared.connections.for_process(number).clear()
@@ -239,7 +239,7 @@ class GatewayPool:
             drive_delays={
                 drive: keeper.injector.seconds for drive, keeper in node.slots.keepers.items()
             },
-            clock_error_ms=self._machine.clock_error_ms,
+            clock_error_ms=self._runtime.clock_error_ms,
             is_cut_off=transport is not None and transport.is_cut_off,
         )
 

@@ -22,14 +22,14 @@ from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.launch import Launch, describe_node
 from cli.serve.log import Log, open_log
 from cli.serve.loop_lag import measure_loop_lag
-from cli.serve.machine import (
-    Machine,
+from cli.serve.operations import node_operations
+from cli.serve.reloading import LiveConfig, receiving_sighup
+from cli.serve.runtime import (
+    SystemRuntime,
     deadline,
     tune_garbage_collector,
     waiting_tasks,
 )
-from cli.serve.operations import node_operations
-from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.shared_state import SharedState
 from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
@@ -121,8 +121,8 @@ class _Running:
         self._config, self._log, self._stopping = config, log, stopping
         self._shared, self._launch, self._supervisor = shared, launch, supervisor
         self._extensions, self._emit = extensions, connect_consumers(log, extensions.values())
-        self._machine = Machine(self._emit, shared.boot_ns)
-        self._recorder = Recorder(log, self._emit, self._machine)
+        self._runtime = SystemRuntime(self._emit, shared.boot_ns)
+        self._recorder = Recorder(log, self._emit, self._runtime)
         log.on_event = self._recorder.add_log_event
         self._log.configure(config)
         self._recorder.configure(config)
@@ -192,9 +192,9 @@ class _Running:
 
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""
-        config, machine, emit, shared = self._config, self._machine, self._emit, self._shared
+        config, runtime, emit, shared = self._config, self._runtime, self._emit, self._shared
         # Load it first, so that a mistake is reported before any drive is formatted.
-        self._certificate = load_certificate(config, machine)
+        self._certificate = load_certificate(config, runtime)
         _import_optional_parts(config)
         servers = (one.key_server for one in self._extensions.values() if one.key_server)
         options = attrs.evolve(
@@ -202,13 +202,13 @@ class _Running:
         )
         with self._starting:
             async with open_node(
-                shared.for_process(config), machine, os.environ, options,
+                shared.for_process(config), runtime, os.environ, options,
                 write_counters=shared.write_counters, write_locks=shared.write_locks,
             ) as node, trio.open_nursery() as background:  # fmt: skip
                 self._recorder.answer_queries(node.core)
                 connect_queries(node.core, self._extensions.values())
                 services: dict[str, Callable[[], Awaitable[None]]] = {
-                    "expiry": functools.partial(self._expire, _expirer(config, node, machine)),
+                    "expiry": functools.partial(self._expire, _expirer(config, node, runtime)),
                     "event loop lag": measure_loop_lag,
                     "damaged indexes": IndexRenewal(node, emit).run,
                     "idle memory": functools.partial(
@@ -351,7 +351,7 @@ class _Running:
             self._config,
             certificate=self._certificate,
             limits=lambda config: client_limits(config, config.admin_max_connections),
-            now=self._machine.now,
+            now=self._runtime.now,
             extensions=self._extensions.values(),
         )
         await nursery.start(self._admin_listener.serve, listeners)
@@ -365,20 +365,20 @@ class _Running:
         """Returns this process's S3 front end, which serves admin callers even if gateways serve the S3 port."""
         return FrontEnd(
             self._config, node.core, health=NodeHealth(node), refusal=node.describe_refusal,
-            certificate=self._certificate, machine=self._machine, log=self._log, shared=self._shared,
+            certificate=self._certificate, runtime=self._runtime, log=self._log, shared=self._shared,
             extensions=self._extensions.values(), execute=service.execute,
         )  # fmt: skip
 
     def _make_s3_servers(
         self, service: AdminService, front_end: FrontEnd
     ) -> list[FrontEnd | GatewayPool]:
-        config, machine, shared = self._config, self._machine, self._shared
+        config, runtime, shared = self._config, self._runtime, self._shared
         health = NodeHealth(service.node)
         servers: list[FrontEnd | GatewayPool] = []
         if self._supervisor is not None:
             servers.append(
                 GatewayPool(
-                    service, health, config, machine, shared, self._supervisor, self._certificate
+                    service, health, config, runtime, shared, self._supervisor, self._certificate
                 )
             )
         if shared.storage_serves:
@@ -403,7 +403,7 @@ class _Running:
     async def _publish_endpoint(self, admin_url: str | None, nursery: trio.Nursery) -> None:
         process = os.getpid() if self._supervisor is None else os.getppid()
         write = functools.partial(_write_endpoint, self._state, self._s3_url, admin_url, process)
-        await self._create_entry(ENDPOINT_FILE, lambda: self._machine.offload(write), nursery)
+        await self._create_entry(ENDPOINT_FILE, lambda: self._runtime.offload(write), nursery)
 
     def _announce(self, node: Node, admin_url: str | None) -> None:
         self._stage = "stopping" if self._is_stopping.is_set() else ""
@@ -479,20 +479,20 @@ def _url(config: Config, address: tuple[str, int], listeners: Sequence[trio.Sock
     return listener_url(address[0], bound_port(listeners), is_secure=bool(config.tls_certificate))
 
 
-def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:
+def _expirer(config: Config, node: Node, runtime: SystemRuntime) -> Expirer:
     return Expirer(
         objects=node.store,
         settings=ExpirySettings(
             day_seconds=config.lifecycle_day_seconds, upload_days=config.upload_days
         ),
-        now=machine.now,
+        now=runtime.now,
         clock_doubt=node.core.clock_watch.doubt,
         hybrid_ms=lambda: node.core.clock.tick().hlc,
         is_mine=lambda bucket: node.is_assigned(int.from_bytes(bucket.bucket_id[:4], "big")),
         wait_running=node.core.wait_until_expiry_runs,
         backlog=node.core.feed.backlog,
-        emit=machine.emit,
-        rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - spreads work, no secrets
+        emit=runtime.emit,
+        rng=random.Random(runtime.rng.getrandbits(64)),  # noqa: S311 - spreads work, no secrets
     )
 
 

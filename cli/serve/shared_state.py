@@ -4,7 +4,7 @@ import mmap
 
 import attrs
 
-from cli.serve.machine import boot_time_ns
+from cli.serve.runtime import boot_time_ns
 from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
 from cluster.base.errors import ConfigError
 from cluster.metadata.write_locks import ProcessLocks

@@ -20,15 +20,15 @@ from cli.serve.gateway import run_gateway
 from cli.serve.gateway_pool import SupervisorClient
 from cli.serve.launch import PLAIN_LAUNCH, Launch
 from cli.serve.log import open_log
-from cli.serve.machine import (
+from cli.serve.node import serve
+from cli.serve.permissions import become_owner, check_user, protect_secrets
+from cli.serve.reloading import LiveConfig, defer_sighup
+from cli.serve.runtime import (
     raise_open_file_limit,
     system_ms,
     tune_malloc,
     use_batch_scheduling,
 )
-from cli.serve.node import serve
-from cli.serve.permissions import become_owner, check_user, protect_secrets
-from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.standard_streams import reserve_standard_streams
 from cli.serve.supervisor import describe_exit, supervise

@@ -64,7 +64,7 @@ class AccessKeys:
         check_given_key(pair.access_key, pair.secret_key)
         if expires_ms is not None and expires_ms <= now:
             raise ConfigError("the expiry of a new access key must be in the future")
-        root = await self._editor.table.read_document(ROOT) if access_key else None
+        root = await self._editor.registers.read_document(ROOT) if access_key else None
         if root is not None and self._editor.vault.unseal(root[0]).access_key == access_key:
             raise ExistsError(f"key {access_key} is the root access key")
         key = AccessKey(
@@ -116,7 +116,7 @@ class AccessKeys:
 
     async def list(self) -> Sequence[AccessKey]:
         """Lists all access keys by id."""
-        return await list_records(self._editor.table, KEYS, AccessKey)
+        return await list_records(self._editor.registers, KEYS, AccessKey)
 
     async def set_disabled(self, key_id: str, *, disabled: bool) -> None:
         """Disables or enables an access key. Disabling ends its sessions for good. Raises NotFoundError."""
@@ -149,20 +149,20 @@ class AccessKeys:
 
     async def check_master_key(self) -> None:
         """Raises SealedError unless this process's master key is the cluster's, which decrypts the root key pair."""
-        found = await self._editor.table.read_document(ROOT)
+        found = await self._editor.registers.read_document(ROOT)
         unseal(b"" if found is None else found[0], self._editor.vault.key)
 
     async def _change_root(self, change: Callable[[bytes], bytes]) -> None:
         # A compare-and-set, so that a slow write with an old master key cannot undo the rewrapping.
         editor = self._editor
         for _ in range(_MAX_TRIES):
-            found = await editor.table.read_document(ROOT)
+            found = await editor.registers.read_document(ROOT)
             old, ballot = (b"", None) if found is None else (found[0], found[1].version_ballot)
             new = editor.vault.rewrap(change(old), editor.runtime.rng)
             if new == old:
                 return
             try:
-                await editor.table.write_document(
+                await editor.registers.write_document(
                     ROOT, new, expect=(HeadIs(version_ballot=ballot),)
                 )
             except PreconditionError:

@@ -29,7 +29,7 @@ from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError, OverloadedError, SealedError, UnavailableError
 from cluster.base.supervision import Background
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.state.secrets import KeyPair, Vault
 
 # Rounds of reads: key, user, groups, policies, and retries after concurrent changes.
@@ -56,10 +56,10 @@ class AccessKeyLookup:
     """
 
     def __init__(
-        self, *, table: Table, vault: Vault, nursery: Background,
+        self, *, registers: RegisterClient, vault: Vault, nursery: Background,
         settings: LeaseSettings | None = None,
     ) -> None:  # fmt: skip
-        self._table, self._vault, self._nursery = table, vault, nursery
+        self._registers, self._vault, self._nursery = registers, vault, nursery
         self.leases = Leases(settings if settings is not None else LeaseSettings())
         # Emptied when any record changes.
         self._answers: SizedCache[str | Session, Resolved] = SizedCache(_ANSWERS_BYTES)
@@ -158,7 +158,7 @@ class AccessKeyLookup:
     async def _list_keys(self) -> None:
         """Learns the ids of all keys, because those that an operator has chosen carry no tag."""
         with suppress(ClusterError):
-            self._listed_keys = frozenset(await list_names(self._table, KEYS))
+            self._listed_keys = frozenset(await list_names(self._registers, KEYS))
         self._listed_at = trio.current_time()
 
     def _looks_forged(self, name: bytes) -> bool:
@@ -198,19 +198,22 @@ class AccessKeyLookup:
     async def _read_record(
         self, name: bytes, kept: LeaseEntry | None
     ) -> tuple[KnownRecord | None, Ballot | None]:
-        if kept is not None and await read_version_ballot(self._table, name) == kept.version_ballot:
+        if (
+            kept is not None
+            and await read_version_ballot(self._registers, name) == kept.version_ballot
+        ):
             return kept.known, kept.version_ballot
         if name == ROOT:
-            root = await self._table.read_document(name)
+            root = await self._registers.read_document(name)
             return (
                 (None, None)
                 if root is None
                 else (self._vault.unseal(root[0]), root[1].version_ballot)
             )
         if name.startswith(KEYS):
-            key = await read_record(self._table, name, AccessKey)
+            key = await read_record(self._registers, name, AccessKey)
             return (None, None) if key is None else (self._decrypt_key(key[0]), key[1])
-        return await read_record(self._table, name, record_type(name)) or (None, None)
+        return await read_record(self._registers, name, record_type(name)) or (None, None)
 
     def _decrypt_key(self, key: AccessKey) -> KnownKey:
         pair = self._vault.unseal(key.sealed)

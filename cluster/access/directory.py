@@ -57,7 +57,7 @@ from cluster.base.errors import (
 from cluster.base.ids import DEFAULT_ACCOUNT, LDAP_USER, ROLE_MARK, principal_id
 from cluster.base.runtime import Runtime
 from cluster.layout.levels import SECOND_LEVEL
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.state.secrets import Vault
 
 WithPolicies = User | UserGroup | Role
@@ -73,11 +73,11 @@ class Directory:
     """
 
     def __init__(
-        self, *, table: Table, runtime: Runtime, vault: Vault, credentials: AccessKeyLookup,
+        self, *, registers: RegisterClient, runtime: Runtime, vault: Vault, credentials: AccessKeyLookup,
         feature_level: Callable[[], int], notify: Notify = notify_no_peers,
     ) -> None:  # fmt: skip
-        self._table, self._runtime = table, runtime
-        self.editor = RecordEditor(table, runtime, vault, credentials, notify, feature_level)
+        self._registers, self._runtime = registers, runtime
+        self.editor = RecordEditor(registers, runtime, vault, credentials, notify, feature_level)
         self.roles = Roles(self.editor)
         self.access_keys = AccessKeys(self.editor)
 
@@ -97,7 +97,7 @@ class Directory:
 
     async def accounts(self) -> Sequence[Account]:
         """Returns all accounts except the built-in one, sorted by name."""
-        return await list_records(self._table, ACCOUNTS, Account)
+        return await list_records(self._registers, ACCOUNTS, Account)
 
     async def has_account(self, name: str) -> bool:
         """Returns whether an account with this name exists."""
@@ -112,18 +112,18 @@ class Directory:
         if not is_name(user.removeprefix(mark) if user else account):
             return None
         if user.startswith(ROLE_MARK):
-            role = await read_record(self._table, role_name(user.removeprefix(ROLE_MARK)), Role)
+            role = await read_record(self._registers, role_name(user.removeprefix(ROLE_MARK)), Role)
             if role is None or role[0].account != account:
                 return None
             return principal_id(user, role[0].role_id)
         if user:
-            member = await read_record(self._table, user_name(user), User)
+            member = await read_record(self._registers, user_name(user), User)
             if member is None or member[0].account != account:
                 return None
             return principal_id(user, member[0].user_id)
         if account == DEFAULT_ACCOUNT:
             return account
-        found = await read_record(self._table, account_name(account), Account)
+        found = await read_record(self._registers, account_name(account), Account)
         return None if found is None else principal_id(account, found[0].account_id)
 
     async def account_ids(self, names: Sequence[str]) -> tuple[str, ...]:
@@ -190,7 +190,7 @@ class Directory:
 
     async def users(self) -> Sequence[User]:
         """Lists all users by name."""
-        return await list_records(self._table, USERS, User)
+        return await list_records(self._registers, USERS, User)
 
     async def set_user_disabled(self, name: str, *, disabled: bool) -> None:
         """Disables or enables a user. Disabling ends its sessions for good. Raises NotFoundError("user")."""
@@ -288,7 +288,7 @@ class Directory:
 
     async def groups(self) -> Sequence[UserGroup]:
         """Lists all groups by name."""
-        return await list_records(self._table, GROUPS, UserGroup)
+        return await list_records(self._registers, GROUPS, UserGroup)
 
     async def set_group_disabled(self, name: str, *, disabled: bool) -> None:
         """Suspends or restores what a group's policies allow. Raises NotFoundError("group")."""
@@ -367,7 +367,7 @@ class Directory:
 
     async def policies(self) -> Sequence[Policy]:
         """Lists the stored policies by name."""
-        return await list_records(self._table, POLICIES, Policy)
+        return await list_records(self._registers, POLICIES, Policy)
 
     async def remove_policy(self, name: str) -> None:
         """Removes a policy.
@@ -401,12 +401,12 @@ class Directory:
 
     async def providers(self) -> Sequence[Provider]:
         """Lists the OpenID Connect providers by name."""
-        found = await read_record(self._table, PROVIDERS, Providers)
+        found = await read_record(self._registers, PROVIDERS, Providers)
         return () if found is None else found[0].providers
 
     async def ldap_grants(self) -> LdapGrants | None:
         """Returns the policies of the LDAP directory's groups, or None if the store has no directory."""
-        found = await read_record(self._table, LDAP_GRANTS, LdapGrants)
+        found = await read_record(self._registers, LDAP_GRANTS, LdapGrants)
         return None if found is None else found[0]
 
     async def require_policy(self, name: str) -> None:

@@ -27,7 +27,7 @@ from cluster.base.errors import (
 )
 from cluster.base.runtime import Runtime
 from cluster.layout.levels import SECOND_LEVEL, require_level
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
 from cluster.state.secrets import Vault
@@ -89,7 +89,7 @@ class RecordEditor:
     Every method may raise QuorumError, in which case nothing has changed, or OutcomeUnknownError.
     """
 
-    table: Table
+    registers: RegisterClient
     runtime: Runtime
     vault: Vault
     _credentials: AccessKeyLookup
@@ -98,7 +98,7 @@ class RecordEditor:
 
     async def read(self, name: bytes, kind: type[R]) -> tuple[R, Ballot]:
         """Returns a record and its version ballot. Raises NotFoundError."""
-        found = await read_record(self.table, name, kind)
+        found = await read_record(self.registers, name, kind)
         if found is None:
             what, _, own = name.decode().removeprefix("access/").partition("/")
             raise NotFoundError("access key" if kind is AccessKey else what, own)
@@ -124,7 +124,7 @@ class RecordEditor:
     async def put(self, name: bytes, kind: type[R], make: Callable[[R | None], R]) -> None:
         """Like `change`, but `make` gets None if the record does not exist. An equal record is not written."""
         for _ in range(_MAX_TRIES):
-            old, version_ballot = await read_record(self.table, name, kind) or (None, None)
+            old, version_ballot = await read_record(self.registers, name, kind) or (None, None)
             with suppress(PreconditionError):  # another request has changed the record
                 if (new := make(old)) != old:
                     await self.write(new, version_ballot)
@@ -136,7 +136,7 @@ class RecordEditor:
         for _ in range(_MAX_TRIES):
             record, version_ballot = await self.read(name, kind)
             try:
-                await remove_record(self.table, name, version_ballot)
+                await remove_record(self.registers, name, version_ballot)
             except PreconditionError:
                 continue
             except OutcomeUnknownError:
@@ -159,7 +159,7 @@ class RecordEditor:
         # The caller may have encrypted a secret before a rotation activated another master key.
         record = rewrap_record(record, self.vault, self.runtime.rng)
         try:
-            await write_record(self.table, record, over)
+            await write_record(self.registers, record, over)
         except OutcomeUnknownError:
             await self.announce(document_name(record), certain=False)
             raise

@@ -25,7 +25,7 @@ from cluster.base.errors import (
 )
 from cluster.base.runtime import Runtime
 from cluster.metadata.document import Document
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.state.secrets import KeyPair, MasterKeys, Vault, is_sealed_with, seal, unseal
 
 PLAIN = ""  # the key used when the client does not specify one
@@ -63,9 +63,9 @@ _decoder = msgspec.msgpack.Decoder(tuple[KeyEncryptionKey, ...])
 class KeyEncryptionKeys:
     """Looks up, creates and modifies key-encryption keys. Decrypted secrets are cached."""
 
-    def __init__(self, table: Table, vault: Vault, runtime: Runtime) -> None:
+    def __init__(self, registers: RegisterClient, vault: Vault, runtime: Runtime) -> None:
         self._document: Document[tuple[KeyEncryptionKey, ...]] = Document(
-            table, KEY_ENCRYPTION_KEYS_DOCUMENT, _decoder, ()
+            registers, KEY_ENCRYPTION_KEYS_DOCUMENT, _decoder, ()
         )
         self._vault, self._runtime = vault, runtime
         self._keys: _Keys = {}

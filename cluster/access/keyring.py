@@ -20,7 +20,7 @@ from cluster.access.records import ROOT
 from cluster.access.rotation import RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.state.directory import CREDENTIALS_FILE, KEY_BYTES, StateDirectory
 from cluster.state.durable_files import is_disk_error
 from cluster.state.key_shares import KeyShares
@@ -48,7 +48,7 @@ class ClusterKeys:
 
     directory: StateDirectory
     given: KeyPair | None
-    _table: Table
+    _registers: RegisterClient
     _vault: Vault
     _credentials: AccessKeyLookup
     _access: Directory
@@ -68,7 +68,8 @@ class ClusterKeys:
 
     def __attrs_post_init__(self) -> None:
         self.master_key = MasterKeyKeeper(
-            self.directory, self._table, self._vault, self._runtime, self._shares, self._members_secret,
+            self.directory, self._registers, self._vault, self._runtime, self._shares,
+            self._members_secret,
             self._ask_peers, self._key_server,
         )  # fmt: skip
 
@@ -93,8 +94,8 @@ class ClusterKeys:
                 well-known.
             UnavailableError: There is no quorum, or the keys do not exist yet and `may_make` is false.
         """
-        known = await self._table.read_document(ROOT)
-        record = await rotation_document(self._table).read()
+        known = await self._registers.read_document(ROOT)
+        record = await rotation_document(self._registers).read()
         if known is None and not may_make:
             raise UnavailableError("the first node has not created the root key pair yet")
         if known is None:
@@ -131,10 +132,10 @@ class ClusterKeys:
         The secrets of access keys remain encrypted with the lost key until `AccessKeys.rotate` replaces them. Raises
         ConfigError if the node was restored from an outdated backup, because a newer one has the key.
         """
-        known = await self._table.read_document(ROOT)
+        known = await self._registers.read_document(ROOT)
         if known is None:
             raise ConfigError("this cluster has no root key pair yet: it was never started")
-        record = await rotation_document(self._table).read()
+        record = await rotation_document(self._registers).read()
         try:
             await self.master_key.load(record, known[0])
         except RetiredKeyError as error:
@@ -193,7 +194,7 @@ class ClusterKeys:
         key = await self.master_key.make()
         pair = self.given or draw_key_pair(self._runtime.rng)
         sealed = seal(pair, key, self._runtime.rng)
-        if not await self._table.create_document(ROOT, sealed):
+        if not await self._registers.create_document(ROOT, sealed):
             raise UnavailableError("an earlier attempt to store the root key pair has taken effect")
         return MasterKeys(key), pair
 

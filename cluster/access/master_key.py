@@ -20,7 +20,7 @@ from cluster.access.rotation import Rotation, RotationRecord, rotation_document
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.meters import GaugeMeter
 from cluster.base.runtime import Runtime
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.mutations import DeleteVersion, HeadIs
 from cluster.state.backup import RESTORE_NEWEST, note_key_server
 from cluster.state.directory import KEY_BYTES, KEY_FILE, KEY_SERVER_FILE, StateDirectory
@@ -90,7 +90,7 @@ class MasterKeyKeeper:
     """The master key of one node. The coroutines raise UnavailableError without a quorum, and OSError."""
 
     _directory: StateDirectory
-    _table: Table
+    _registers: RegisterClient
     _vault: Vault
     _runtime: Runtime
     _shares: KeyShares | None
@@ -193,7 +193,7 @@ class MasterKeyKeeper:
                 "there is no backup, start the node without [ext.key_server], and run this command again"
             )
         if record.rotation is not None:
-            await rotation_document(self._table).update(lambda now: replace(now, rotation=None))
+            await rotation_document(self._registers).update(lambda now: replace(now, rotation=None))
         if not record.key_rotated_ms:
             await self._escrow(key)
 
@@ -341,13 +341,15 @@ class MasterKeyKeeper:
 
     async def remove_escrow(self) -> None:
         """Removes the escrowed key, if there is one."""
-        if await self._table.read_document(ESCROW_DOCUMENT) is not None:
-            await self._table.commit(self._table.system_ref(ESCROW_DOCUMENT), DeleteVersion())
+        if await self._registers.read_document(ESCROW_DOCUMENT) is not None:
+            await self._registers.commit(
+                self._registers.system_ref(ESCROW_DOCUMENT), DeleteVersion()
+            )
 
     async def _read_escrow(self) -> tuple[bytes | None, HeadIs]:
         """Returns the escrowed master key if this node can decrypt it, and a precondition that it is unchanged."""
         secret = await self._runtime.offload(self._members_secret)
-        left = await self._table.read_document(ESCROW_DOCUMENT) if secret is not None else None
+        left = await self._registers.read_document(ESCROW_DOCUMENT) if secret is not None else None
         unchanged = HeadIs(version_ballot=None if left is None else left[1].version_ballot)
         if secret is not None and left is not None:
             with suppress(SealedError):  # it was encrypted with an earlier shared secret
@@ -359,4 +361,4 @@ class MasterKeyKeeper:
         secret = await self._runtime.offload(self._members_secret)
         if secret is not None:
             sealed = seal_key(key, secret, self._runtime.rng)
-            await self._table.write_document(ESCROW_DOCUMENT, sealed, expect=expect)
+            await self._registers.write_document(ESCROW_DOCUMENT, sealed, expect=expect)

@@ -75,7 +75,7 @@ class Passwords:
         if not is_name(name) or len(password) > MAX_PASSWORD_LENGTH:
             return None
         async with self._admit():
-            found = await read_record(self._editor.table, user_name(name), User)
+            found = await read_record(self._editor.registers, user_name(name), User)
             user, hashed = None if found is None else found[0], ""
             if user is not None and user.password:
                 with suppress(SealedError):  # the master key has been replaced

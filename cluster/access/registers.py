@@ -6,27 +6,29 @@ from cluster.access.records import R, Record, decode_record, document_name, enco
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
 from cluster.layout.partitions import SYSTEM
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import Table
 from cluster.register.keys import end_of, system_row
 from cluster.register.mutations import Absent, DeleteVersion, HeadIs
 
 _PAGE = 1000
 
 
-async def read_record(table: Table, name: bytes, kind: type[R]) -> tuple[R, Ballot] | None:
+async def read_record(
+    registers: RegisterClient, name: bytes, kind: type[R]
+) -> tuple[R, Ballot] | None:
     """Returns a record and its version ballot, or None if there is none. Raises QuorumError or RecordError."""
-    found = await table.read_document(name)
+    found = await registers.read_document(name)
     return None if found is None else (decode_record(name, found[0], kind), found[1].version_ballot)
 
 
-async def read_version_ballot(table: Table, name: bytes) -> Ballot | None:
+async def read_version_ballot(registers: RegisterClient, name: bytes) -> Ballot | None:
     """Returns a record's version ballot, or None if there is no record, without transferring the document."""
-    live = (await table.read(table.system_ref(name))).state.live
+    live = (await registers.read(registers.system_ref(name))).state.live
     return None if live is None else live.version_ballot
 
 
-async def write_record(table: Table, record: Record, over: Ballot | None) -> None:
+async def write_record(registers: RegisterClient, record: Record, over: Ballot | None) -> None:
     """Writes a record if its current version ballot is `over`, or if it does not exist and `over` is None.
 
     Raises:
@@ -35,17 +37,19 @@ async def write_record(table: Table, record: Record, over: Ballot | None) -> Non
         OutcomeUnknownError: The write may or may not take effect.
     """
     expect = Absent() if over is None else HeadIs(version_ballot=over)
-    await table.write_document(document_name(record), encode_record(record), expect=(expect,))
+    await registers.write_document(document_name(record), encode_record(record), expect=(expect,))
 
 
-async def remove_record(table: Table, name: bytes, over: Ballot) -> None:
+async def remove_record(registers: RegisterClient, name: bytes, over: Ballot) -> None:
     """Removes a record if its current version ballot is `over`. Raises the errors of write_record."""
-    await table.commit(
-        table.system_ref(name), DeleteVersion(), expect=(HeadIs(version_ballot=over),)
+    await registers.commit(
+        registers.system_ref(name), DeleteVersion(), expect=(HeadIs(version_ballot=over),)
     )
 
 
-async def list_names(table: Table, prefix: bytes, *, below: bytes = b"") -> list[bytes]:
+async def list_names(
+    registers: RegisterClient, prefix: bytes, *, below: bytes = b""
+) -> list[bytes]:
     """Returns the names of the registers that start with `prefix`, in order. Raises QuorumError.
 
     With `below`, the list ends before that name.
@@ -56,12 +60,14 @@ async def list_names(table: Table, prefix: bytes, *, below: bytes = b"") -> list
     cursor: RowKey | None = low
     while cursor is not None:
         span = Span(start=cursor, stop=high, bucket_epoch=0)
-        rows, cursor = await Scanner(table).scan([SYSTEM], span, _PAGE)
+        rows, cursor = await Scanner(registers).scan([SYSTEM], span, _PAGE)
         names += [prefix + row.row[len(low) :] for row in rows]
     return names
 
 
-async def list_records(table: Table, prefix: bytes, kind: type[R]) -> Sequence[R]:
+async def list_records(registers: RegisterClient, prefix: bytes, kind: type[R]) -> Sequence[R]:
     """Returns all records whose register names start with `prefix`, in order. Raises QuorumError or RecordError."""
-    found = [await read_record(table, name, kind) for name in await list_names(table, prefix)]
+    found = [
+        await read_record(registers, name, kind) for name in await list_names(registers, prefix)
+    ]
     return [one[0] for one in found if one is not None]

@@ -78,7 +78,7 @@ class Registry(Generic[_S]):
 
     async def read(self) -> Mapping[str, RegistryEntry[_S]]:
         """Like `all`, but reads from a quorum."""
-        found = await read_record(self._editor.table, self._register, RegistryEntries)
+        found = await read_record(self._editor.registers, self._register, RegistryEntries)
         return self._decode(found and found[0])
 
     async def find(self, name: str) -> RegistryEntry[_S]:

@@ -32,7 +32,7 @@ async def rewrap_records(directory: Directory) -> None:
 
     await directory.access_keys.rewrap_root()
     for prefix in RECORD_PREFIXES.values():
-        names = await list_names(directory.editor.table, prefix)
+        names = await list_names(directory.editor.registers, prefix)
         await run_for_each(names, rewrap, _AT_ONCE)
     if problems:
         raise UnavailableError(
@@ -42,7 +42,7 @@ async def rewrap_records(directory: Directory) -> None:
 
 async def _rewrap(editor: RecordEditor, name: bytes) -> None:
     kind: type[Record] = record_type(name)
-    found = await read_record(editor.table, name, kind)
+    found = await read_record(editor.registers, name, kind)
     if found is not None and rewrap_record(found[0], editor.vault, editor.runtime.rng) != found[0]:
         with suppress(NotFoundError):
             await editor.change(name, kind, lambda record: record)  # every write rewraps

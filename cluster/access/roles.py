@@ -62,7 +62,7 @@ class Roles:
 
     async def list(self) -> Sequence[Role]:
         """Lists all roles by name."""
-        return await list_records(self._editor.table, ROLES, Role)
+        return await list_records(self._editor.registers, ROLES, Role)
 
     async def set_trust(self, name: str, trust: BoundTrust) -> None:
         """Replaces the trust policy of a role. Any change ends its sessions. Raises NotFoundError."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.metadata.document import Document
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.state.secrets import identify_key
 
 ROTATION_DOCUMENT = b"rotation"
@@ -165,6 +165,6 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
 ROTATION_DECODER = msgspec.msgpack.Decoder(RotationRecord)
 
 
-def rotation_document(table: Table) -> Document[RotationRecord]:
+def rotation_document(registers: RegisterClient) -> Document[RotationRecord]:
     """Returns the register. It is written only at feature level 2."""
-    return Document(table, ROTATION_DOCUMENT, ROTATION_DECODER, RotationRecord())
+    return Document(registers, ROTATION_DOCUMENT, ROTATION_DECODER, RotationRecord())

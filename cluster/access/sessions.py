@@ -28,7 +28,7 @@ class Sessions:
 
     async def tokens(self) -> Sequence[AdminToken]:
         """Lists the admin tokens by their expiry, including those that have expired or whose origin has changed."""
-        return await list_records(self._editor.table, TOKENS, AdminToken)
+        return await list_records(self._editor.registers, TOKENS, AdminToken)
 
     async def remove_token(self, token_id: str) -> None:
         """Revokes an admin token, and the sessions that were derived from it. Raises NotFoundError("token")."""
@@ -43,7 +43,7 @@ class Sessions:
         expired = first_session_id(max(0, self._editor.runtime.wall_ms() - _KEPT_MS))
         with suppress(UnavailableError, NotFoundError):
             names = await list_names(
-                self._editor.table, SIGN_OUTS, below=SIGN_OUTS + expired.encode()
+                self._editor.registers, SIGN_OUTS, below=SIGN_OUTS + expired.encode()
             )
             for name in names[:_MAX_PURGED]:
                 await self._editor.remove(name, SignOut, notify=False)

@@ -37,7 +37,7 @@ async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
     sizes, totals = dict[str, QueueSize](), dict[int, int]()
 
     async def measure(set_id: int) -> None:
-        found = await measure_queues(core.table, set_id)
+        found = await measure_queues(core.registers, set_id)
         totals[set_id] = sum(size.bytes for size in found.values())
         for name, size in found.items():
             sizes[name] = sizes[name] + size if name in sizes else size
@@ -45,7 +45,7 @@ async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
     await run_together(*(partial(measure, set_id) for set_id in core.layout.used_sets))
     overflows = {
         name: overflow
-        for name, overflow in (await overflow_counts(core.table).read()).items()
+        for name, overflow in (await overflow_counts(core.registers).read()).items()
         if now_ms < overflow.last_ms + _OVERFLOW_SHOWN_MS
     }
     backlogs = {

@@ -54,8 +54,8 @@ async def finish_recovery(core: Core) -> None:
     It may be repeated at any time. Raises UnavailableError.
     """
     try:
-        await retry_while_unavailable(partial(core.agreement.refresh, core.table))
-        await catch_up_with_fences(core.table, core.layout)
+        await retry_while_unavailable(partial(core.agreement.refresh, core.registers))
+        await catch_up_with_fences(core.registers, core.layout)
     except UnavailableError as error:
         raise UnavailableError(
             f"the forced layout is in force on this node, but not on all survivors yet ({error}). "

@@ -58,7 +58,7 @@ class IndexRenewal:
         if drive in self._node.layout.given_up:
             return  # a forced recovery has given it up, and `storectl salvage` may still need its index
         positions = find_positions(self._node.layout, drive)
-        members = [self._node.table.members_of(one.partition) for one in positions]
+        members = [self._node.registers.members_of(one.partition) for one in positions]
         is_lost = any(one.electorate.read.is_lost(one.unable()) for one in members)
         if is_lost or self._node.layout.takes_back(drive):
             return  # its index may have the last copy of some rows, which a forced recovery needs

@@ -77,7 +77,7 @@ async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
     if not drive.losses().ranges:
         raise ConfigError("the drive has no lost keys")
     while lost := next((one for one in drive.losses().ranges if one.start < AFTER_SYSTEM), None):
-        if len(core.table.members_of(SYSTEM).readers) == 1:
+        if len(core.registers.members_of(SYSTEM).readers) == 1:
             raise ConfigError(
                 f"lost records of buckets, users or keys cannot be given up: {_SALVAGE}"
             )
@@ -100,9 +100,9 @@ async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
 
 async def _end_page(core: Core, drive: LostRows, lost: LostRange, *, force: bool) -> None:
     try:
-        await refill_page(core.table, HealingSettings(), drive, lost)
+        await refill_page(core.registers, HealingSettings(), drive, lost)
     except QuorumError:
         without = core.layout_drives.find_down() if force else ()
         await refill_page(
-            core.table, HealingSettings(), drive, lost, gives_up=True, without=without
+            core.registers, HealingSettings(), drive, lost, gives_up=True, without=without
         )

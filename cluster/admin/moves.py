@@ -24,7 +24,7 @@ async def read_move_progress(core: Core) -> MoveProgress:
     """Returns the last measurement, or an empty one if none can be read within three seconds."""
     if core.layout.feature_level >= SECOND_LEVEL:
         with suppress(ClusterError), trio.move_on_after(_READ_SECONDS):
-            return await progress_document(core.table).read()
+            return await progress_document(core.registers).read()
     return MoveProgress()
 
 

@@ -229,7 +229,7 @@ async def start_replacement(node: Node, planned: Replacement) -> DriveRef:
         assert planned.directory is not None
         added = await node.node_drives.add(planned.directory, planned.old.ref.drive)
         new = DriveRef(added, node.core.me)
-    await node.core.agreement.propose(node.table, lambda now: planned.change(now, new))
+    await node.core.agreement.propose(node.registers, lambda now: planned.change(now, new))
     if planned.old.status.state not in ANSWERING:
         # If this fails, or the drive is on another node, it is removed when the rebuild has ended.
         with suppress(ConfigError):

@@ -36,7 +36,7 @@ async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRe
         raise ConfigError(f"nothing was revoked, because {risk}. {RISK_REMEDY}")
     if not is_plan:
         await core.agreement.propose(
-            core.table, lambda layout: change(layout, down=core.layout_drives.find_down())
+            core.registers, lambda layout: change(layout, down=core.layout_drives.find_down())
         )
     return NodeRevocation(
         names=[name_of(core.layout, one) for one in targets],

@@ -26,7 +26,7 @@ async def read_tier_health(core: Core) -> Mapping[str, TierHealth] | None:
     if not core.describe_lost_quorum():
         with trio.move_on_after(_READ_SECONDS), suppress(ClusterError):
             names = await tiers.storage.list_tiers()
-            known = await health_of_tiers(core.table).read() if names else {}
+            known = await health_of_tiers(core.registers).read() if names else {}
             return {name: known.get(name, TierHealth()) for name in names}
     return None
 

@@ -36,7 +36,7 @@ async def find_unreadable(
     names: dict[bytes, str] = {}
     is_complete = False
     with trio.move_on_after(seconds), suppress(ClusterError):
-        copiers = [Copier(core.table, one, HealingSettings()) for one in core.layout.by_set]
+        copiers = [Copier(core.registers, one, HealingSettings()) for one in core.layout.by_set]
         with trio.move_on_after(seconds / 3):  # a hung drive must not use up the time
             for copier in copiers if core.layout.feature_level >= THIRD_LEVEL else ():
                 await find_lost_rows(copier, _MAX_UNREADABLE, lost)

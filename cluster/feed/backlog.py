@@ -8,15 +8,17 @@ from cluster.base.supervision import run_together
 from cluster.feed.model import FeedBacklog, QueueBacklog
 from cluster.feed.outboxes import read_changes, scan_outboxes
 from cluster.feed.queues import first_segments
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.usage import read_usage
 from cluster.register.keys import AFTER_SYSTEM, bucket_of, segment_oldest_ms, segment_subscriber
 from cluster.register.records import PendingChange, decode_state
 
 
-async def read_backlog_of(table: Table, set_ids: Sequence[int], prefix: str) -> FeedBacklog:
+async def read_backlog_of(
+    registers: RegisterClient, set_ids: Sequence[int], prefix: str
+) -> FeedBacklog:
     """Returns the backlogs of the subscribers whose names start with `prefix`. Raises ClusterError."""
-    as_of_ms, backlogs = table.wall_ms(), dict[str, QueueBacklog]()
+    as_of_ms, backlogs = registers.wall_ms(), dict[str, QueueBacklog]()
 
     def add(subscriber: str, changes: int, oldest_ms: int) -> None:
         if subscriber.startswith(prefix):
@@ -29,13 +31,13 @@ async def read_backlog_of(table: Table, set_ids: Sequence[int], prefix: str) -> 
         # Changes move from the outboxes to the queues, so in this order none can slip through.
         cursor: RowKey | None = AFTER_SYSTEM
         while cursor is not None:
-            changes, cursor = await _read_outboxes(table, set_id, cursor)
+            changes, cursor = await _read_outboxes(registers, set_id, cursor)
             for change in changes:
                 for subscriber, _ in change.recipients:
                     add(subscriber, 1, change.time_ms)
-        rows = await first_segments(table, set_id)
+        rows = await first_segments(registers, set_id)
         rows = [row for row in rows if segment_subscriber(row).startswith(prefix)]
-        usage = await read_usage(table, {bucket_of(row): [set_id] for row in rows})
+        usage = await read_usage(registers, {bucket_of(row): [set_id] for row in rows})
         for row, counts in zip(rows, usage, strict=True):
             add(segment_subscriber(row), max(counts.bytes, 1), segment_oldest_ms(row))
 
@@ -44,12 +46,12 @@ async def read_backlog_of(table: Table, set_ids: Sequence[int], prefix: str) -> 
 
 
 async def _read_outboxes(
-    table: Table, set_id: int, start: RowKey
+    registers: RegisterClient, set_id: int, start: RowKey
 ) -> tuple[set[PendingChange], RowKey | None]:
-    copies, following = await scan_outboxes(table, set_id, start, None)
+    copies, following = await scan_outboxes(registers, set_id, start, None)
     encoded = {copy.encoded for copy in copies if copy.ballot is not None}
     changes = {change for state in encoded for change in decode_state(state).changes}
     corrupt = sorted({copy.row for copy in copies if copy.ballot is None})
-    for chosen in (await read_changes(table, set_id, corrupt)).values():
+    for chosen in (await read_changes(registers, set_id, corrupt)).values():
         changes.update(chosen.changes)
     return changes, following

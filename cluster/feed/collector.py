@@ -21,7 +21,7 @@ from cluster.drives.drive import DriveError
 from cluster.engine.rows.queues.outbox import Outbox
 from cluster.feed.model import FeedSettings
 from cluster.feed.outboxes import OUTBOX_PAGE_ROWS, ChosenChanges, queue_changes, read_changes
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import ScanRow
 from cluster.register.records import Register, decode_state
@@ -36,8 +36,8 @@ _DRIVE_SECONDS = 10.0
 class ChangeCollector:
     """Collects the changes of one set on one node, while `run` is running."""
 
-    def __init__(self, table: Table, set_id: int, settings: FeedSettings) -> None:
-        self._table, self._set_id, self._settings = table, set_id, settings
+    def __init__(self, registers: RegisterClient, set_id: int, settings: FeedSettings) -> None:
+        self._registers, self._set_id, self._settings = registers, set_id, settings
         self._ready: dict[RowKey, ChosenChanges] = {}
         # To be searched, each for the changes of these partitions that have this age.
         self._overdue: dict[Outbox, dict[PartitionId, float]] = {}
@@ -80,7 +80,7 @@ class ChangeCollector:
         await self._queue(ready)
 
     async def _search(self, outbox: Outbox, ages: Mapping[PartitionId, float]) -> None:
-        now_ms = self._table.clock.tick().hlc
+        now_ms = self._registers.clock.tick().hlc
         until_ms = {key: now_ms - 1000 * age if age else math.inf for key, age in ages.items()}
         cursor: RowKey | None = AFTER_SYSTEM
         while cursor is not None:
@@ -109,14 +109,14 @@ class ChangeCollector:
 
         async def read(row: RowKey) -> None:
             with suppress(ClusterError):  # it stays in the outbox, and must not block the others
-                known.update(await read_changes(self._table, self._set_id, [row]))
+                known.update(await read_changes(self._registers, self._set_id, [row]))
 
         await run_for_each(unknown, read, _READS_AT_ONCE)
         await self._queue(known)
 
     async def _queue(self, rows: Mapping[RowKey, ChosenChanges]) -> None:
         unqueued = {row: self._without_queued(row, chosen) for row, chosen in rows.items()}
-        await queue_changes(self._table, self._set_id, unqueued)
+        await queue_changes(self._registers, self._set_id, unqueued)
         for row, chosen in unqueued.items():
             if chosen.changes:
                 self._queued.put(row, chosen.ballot, _ENTRY_BYTES + len(row))

@@ -14,7 +14,7 @@ from cluster.base.meters import CounterMeter, HistogramMeter
 from cluster.base.supervision import Emit, run_isolated
 from cluster.feed.model import Deliver, FeedSettings, ObjectChange, SubscriberUnavailableError
 from cluster.feed.queues import ChangeQueue, QueueSegment, first_segments, in_order
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.keys import segment_subscriber
 
 _OFFERED = CounterMeter(
@@ -66,14 +66,14 @@ class SetDelivery:
 
     def __init__(
         self,
-        table: Table,
+        registers: RegisterClient,
         set_id: int,
         consumer: FeedConsumer,
         settings: FeedSettings,
         emit: Emit,
         is_leader: Callable[[RowKey], bool],
     ) -> None:
-        self._table, self._set_id, self._consumer = table, set_id, consumer
+        self._registers, self._set_id, self._consumer = registers, set_id, consumer
         self._settings, self._emit, self._is_leader = settings, emit, is_leader
         self._label = consumer.prefix.rstrip(":")
         self._queues: dict[str, _Progress] = {}
@@ -109,7 +109,7 @@ class SetDelivery:
     async def _find_queues(self) -> Sequence[RowKey]:
         while True:
             try:
-                return await first_segments(self._table, self._set_id)
+                return await first_segments(self._registers, self._set_id)
             except ClusterError:
                 await trio.sleep(self._settings.review_seconds)
 
@@ -124,7 +124,7 @@ class SetDelivery:
             if not self._is_leader(row):
                 return
             progress = self._queues[subscriber] = _Progress()
-            queue = ChangeQueue(self._table, self._set_id, subscriber)
+            queue = ChangeQueue(self._registers, self._set_id, subscriber)
             self._nursery.start_soon(self._serve, queue, progress)
         if is_deferred:
             self._defer(progress, row)
@@ -205,6 +205,6 @@ class SetDelivery:
             _OFFERED.add(len(left), (self._label, "deferred"))
         if len(left) < len(changes):
             _OFFERED.add(len(changes) - len(left), (self._label, "done"))
-            lag_ms = self._table.wall_ms() - min(change.time_ms for change in changes)
+            lag_ms = self._registers.wall_ms() - min(change.time_ms for change in changes)
             _LAG_SECONDS.observe(max(lag_ms, 0) / 1000, (self._label,))
         return left

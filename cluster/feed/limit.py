@@ -23,7 +23,7 @@ from cluster.feed.sizes import SEGMENT_BYTES, QueueSize, measure_queues
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.document import Document
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 
 _TRIMMED_TO = 0.8  # of the limit, so that changes overflow in few, large batches
 _BATCH_CHANGES = 4096
@@ -80,9 +80,9 @@ class QueueOverflowed(msgspec.Struct, frozen=True, kw_only=True):
 _decoder = msgspec.msgpack.Decoder(dict[str, Overflow])
 
 
-def overflow_counts(table: Table) -> Document[dict[str, Overflow]]:
+def overflow_counts(registers: RegisterClient) -> Document[dict[str, Overflow]]:
     """Returns the system document that counts overflowed changes by subscriber."""
-    return Document(table, b"feed-overflow", _decoder, {})
+    return Document(registers, b"feed-overflow", _decoder, {})
 
 
 def queue_limits(
@@ -115,7 +115,7 @@ class QueueLimiter:
         find_owner: Returns the owner of a subscriber's queue, if it has one.
     """
 
-    table: Table
+    registers: RegisterClient
     set_id: int
     layout: Callable[[], Layout]
     find_limit: Callable[[], Awaitable[int]]
@@ -153,7 +153,7 @@ class QueueLimiter:
         """Trims the queues if they exceed their limit, and returns by how many bytes they may then grow."""
         sizes = {
             name: size
-            for name, size in (await measure_queues(self.table, self.set_id)).items()
+            for name, size in (await measure_queues(self.registers, self.set_id)).items()
             if (owner := self.find_owner(name)) is not None and owner.on_overflow is not None
         }
         if not sizes:
@@ -168,7 +168,10 @@ class QueueLimiter:
 
     async def _trim(self, subscriber: str, wanted: int) -> None:
         """Removes the oldest segments of a queue until `wanted` changes are gone."""
-        queue, owner = ChangeQueue(self.table, self.set_id, subscriber), self.find_owner(subscriber)
+        queue, owner = (
+            ChangeQueue(self.registers, self.set_id, subscriber),
+            self.find_owner(subscriber),
+        )
         assert owner is not None and owner.on_overflow is not None  # noqa: PT018
         start = queue.start
         while wanted > 0:
@@ -183,13 +186,13 @@ class QueueLimiter:
     async def _remove(
         self, queue: ChangeQueue, segments: Sequence[QueueSegment], count: int, *, are_lost: bool
     ) -> None:
-        name, now_ms = queue.subscriber, self.table.wall_ms()
+        name, now_ms = queue.subscriber, self.registers.wall_ms()
 
         def add(old: dict[str, Overflow]) -> dict[str, Overflow]:
             new = old | {name: Overflow(old.get(name, Overflow()).changes + count, now_ms)}
             return dict(sorted(new.items(), key=lambda one: one[1].last_ms)[-_REMEMBERED_QUEUES:])
 
-        await overflow_counts(self.table).update(add)
+        await overflow_counts(self.registers).update(add)
         _OVERFLOWED.add(count, (name.partition(":")[0],))
         self.emit(QueueOverflowed(queue=name, set=self.set_id, changes=count, are_lost=are_lost))
         await queue.settle(segments, ())

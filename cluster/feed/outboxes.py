@@ -20,7 +20,7 @@ from cluster.base.supervision import run_for_each
 from cluster.feed.model import ObjectChange, address_change
 from cluster.feed.queues import ChangeQueue
 from cluster.metadata.fan_out import group_by_drives
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.anti_entropy import RowAt
 from cluster.register.changes import DropChanges
 from cluster.register.eras import ANY_EPOCH
@@ -45,7 +45,9 @@ class ChosenChanges(msgspec.Struct, frozen=True, gc=False):
     changes: Sequence[PendingChange]
 
 
-async def queue_changes(table: Table, set_id: int, rows: Mapping[RowKey, ChosenChanges]) -> None:
+async def queue_changes(
+    registers: RegisterClient, set_id: int, rows: Mapping[RowKey, ChosenChanges]
+) -> None:
     """Appends changes to their queues, and then tells the drives to drop them. Raises ClusterError."""
     queues: defaultdict[str, list[ObjectChange]] = defaultdict(list)
     for row, chosen in rows.items():
@@ -55,21 +57,21 @@ async def queue_changes(table: Table, set_id: int, rows: Mapping[RowKey, ChosenC
                 queues[subscriber].append(address_change(change, bucket_id, key, label))
 
     async def append(subscriber: str) -> None:
-        await ChangeQueue(table, set_id, subscriber).append(queues[subscriber])
+        await ChangeQueue(registers, set_id, subscriber).append(queues[subscriber])
         _QUEUED.add(len(queues[subscriber]))
 
     await run_for_each(list(queues), append, _AT_ONCE)
     named = [RowAt(row, chosen.ballot) for row, chosen in rows.items()]
     for at in range(0, len(named), _DROPS_AT_ONCE):
         some = named[at : at + _DROPS_AT_ONCE]
-        for drives, held in group_by_drives(table, set_id, some):
+        for drives, held in group_by_drives(registers, set_id, some):
             drop = DropChanges(rows=held)
             for drive in drives:
                 drive.submit(drop, ignore_reply)
 
 
 async def read_changes(
-    table: Table, set_id: int, rows: Sequence[RowKey]
+    registers: RegisterClient, set_id: int, rows: Sequence[RowKey]
 ) -> dict[RowKey, ChosenChanges]:
     """Reads the chosen states of rows, except those of deleted buckets. Raises ClusterError.
 
@@ -79,7 +81,7 @@ async def read_changes(
 
     async def read(row: RowKey) -> None:
         with suppress(StaleBucketError):
-            reading = await table.read(RegisterRef(row, set_id, ANY_EPOCH))
+            reading = await registers.read(RegisterRef(row, set_id, ANY_EPOCH))
             found[row] = ChosenChanges(reading.ballot, reading.state.changes)
 
     await run_for_each(rows, read, _AT_ONCE)
@@ -87,14 +89,14 @@ async def read_changes(
 
 
 async def scan_outboxes(
-    table: Table, set_id: int, start: RowKey, stop: RowKey | None
+    registers: RegisterClient, set_id: int, start: RowKey, stop: RowKey | None
 ) -> tuple[list[ScanRow], RowKey | None]:
     """Returns a page of the rows with changes from each drive of a read quorum, and where to continue, if anywhere.
 
     Each change that was chosen before the call is either in its queues or in one of these copies. Raises QuorumError.
     """
     try:
-        query = await table.query_set(
+        query = await registers.query_set(
             set_id, partial(_scan_request, set_id, start, stop), usual_seconds=0
         )
     except StaleBucketError:  # the changes of a bucket are queued before it is deleted
@@ -118,7 +120,7 @@ def _scan_request(set_id: int, start: RowKey, stop: RowKey | None, epoch: int, _
     )
 
 
-async def flush_bucket(table: Table, set_id: int, bucket: BucketId) -> None:
+async def flush_bucket(registers: RegisterClient, set_id: int, bucket: BucketId) -> None:
     """Queues all changes of a fenced bucket, before its rows are dropped. Raises ClusterError.
 
     It first gives the set's leader a moment to do so, which avoids duplicates.
@@ -126,11 +128,11 @@ async def flush_bucket(table: Table, set_id: int, bucket: BucketId) -> None:
     end = successor(bucket)
     start, stop = RowKey(bucket), None if end is None else RowKey(end)
     for _ in range(_FLUSH_POLLS):
-        if await scan_outboxes(table, set_id, start, stop) == ([], None):
+        if await scan_outboxes(registers, set_id, start, stop) == ([], None):
             return
         await trio.sleep(_FLUSH_POLL_SECONDS)
     cursor: RowKey | None = start
     while cursor is not None:
-        copies, cursor = await scan_outboxes(table, set_id, cursor, stop)
+        copies, cursor = await scan_outboxes(registers, set_id, cursor, stop)
         rows = sorted({copy.row for copy in copies})
-        await queue_changes(table, set_id, await read_changes(table, set_id, rows))
+        await queue_changes(registers, set_id, await read_changes(registers, set_id, rows))

@@ -16,8 +16,8 @@ from cluster.base.errors import CorruptError, PreconditionError
 from cluster.base.ids import RowKey
 from cluster.base.supervision import run_together
 from cluster.feed.model import ObjectChange
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import RegisterRef, Table
 from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import (
     QUEUES,
@@ -60,8 +60,8 @@ def in_order(segments: Sequence[QueueSegment]) -> list[ObjectChange]:
 class ChangeQueue:
     """The queue of one subscriber in one set. Any number of nodes may use it at once. Methods raise ClusterError."""
 
-    def __init__(self, table: Table, set_id: int, subscriber: str) -> None:
-        self._table, self._set_id, self.subscriber = table, set_id, subscriber
+    def __init__(self, registers: RegisterClient, set_id: int, subscriber: str) -> None:
+        self._registers, self._set_id, self.subscriber = registers, set_id, subscriber
         self.start = RowKey(queue_id(subscriber))
         self.first_row = segment_row(
             subscriber, 0, BALLOT_ZERO
@@ -73,7 +73,7 @@ class ChangeQueue:
             some = changes[at : at + SEGMENT_CHANGES]
             oldest_ms = min(change.time_ms for change in some)
             await self._write(
-                segment_row(self.subscriber, oldest_ms, self._table.clock.tick()), some
+                segment_row(self.subscriber, oldest_ms, self._registers.clock.tick()), some
             )
 
     async def read(
@@ -87,7 +87,9 @@ class ChangeQueue:
             start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH, owner=self.first_row,
             skips_corrupt=True,
         )  # fmt: skip
-        found, following = await Scanner(self._table).scan([self._set_id], span, _SEGMENTS_AT_ONCE)
+        found, following = await Scanner(self._registers).scan(
+            [self._set_id], span, _SEGMENTS_AT_ONCE
+        )
         segments, count = list[QueueSegment](), 0
         for item in found:
             if count >= least:
@@ -105,13 +107,13 @@ class ChangeQueue:
         """Returns the first segments that have no change before `since_ms`, without reading their changes."""
         start = segment_row(self.subscriber, since_ms, BALLOT_ZERO)
         span = Span(start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH)
-        found, _ = await Scanner(self._table).scan([self._set_id], span, limit)
+        found, _ = await Scanner(self._registers).scan([self._set_id], span, limit)
         return [state.versions[0] for item in found if (state := item.state) is not None]
 
     async def _read_changes(self, row: RowKey, segment: Version) -> Sequence[ObjectChange]:
         assert segment.body is not None
         with suppress(CorruptError):  # it must not block the rest of the queue
-            if data := await self._table.read_body(self._ref(row), segment.body):
+            if data := await self._registers.read_body(self._ref(row), segment.body):
                 return _decoder.decode(data)
         return ()
 
@@ -124,7 +126,7 @@ class ChangeQueue:
         async def settle_one(segment: QueueSegment) -> None:
             changes = [change for change in segment.changes if change in kept] if kept else []
             if not changes:
-                await self._table.commit(self._ref(segment.row), DeleteVersion())
+                await self._registers.commit(self._ref(segment.row), DeleteVersion())
             elif len(changes) < len(segment.changes) or not segment.is_deferred:
                 with suppress(PreconditionError):  # another node has processed all of them
                     await self._write(segment.row, changes, _DEFERRED, (Present(),))
@@ -139,7 +141,7 @@ class ChangeQueue:
         expect: tuple[Precondition, ...] = (),
     ) -> None:
         data, size = _encoder.encode(changes), len(changes)
-        await self._table.write_value(
+        await self._registers.write_value(
             self._ref(row), data, expect=expect, size=size, attributes=attributes
         )
 
@@ -147,14 +149,14 @@ class ChangeQueue:
         return RegisterRef(row, self._set_id, ANY_EPOCH)
 
 
-async def first_segments(table: Table, set_id: int) -> list[RowKey]:
+async def first_segments(registers: RegisterClient, set_id: int) -> list[RowKey]:
     """Returns the first row of each queue in a set that is not empty. It costs a round for each of them."""
     rows: list[RowKey] = []
     cursor: RowKey | None = RowKey(QUEUES)
     stop = end_of(QUEUES)
     while cursor is not None and cursor < stop:
         span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH, skips_corrupt=True)
-        found, cursor = await Scanner(table).scan([set_id], span, 1)
+        found, cursor = await Scanner(registers).scan([set_id], span, 1)
         if found:
             if is_segment(found[0].row):
                 rows.append(found[0].row)

@@ -21,7 +21,7 @@ from cluster.feed.queues import is_deferred
 from cluster.feed.subscribers import SubscriberQueues
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SET_BITS, set_of
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.keys import is_segment
 from cluster.register.partitions import partition_of
 from cluster.register.records import Register
@@ -45,14 +45,14 @@ class ChangeFeed(SubscriberQueues):
 
     def __init__(
         self,
-        table: Table,
+        registers: RegisterClient,
         layout: Callable[[], Layout],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         drive_statuses: Callable[[], Awaitable[Sequence[DriveStatus]]],
         emit: Emit,
         settings: FeedSettings | None = None,
     ) -> None:
-        super().__init__(table, layout)
+        super().__init__(registers, layout)
         self._own, self._drive_statuses, self._emit = own, drive_statuses, emit
         self._settings = settings if settings is not None else FeedSettings()
         self._collectors: dict[int, ChangeCollector] = {}
@@ -126,7 +126,7 @@ class ChangeFeed(SubscriberQueues):
 
         The ranks begin at another position in each partition, which spreads the leaders over the nodes.
         """
-        members, own = self._table.members_of(partition), self._own()
+        members, own = self._registers.members_of(partition), self._own()
         if not members.readers:  # a forced recovery has replaced all drives of the partition
             return {}
         first = (set_of(partition) + (partition >> SET_BITS)) % len(members.readers)
@@ -150,7 +150,9 @@ class ChangeFeed(SubscriberQueues):
     def _review(self, set_id: int, nursery: trio.Nursery) -> None:
         ranks, settings = self._rank_outboxes(set_id), self._settings
         if ranks and set_id not in self._collectors:
-            collector = self._collectors[set_id] = ChangeCollector(self._table, set_id, settings)
+            collector = self._collectors[set_id] = ChangeCollector(
+                self._registers, set_id, settings
+            )
             nursery.start_soon(
                 partial(keep_running, collector.run, task="changes", emit=self._emit)
             )
@@ -201,7 +203,7 @@ class ChangeFeed(SubscriberQueues):
                 await keep_running(limiter.run, task="limit of the queues", emit=self._emit)
 
         limiter = QueueLimiter(
-            table=self._table,
+            registers=self._registers,
             set_id=set_id,
             layout=self._layout,
             find_limit=find_limit,
@@ -216,7 +218,7 @@ class ChangeFeed(SubscriberQueues):
 
     def _start_delivery(self, serving: _Serving, set_id: int) -> None:
         delivery = serving.deliveries[set_id] = SetDelivery(
-            self._table,
+            self._registers,
             set_id,
             serving.consumer,
             self._settings,

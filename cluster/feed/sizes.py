@@ -7,7 +7,7 @@ import msgspec
 
 from cluster.base.ids import RowKey
 from cluster.feed.queues import ChangeQueue, first_segments
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.usage import read_usage
 from cluster.register.counts import Counts
 from cluster.register.keys import bucket_of, segment_oldest_ms, segment_subscriber
@@ -29,22 +29,24 @@ class QueueSize(msgspec.Struct, frozen=True):
         return QueueSize(self.changes + other.changes, self.bytes + other.bytes, oldest_ms)
 
 
-async def measure_queues(table: Table, set_id: int) -> dict[str, QueueSize]:
+async def measure_queues(registers: RegisterClient, set_id: int) -> dict[str, QueueSize]:
     """Returns the size of each queue of a set that is not empty, in at most five rounds each. Raises ClusterError."""
-    rows = await first_segments(table, set_id)
-    usage = await read_usage(table, {bucket_of(row): [set_id] for row in rows})
+    rows = await first_segments(registers, set_id)
+    usage = await read_usage(registers, {bucket_of(row): [set_id] for row in rows})
     return {
-        segment_subscriber(row): await _measure(table, set_id, row, counts)
+        segment_subscriber(row): await _measure(registers, set_id, row, counts)
         for row, counts in zip(rows, usage, strict=True)
         if counts.versions
     }
 
 
-async def _measure(table: Table, set_id: int, first: RowKey, counts: Counts) -> QueueSize:
-    queue = ChangeQueue(table, set_id, segment_subscriber(first))
+async def _measure(
+    registers: RegisterClient, set_id: int, first: RowKey, counts: Counts
+) -> QueueSize:
+    queue = ChangeQueue(registers, set_id, segment_subscriber(first))
     oldest_ms, changes, size = segment_oldest_ms(first), 0, 0
     for point in _SAMPLE_POINTS if counts.versions > _SAMPLED_SEGMENTS else _SAMPLE_POINTS[:1]:
-        since_ms = oldest_ms + int(point * max(0, table.wall_ms() - oldest_ms))
+        since_ms = oldest_ms + int(point * max(0, registers.wall_ms() - oldest_ms))
         for segment in await queue.list_segments(since_ms, _SAMPLED_SEGMENTS):
             assert segment.body is not None
             changes, size = changes + segment.size, size + segment.body.size

@@ -9,14 +9,14 @@ from cluster.feed.model import Deliver, FeedBacklog, ObjectChange
 from cluster.feed.queues import ChangeQueue, in_order
 from cluster.layout.document import Layout
 from cluster.layout.version_1_0 import home_set
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 
 
 class SubscriberQueues:
     """The part of the change feed that needs no drives of its own."""
 
-    def __init__(self, table: Table, layout: Callable[[], Layout]) -> None:
-        self._table, self._layout = table, layout
+    def __init__(self, registers: RegisterClient, layout: Callable[[], Layout]) -> None:
+        self._registers, self._layout = registers, layout
 
     async def backlog(self, prefix: str) -> FeedBacklog:
         """Returns the backlogs, in the whole cluster, of the subscribers whose names start with `prefix`.
@@ -25,7 +25,7 @@ class SubscriberQueues:
         """
         while True:
             set_ids = self._set_ids()
-            backlog = await read_backlog_of(self._table, set_ids, prefix)
+            backlog = await read_backlog_of(self._registers, set_ids, prefix)
             if self._set_ids() == set_ids:  # otherwise the replies have revealed a new set
                 return backlog
 
@@ -41,13 +41,13 @@ class SubscriberQueues:
         for change in changes:
             by_set[home_set(change.bucket_id, change.key, set_ids)].append(change)
         for set_id, some in by_set.items():
-            await ChangeQueue(self._table, set_id, subscriber).append(some)
+            await ChangeQueue(self._registers, set_id, subscriber).append(some)
 
     async def peek(self, subscriber: str, limit: int) -> list[ObjectChange]:
         """Returns up to `limit` of the oldest changes in a subscriber's queue. Raises ClusterError."""
         found: list[ObjectChange] = []
         for set_id in self._set_ids():
-            queue, count = ChangeQueue(self._table, set_id, subscriber), len(found)
+            queue, count = ChangeQueue(self._registers, set_id, subscriber), len(found)
             cursor: RowKey | None = queue.start
             while cursor is not None and len(found) < count + limit:
                 segments, cursor = await queue.read(cursor)
@@ -60,7 +60,7 @@ class SubscriberQueues:
         Raises the errors of `deliver`, and ClusterError.
         """
         for set_id in self._set_ids():
-            queue = ChangeQueue(self._table, set_id, subscriber)
+            queue = ChangeQueue(self._registers, set_id, subscriber)
             cursor: RowKey | None = queue.start
             while cursor is not None:
                 segments, cursor = await queue.read(cursor)

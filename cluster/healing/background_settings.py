@@ -12,7 +12,7 @@ from cluster.base.errors import (
 )
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.metadata.document import Document
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 
 BACKGROUND_DOCUMENT = b"background"
 _MAGIC = b"SCUP\x01"  # includes the format version
@@ -27,7 +27,7 @@ class BackgroundControl:
 
     def __init__(
         self,
-        table: Table,
+        registers: RegisterClient,
         switch: BackgroundSwitch,
         notify: Callable[[Sequence[bytes]], Awaitable[None]],
         read_seconds: float,
@@ -38,7 +38,7 @@ class BackgroundControl:
         polled every `read_seconds`.
         """
         self._document = Document(
-            table, BACKGROUND_DOCUMENT, _decoder, BackgroundSettings(), _MAGIC
+            registers, BACKGROUND_DOCUMENT, _decoder, BackgroundSettings(), _MAGIC
         )
         self.switch, self._notify = switch, notify
         self._read_seconds = read_seconds

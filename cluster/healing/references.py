@@ -6,8 +6,8 @@ from cluster.base.clock import MAX_HLC, Ballot
 from cluster.base.errors import StaleBucketError, UnavailableError
 from cluster.base.ids import DataId, RowKey, data_id_hlc
 from cluster.healing.settings import healing_ref
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import RegisterRef, Table
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import MissingShard
 from cluster.register.keys import MAX_PART_NUMBER, bucket_of, part_row, spills_from
@@ -19,7 +19,7 @@ _LONG_PUT_MS = 3_600_000  # few bodies are committed longer than this after thei
 
 
 async def read_parts(
-    table: Table, ref: RegisterRef, state: KeyState, wanted: Collection[DataId]
+    registers: RegisterClient, ref: RegisterRef, state: KeyState, wanted: Collection[DataId]
 ) -> list[Part]:
     """Returns the parts of a key's versions. It stops reading spill registers once it has found all `wanted` data ids.
 
@@ -29,7 +29,7 @@ async def read_parts(
         UnavailableError: Versions moved during the search, or a part list could not be read.
         CorruptError: Every copy of a part list is corrupt.
     """
-    found = await _own_parts(table, ref, state)
+    found = await _own_parts(registers, ref, state)
     if state.spilled is None or _has_all(found, wanted):
         return found
     # A version is usually committed soon after its data id was generated, so the search starts at that time.
@@ -40,14 +40,14 @@ async def read_parts(
         cursor: RowKey | None = low
         while cursor is not None and not _has_all(found, wanted):
             span = Span(start=cursor, stop=high, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-            rows, cursor = await Scanner(table).scan(
+            rows, cursor = await Scanner(registers).scan(
                 [ref.set_id], span, _SPILLS_AT_A_TIME, only_live=False
             )
             for row in rows:
                 if row.state is not None:
                     spill = RegisterRef(row.row, ref.set_id, ref.bucket_epoch)
-                    found += await _own_parts(table, spill, row.state)
-    if not _has_all(found, wanted) and (await table.read(ref)).state.spilled != state.spilled:
+                    found += await _own_parts(registers, spill, row.state)
+    if not _has_all(found, wanted) and (await registers.read(ref)).state.spilled != state.spilled:
         raise UnavailableError("versions of the key moved during the search")
     return found
 
@@ -56,18 +56,20 @@ def _has_all(found: Collection[Part], wanted: Collection[DataId]) -> bool:
     return {part.data_id for part in found}.issuperset(wanted)
 
 
-async def _own_parts(table: Table, ref: RegisterRef, state: KeyState) -> list[Part]:
+async def _own_parts(registers: RegisterClient, ref: RegisterRef, state: KeyState) -> list[Part]:
     found = [part for version in state.versions for part in version.parts]
     for version in state.versions:
         if version.body is not None and version.body.count:
-            data = await table.read_body(ref, version.body)
+            data = await registers.read_body(ref, version.body)
             if data is None:
                 raise UnavailableError("a part list cannot be read")
             found += decode_parts(data)
     return found
 
 
-async def read_open_parts(table: Table, ref: RegisterRef, state: KeyState) -> list[Part]:
+async def read_open_parts(
+    registers: RegisterClient, ref: RegisterRef, state: KeyState
+) -> list[Part]:
     """Returns all parts of the open uploads in a chosen state. Raises QuorumError."""
     found: list[Part] = []
     bucket = bucket_of(ref.row)
@@ -76,7 +78,7 @@ async def read_open_parts(table: Table, ref: RegisterRef, state: KeyState) -> li
         stop = part_row(bucket, upload.upload_id, MAX_PART_NUMBER + 1)
         while cursor is not None:
             span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-            rows, cursor = await Scanner(table).scan([ref.set_id], span, MAX_PART_NUMBER)
+            rows, cursor = await Scanner(registers).scan([ref.set_id], span, MAX_PART_NUMBER)
             states = [row.state for row in rows if row.state is not None]
             found += [part for state in states for v in state.versions for part in v.parts]
     return found
@@ -87,17 +89,19 @@ def owner_ref(repair: MissingShard, set_id: int) -> RegisterRef:
     return healing_ref(repair.owner, set_id if repair.home is None else repair.home)
 
 
-async def find_queued_part(table: Table, repair: MissingShard, set_id: int) -> Part | None:
+async def find_queued_part(
+    registers: RegisterClient, repair: MissingShard, set_id: int
+) -> Part | None:
     """Returns the part, of a version or an open upload, that an entry of a repair queue names. Raises ClusterError."""
     ref = owner_ref(repair, set_id)
-    state = (await table.read(ref)).state
-    parts = await read_parts(table, ref, state, {repair.data_id})
-    parts += await read_open_parts(table, ref, state)
+    state = (await registers.read(ref)).state
+    parts = await read_parts(registers, ref, state, {repair.data_id})
+    parts += await read_open_parts(registers, ref, state)
     return next((part for part in parts if part.data_id == repair.data_id), None)
 
 
 async def decide_bodies(
-    table: Table, checks: Sequence[ReferenceCheck], limits: Limits
+    registers: RegisterClient, checks: Sequence[ReferenceCheck], limits: Limits
 ) -> list[BodyVerdict]:
     """Returns a verdict for each of a key's bodies, based on the chosen state of its register. Raises ClusterError.
 
@@ -107,22 +111,22 @@ async def decide_bodies(
     wanted = {DataId(check.data_id) for check in checks}
 
     async def decide(chosen: Register) -> list[BodyVerdict]:
-        referred = {part.data_id for part in await read_parts(table, ref, chosen.state, wanted)}
-        now_ms = table.clock.tick().hlc
+        referred = {part.data_id for part in await read_parts(registers, ref, chosen.state, wanted)}
+        now_ms = registers.clock.tick().hlc
         return [
             decide_body(check, chosen, referred, now_ms=now_ms, limits=limits) for check in checks
         ]
 
     try:
-        reading = await table.read(ref)
+        reading = await registers.read(ref)
         chosen = Register(ballot=reading.ballot, state=reading.state, chosen=True)
         verdicts = await decide(chosen)
         if BodyVerdict.FENCE in verdicts:
-            table.clock.advance_past(max(Ballot.unpack(check.ballot) for check in checks))
-            chosen = await table.confirm(ref, rewrite=True)
+            registers.clock.advance_past(max(Ballot.unpack(check.ballot) for check in checks))
+            chosen = await registers.confirm(ref, rewrite=True)
             verdicts = await decide(chosen)
         if chosen.state.spilled is not None and any(map(_may_be_a_copy, checks, verdicts)):
-            await _fence_spills(table, ref)
+            await _fence_spills(registers, ref)
             verdicts = await decide(chosen)
     except StaleBucketError:  # background work gets this only for deleted buckets
         return [BodyVerdict.COLLECT] * len(checks)
@@ -135,16 +139,16 @@ def _may_be_a_copy(check: ReferenceCheck, verdict: BodyVerdict) -> bool:
     return verdict is BodyVerdict.COLLECT and not is_known
 
 
-async def _fence_spills(table: Table, ref: RegisterRef) -> None:
+async def _fence_spills(registers: RegisterClient, ref: RegisterRef) -> None:
     """Rewrites a key's spill registers at a fresh ballot, which decides any move that only a minority accepted."""
     cursor: RowKey | None
     cursor, stop = spills_from(ref.row)
     while cursor is not None:
         span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-        rows, cursor = await Scanner(table).scan(
+        rows, cursor = await Scanner(registers).scan(
             [ref.set_id], span, _SPILLS_AT_A_TIME, only_live=False
         )
         for row in rows:
             state = row.state
             if state is not None and (state.names_data or any(v.tiered for v in state.versions)):
-                await table.confirm(healing_ref(row.row, ref.set_id), rewrite=True)
+                await registers.confirm(healing_ref(row.row, ref.set_id), rewrite=True)

@@ -15,7 +15,7 @@ from cluster.healing.settings import HealingSettings, healing_ref, span_of
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.queries import ask_each, ask_one
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import (
     DropUnneeded,
     Install,
@@ -52,40 +52,40 @@ _Work: TypeAlias = Callable[[_T], Awaitable[bool | None]]
 class Copier(msgspec.Struct, frozen=True):
     """Copies rows between the drives of one set."""
 
-    table: Table
+    registers: RegisterClient
     set_id: int
     settings: HealingSettings
 
     @property
     def epoch(self) -> int:
         """The epoch of the current layout."""
-        return self.table.layout().epoch
+        return self.registers.layout().epoch
 
     def locate(self, row: RowKey) -> PartitionId:
         """Returns the partition of a row of the set under the current layout."""
-        return partition_of(self.table.layout().masks, self.set_id, row)
+        return partition_of(self.registers.layout().masks, self.set_id, row)
 
     def partitions_of(self, drive: DriveId) -> list[PartitionId]:
         """Returns the partitions of the set in which a drive holds a position."""
         if self.set_id == SYSTEM:
             return [SYSTEM]
-        held = find_positions(self.table.layout(), drive)
+        held = find_positions(self.registers.layout(), drive)
         return [one.partition for one in held if one.set_id == self.set_id]
 
     def peers_of(self, drive: DriveId) -> list[Drive]:
         """Returns the other drives of those partitions."""
-        members = (self.table.members_of(one).drives for one in self.partitions_of(drive))
+        members = (self.registers.members_of(one).drives for one in self.partitions_of(drive))
         peers = {peer.drive_id: peer for some in members for peer in some}
         return [peer for peer in peers.values() if peer.drive_id != drive]
 
     async def ask(self, drive: Drive, request: Request) -> Reply | None:
         """Sends a request to a drive. Returns its reply, or None on a timeout."""
-        return await ask_one(drive, request, self.table.timer, self.settings.round_seconds)
+        return await ask_one(drive, request, self.registers.timer, self.settings.round_seconds)
 
     async def ask_each(self, questions: Sequence[tuple[Drive, Request]]) -> list[Reply | None]:
         """Sends requests to several drives concurrently. Returns the replies in order, with None for each timeout."""
         seconds = self.settings.round_seconds
-        return await ask_each(questions, self.table.timer, seconds)
+        return await ask_each(questions, self.registers.timer, seconds)
 
     async def missing_rows(
         self, drive: Drive, limit: int, *, only_corrupt: bool = False
@@ -119,7 +119,7 @@ class Copier(msgspec.Struct, frozen=True):
 
     async def survey(self, row: RowKey) -> list[SyncPage] | None:
         """Returns what each drive of a row holds of it, or None unless all of them answer."""
-        members = self.table.members_for(healing_ref(row, self.set_id))
+        members = self.registers.members_for(healing_ref(row, self.set_id))
         request = Sync(
             start=row, stop=RowKey(row + b"\0"), limit=1, max_bytes=1, epoch=members.epoch,
             is_survey=True, set_id=self.set_id,
@@ -130,7 +130,7 @@ class Copier(msgspec.Struct, frozen=True):
 
     async def is_record_lost(self, row: RowKey) -> bool:
         """Returns whether every copy of a row is corrupt. Below feature level 3 it is always False."""
-        if self.table.layout().feature_level < THIRD_LEVEL:
+        if self.registers.layout().feature_level < THIRD_LEVEL:
             return False
         copies = [one for page in await self.survey(row) or () for one in page.rows]
         return bool(copies) and all(one.ballot is None for one in copies)
@@ -138,17 +138,17 @@ class Copier(msgspec.Struct, frozen=True):
     async def is_body_lost(self, row: RowKey, body: BodyRef) -> bool:
         """Returns whether every drive of a row answers that it lacks a body row of the chosen state. Raises ClusterError."""
         ref = healing_ref(row, self.set_id)
-        members = self.table.members_for(ref)
+        members = self.registers.members_for(ref)
         request = ReadBody(row=row, body=body.id, epoch=members.epoch)
         replies = await self.ask_each([(drive, request) for drive in members.drives])
         if not all(isinstance(one, Body) and one.data is None for one in replies):
             return False
-        is_needed = body.id in (await self.table.read(ref)).state.body_ids()
+        is_needed = body.id in (await self.registers.read(ref)).state.body_ids()
         return is_needed and self.epoch == members.epoch
 
     async def _find_lost_inline(self, message: Install) -> tuple[BodyId, ...]:
         """Returns the value of `Install.lost`. A part list is never left out, because its shards would not move."""
-        if self.table.layout().feature_level < THIRD_LEVEL:
+        if self.registers.layout().feature_level < THIRD_LEVEL:
             return ()
         inline = [one.body for one in message.state.versions if one.body and not one.body.count]
         return tuple([one.id for one in inline if await self.is_body_lost(message.row, one)])
@@ -172,7 +172,7 @@ class Copier(msgspec.Struct, frozen=True):
             return isinstance(await self.ask(target, unneeded), Done)
         if was_chosen is not None and found.ballot < was_chosen:
             # Only drives that a forced recovery gave up had that state. A fresh ballot outranks it.
-            await self.table.confirm(healing_ref(row, self.set_id), rewrite=True)
+            await self.registers.confirm(healing_ref(row, self.set_id), rewrite=True)
             return True
         return await self.install(target, found)
 
@@ -185,7 +185,7 @@ class Copier(msgspec.Struct, frozen=True):
         if found is not None and found.ballot >= ballot:
             await self.install(target, found)
         elif found is not None:  # a fresh ballot either adopts that state or outranks it
-            await self.table.confirm(healing_ref(row, self.set_id), rewrite=True)
+            await self.registers.confirm(healing_ref(row, self.set_id), rewrite=True)
 
     async def _read_chosen(self, target: Drive, row: RowKey) -> Install | None:
         """Returns an Install of the chosen state, or None if the drive does not respond. Raises ClusterError."""
@@ -195,7 +195,7 @@ class Copier(msgspec.Struct, frozen=True):
         if missing_rows is None:
             return None
         epoch = self.epoch
-        reading = await self.table.read(healing_ref(row, self.set_id), bodies=True)
+        reading = await self.registers.read(healing_ref(row, self.set_id), bodies=True)
         return Install(
             row=row,
             ballot=reading.ballot,
@@ -234,7 +234,7 @@ class Copier(msgspec.Struct, frozen=True):
         drive is then sent the same ACCEPT again, including the body rows that the other drives did not need.
         """
         epoch, ref = self.epoch, healing_ref(row, self.set_id)
-        register = await self.table.confirm(ref, rewrite=True)
+        register = await self.registers.confirm(ref, rewrite=True)
         bodies = await self._bodies(row, register.state, {})
         if bodies is None or self.epoch != epoch:
             return False  # an ACCEPT belongs to the epoch of its PREPARE
@@ -274,7 +274,7 @@ class Copier(msgspec.Struct, frozen=True):
                 and version.body.id not in without
             ):
                 try:
-                    data = await self.table.read_body(ref, version.body)
+                    data = await self.registers.read_body(ref, version.body)
                 except CorruptError:
                     return None
                 if data is None:

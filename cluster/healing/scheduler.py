@@ -37,7 +37,7 @@ from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.layout.validation import LayoutError
 from cluster.layout.votes import voters_of
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.buckets.records import recorded_buckets
 from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
 from cluster.topology.changes.positions import find_positions
@@ -69,7 +69,7 @@ class Healing:
         self,
         me: NodeId,
         agreement: LayoutAgreement,
-        table: Table,
+        registers: RegisterClient,
         layout_drives: LayoutDrives,
         is_routable: Callable[[NodeId], bool],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
@@ -84,14 +84,14 @@ class Healing:
         `count_outages` returns the number of known outages of this node and its peers, and `may_sleep` whether the
         scrub window is closed.
         """
-        self._agreement, self._table = agreement, table
+        self._agreement, self._registers = agreement, registers
         self._is_routable, self._may_sleep = is_routable, may_sleep
         self._own, self._emit, self._settings = own, emit, settings
         self._throttle, self._count_outages = throttle, count_outages
         self.layout_changer = LayoutChanger(
-            me, agreement, table, layout_drives, is_routable, own, settings
+            me, agreement, registers, layout_drives, is_routable, own, settings
         )
-        self.growth = ClusterGrowth(me, agreement, table, layout_drives, is_routable, settings)
+        self.growth = ClusterGrowth(me, agreement, registers, layout_drives, is_routable, settings)
         self._layout_drives = layout_drives
         self._scans: dict[tuple[DriveId, int], AntiEntropyScan] = {}
         self._hint_cursors: dict[tuple[DriveId, int], dict[DriveId, RowKey]] = {}
@@ -162,7 +162,7 @@ class Healing:
     async def _refresh_layout(self) -> None:
         """Polls the layout register, in case the node that changed it died before notifying its peers."""
         try:
-            await self._agreement.refresh(self._table)
+            await self._agreement.refresh(self._registers)
         except (LayoutConflictError, LayoutError) as error:
             self._emit(LayoutInDoubt(str(error)))
 
@@ -173,7 +173,7 @@ class Healing:
         async def work(target: tuple[int, Drive]) -> None:
             nonlocal has_more
             set_id, drive = target
-            copier = Copier(self._table, set_id, self._settings)
+            copier = Copier(self._registers, set_id, self._settings)
             cursors = self._hint_cursors.setdefault((drive.drive_id, set_id), {})
             # Its own hints can name it, if they are from before it got its position or its place in the system set.
             holders = [*self._choose_peers(copier, drive, cursors), drive]
@@ -193,13 +193,13 @@ class Healing:
         for drive in [one.lost_rows for one in self._own().values() if one.lost_rows]:
             for lost in drive.losses().ranges:
                 with suppress(ClusterError, DriveError):  # other ranges may have other sources
-                    await refill_page(self._table, self._settings, drive, lost)
+                    await refill_page(self._registers, self._settings, drive, lost)
                     has_advanced = True
         return 0.0 if has_advanced else None
 
     def _is_in_sync(self, set_id: int) -> bool:
         """Returns whether this node has all drives of a set, and none of them has missed a row."""
-        own, members = self._own(), self._table.directory.of_set(set_id).drives
+        own, members = self._own(), self._registers.directory.of_set(set_id).drives
         return all(one.drive_id in own and own[one.drive_id].is_in_sync for one in members)
 
     async def _scan_rows(self) -> float | None:
@@ -208,7 +208,7 @@ class Healing:
         for set_id, drive in self._sets():
             if drive.state not in VOTING:
                 continue
-            copier = Copier(self._table, set_id, self._settings)
+            copier = Copier(self._registers, set_id, self._settings)
             scan = self._scans.get((drive.drive_id, set_id))
             if scan is None:
                 scan = AntiEntropyScan(
@@ -236,13 +236,13 @@ class Healing:
         found = []
         for set_id, drive in self._sets():
             if set_id != SYSTEM and drive.state in VOTING:
-                copier = Copier(self._table, set_id, self._settings)
+                copier = Copier(self._registers, set_id, self._settings)
                 await copy_fences(copier, drive, self._peers(copier, drive))
                 found.append((copier, drive, await fences_of_live_buckets(copier, drive)))
         if self._agreement.current.is_gc_paused:
             return
         if any(fences for _, _, fences in found):
-            recorded = await recorded_buckets(self._table)
+            recorded = await recorded_buckets(self._registers)
             for copier, drive, fences in found:
                 await mark_deleted_buckets(copier, drive, fences, recorded)
         await self._drop_old_fences()
@@ -252,7 +252,7 @@ class Healing:
 
         That call must be so long ago that the raised floor cannot refuse a proposal that is still running.
         """
-        layout, copier = self._agreement.current, Copier(self._table, SYSTEM, self._settings)
+        layout, copier = self._agreement.current, Copier(self._registers, SYSTEM, self._settings)
         earlier, self._vanished = self._vanished, {}
         for refs in group_drives(layout):
             if self._first_of(refs) not in self._own():
@@ -264,7 +264,8 @@ class Healing:
             if not vanished.buckets:
                 self._vanished[group] = found
             elif (
-                self._table.clock.tick().hlc <= vanished.ceiling_ms + self._settings.purge_after_ms
+                self._registers.clock.tick().hlc
+                <= vanished.ceiling_ms + self._settings.purge_after_ms
             ):
                 self._vanished[group] = vanished
             else:

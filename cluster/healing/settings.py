@@ -5,7 +5,7 @@ import attrs
 from cluster.base.ids import PartitionId, RowKey
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.register.age_rule import Limits
 from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import AFTER_SYSTEM

@@ -56,7 +56,7 @@ class UnreleasedError(UnavailableError):
 
 
 @attrs.frozen(kw_only=True)
-class TableSettings:
+class RegisterSettings:
     """The timeouts and delays of quorum operations. The simulator uses extreme values."""
 
     # An attempt gives up on drives that have not replied within this time.
@@ -76,12 +76,12 @@ class TableSettings:
 
 
 class Committer(msgspec.Struct, frozen=True, kw_only=True):
-    """Runs the write operations of a table."""
+    """Runs the write operations of a RegisterClient."""
 
     timer: RoundTimer
     clock: HybridClock
     runtime: Runtime
-    settings: TableSettings
+    settings: RegisterSettings
     fetch_layout: Callable[[int], Awaitable[None]]
 
     async def run(
@@ -92,7 +92,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
     ) -> Committed:
-        """Runs an operation, which cannot be cancelled after its first ACCEPT. Raises the errors of Table.commit."""
+        """Runs an operation, which cannot be cancelled after its first ACCEPT. Raises like RegisterClient.commit."""
         try:
             members = members_now()
             _require_quorum(members)

@@ -8,7 +8,7 @@ import attrs
 import msgspec
 
 from cluster.base.errors import ConfigError, PreconditionError, UnavailableError
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.mutations import DeleteVersion, HeadIs
 
 _MAX_TRIES = 8
@@ -19,7 +19,7 @@ _T = TypeVar("_T")
 class Document(Generic[_T]):
     """A system document: `header`, followed by MessagePack. Its value is `empty` until it is first written."""
 
-    table: Table
+    registers: RegisterClient
     name: bytes
     decoder: "msgspec.msgpack.Decoder[_T]"
     empty: _T
@@ -50,16 +50,16 @@ class Document(Generic[_T]):
             with suppress(PreconditionError):
                 if new != old:
                     data = self.header + msgspec.msgpack.encode(new)
-                    await self.table.write_document(self.name, data, expect=(unchanged,))
+                    await self.registers.write_document(self.name, data, expect=(unchanged,))
                 return new
         raise UnavailableError(f"other nodes keep changing {self.name.decode()}: try again")
 
     async def remove(self) -> None:
-        """Removes the document, if it exists. Raises the errors of Table.commit."""
-        await self.table.commit(self.table.system_ref(self.name), DeleteVersion())
+        """Removes the document, if it exists. Raises the errors of RegisterClient.commit."""
+        await self.registers.commit(self.registers.system_ref(self.name), DeleteVersion())
 
     async def _read(self) -> tuple[_T, HeadIs]:
-        found = await self.table.read_document(self.name)
+        found = await self.registers.read_document(self.name)
         if found is None:
             return self.empty, HeadIs(version_ballot=None)
         data, version = found

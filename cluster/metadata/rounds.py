@@ -168,7 +168,7 @@ class RoundTimer:
     """
 
     def __init__(self, slow_seconds: float = 0.0) -> None:
-        """See TableSettings for `slow_seconds`."""
+        """See RegisterSettings for `slow_seconds`."""
         self.slow_seconds = slow_seconds
         self._rounds: dict[Round, None] = {}
         self._calls: deque[tuple[float, Callable[[], None]]] = deque()

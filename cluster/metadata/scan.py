@@ -29,7 +29,7 @@ from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.supervision import run_together
 from cluster.metadata.cover import AskCover, CoverQuery
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.holdings import TAG_SHIFT
 from cluster.register.keys import end_of, object_row
 from cluster.register.messages import (
@@ -90,9 +90,9 @@ def is_page_due(entries: int, deadline: float) -> bool:
 class Scanner:
     """Scans the sets of a bucket, and merges their rows."""
 
-    def __init__(self, table: Table, deadline: float = math.inf) -> None:
+    def __init__(self, registers: RegisterClient, deadline: float = math.inf) -> None:
         """Without a `deadline` (see `is_page_due`), every page but the last is full."""
-        self._table, self._deadline = table, deadline
+        self._registers, self._deadline = registers, deadline
         self._query_seconds = 0.0  # the duration of the last query
         self.skipped: set[RowKey] = set()  # by `Span.skips_corrupt`, also beyond the end of a page
 
@@ -152,7 +152,9 @@ class Scanner:
 
     async def _query(self, set_id: int, ask: AskCover, owner: RowKey | None = None) -> CoverQuery:
         begun = trio.current_time()
-        query = await self._table.query_set(set_id, ask, owner, usual_seconds=self._query_seconds)
+        query = await self._registers.query_set(
+            set_id, ask, owner, usual_seconds=self._query_seconds
+        )
         self._query_seconds = trio.current_time() - begun
         return query
 
@@ -251,7 +253,7 @@ class Scanner:
     ) -> ScannedRow | None:
         row = merged.row
         try:
-            state = (await self._table.read(RegisterRef(row, set_id, span.bucket_epoch))).state
+            state = (await self._registers.read(RegisterRef(row, set_id, span.bucket_epoch))).state
         except QuorumError as error:
             if merged.newest.ballot is not None:
                 raise

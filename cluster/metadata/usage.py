@@ -14,7 +14,7 @@ from cluster.base.errors import UnavailableError
 from cluster.base.ids import BucketId, DriveId, PartitionId
 from cluster.base.supervision import run_together
 from cluster.metadata.cover import CoverQuery
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.counts import NO_COUNTS, Counts, DriveCounts, ReadCounts, add_counts
 from cluster.register.partitions import family_of
 
@@ -22,7 +22,9 @@ _BUCKETS_AT_ONCE = 2000
 _TRIES = 3  # a drive may fail, or the layout change, between the two rounds
 
 
-async def read_usage(table: Table, buckets: Mapping[BucketId, Sequence[int]]) -> list[Counts]:
+async def read_usage(
+    registers: RegisterClient, buckets: Mapping[BucketId, Sequence[int]]
+) -> list[Counts]:
     """Returns the usage of buckets, each given with its placement sets, in the same order.
 
     The sets are asked concurrently, in one or two rounds for each 2,000 buckets, however many objects they have. Writes in
@@ -37,7 +39,7 @@ async def read_usage(table: Table, buckets: Mapping[BucketId, Sequence[int]]) ->
     async def add_set(set_id: int, ids: Sequence[BucketId]) -> None:
         for at in range(0, len(ids), _BUCKETS_AT_ONCE):
             some = ids[at : at + _BUCKETS_AT_ONCE]
-            for bucket, counts in zip(some, await _read_set(table, set_id, some), strict=True):
+            for bucket, counts in zip(some, await _read_set(registers, set_id, some), strict=True):
                 before = usage[bucket]
                 usage[bucket] = counts if before is NO_COUNTS else add_counts((before, counts))
 
@@ -45,9 +47,11 @@ async def read_usage(table: Table, buckets: Mapping[BucketId, Sequence[int]]) ->
     return list(usage.values())
 
 
-async def _read_set(table: Table, set_id: int, buckets: Sequence[BucketId]) -> Sequence[Counts]:
+async def _read_set(
+    registers: RegisterClient, set_id: int, buckets: Sequence[BucketId]
+) -> Sequence[Counts]:
     for _ in range(_TRIES):
-        query = await table.query_set(
+        query = await registers.query_set(
             set_id, lambda epoch, _: ReadCounts(buckets=buckets, epoch=epoch, set_id=set_id)
         )
         cover, totals = query.cover, list[Sequence[Counts]]()
@@ -60,7 +64,7 @@ async def _read_set(table: Table, set_id: int, buckets: Sequence[BucketId]) -> S
                     buckets=buckets, epoch=cover.epoch, set_id=set_id, partitions=tuple(partitions)
                 )
                 questions.append((cover.drives[index], request))
-        replies = await table.ask_each(questions)
+        replies = await registers.ask_each(questions)
         totals += [reply.counts if isinstance(reply, DriveCounts) else () for reply in replies]
         if totals and all(len(counts) == len(buckets) for counts in totals):
             return (

@@ -60,7 +60,7 @@ class Activation(msgspec.Struct, frozen=True):
         await node.keyring.open(may_make=is_first, has_peers=has_peers)
         if self.admission is not None and self.admission.uses:
             # Record the join tokens that were used before the cluster could store anything.
-            await add_uses(node.table, self.admission.uses)
+            await add_uses(node.registers, self.admission.uses)
         await node.suspicion.settle()
         await self.runtime.offload(self._record)
         node.open_joining()

@@ -34,8 +34,8 @@ from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.membership.addresses import AddressBook
 from cluster.membership.gossip import Gossip
-from cluster.metadata.commit import TableSettings
-from cluster.metadata.table import Table
+from cluster.metadata.commit import RegisterSettings
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.node.outbound import OutboundWork
 from cluster.node.queries import QueryAnswers
@@ -58,7 +58,7 @@ _FAULTS_SHOWN = 4
 class CoreSettings:
     """The settings of all components. None selects a component's defaults."""
 
-    table: TableSettings | None = None
+    registers: RegisterSettings | None = None
     objects: ObjectSettings | None = None
     access: LeaseSettings | None = None
     is_restart: bool = True  # false if the drives are new
@@ -130,14 +130,14 @@ class Coordinator(abc.ABC):
         self.layout_drives = LayoutDrives(
             host, lambda: self.layout, self._own, self.peers.node, self._make_drive
         )
-        round_seconds = (settings.table or TableSettings()).round_seconds
-        self.table = Table(
+        round_seconds = (settings.registers or RegisterSettings()).round_seconds
+        self.registers = RegisterClient(
             drives_of=self.layout_drives.members_of, layout=lambda: self.layout, clock=self.clock,
-            runtime=runtime, settings=settings.table, locks=settings.write_locks,
+            runtime=runtime, settings=settings.registers, locks=settings.write_locks,
             fetch_layout=lambda epoch: self.agreement.wait_for(epoch, round_seconds),
         )  # fmt: skip
         self.store = ObjectStore(
-            table=self.table,
+            registers=self.registers,
             drives_of=self.layout_drives.drives_of,
             layout=lambda: self.layout,
             clock=self.clock,
@@ -151,11 +151,11 @@ class Coordinator(abc.ABC):
         self.outbound = OutboundWork(lambda: self.layout)
         self.vault = Vault()
         self.credentials = AccessKeyLookup(
-            table=self.table, vault=self.vault, nursery=background, settings=settings.access
+            registers=self.registers, vault=self.vault, nursery=background, settings=settings.access
         )
-        self.key_encryption_keys = KeyEncryptionKeys(self.table, self.vault, runtime)
+        self.key_encryption_keys = KeyEncryptionKeys(self.registers, self.vault, runtime)
         self.directory = Directory(
-            table=self.table,
+            registers=self.registers,
             runtime=runtime,
             vault=self.vault,
             credentials=self.credentials,
@@ -174,7 +174,7 @@ class Coordinator(abc.ABC):
     @property
     def feed(self) -> SubscriberQueues:
         """The queues of the change feed."""
-        return SubscriberQueues(self.table, lambda: self.layout)
+        return SubscriberQueues(self.registers, lambda: self.layout)
 
     @abc.abstractmethod
     def clock_doubt(self) -> str:
@@ -188,7 +188,7 @@ class Coordinator(abc.ABC):
         """Describes the first of these partitions (by default, of all) that has lost a quorum. Empty if none has."""
         layout = self.layout
         for partition in partitions or (*(one.id for one in layout.representatives), SYSTEM):
-            members = self.table.members_of(partition)
+            members = self.registers.members_of(partition)
             unable, electorate = members.unable(), members.electorate
             if electorate.cannot_accept(unable):
                 lacking = "read and write" if electorate.read.is_lost(unable) else "write"

@@ -89,7 +89,12 @@ class Core(Coordinator):
         self._create_healing()
         self._create_data_movers()
         self._feed = ChangeFeed(
-            self.table, lambda: self.layout, own, self.drive_statuses, runtime.emit, settings.feed
+            self.registers,
+            lambda: self.layout,
+            own,
+            self.drive_statuses,
+            runtime.emit,
+            settings.feed,
         )
         self.stop_gate = StopGate(
             self.store.context, self.peers, self.layout_drives, own, settings.healing, self.gateways
@@ -114,14 +119,14 @@ class Core(Coordinator):
             self._count_waiting(), [peer.load for peer in self.peers.known() if peer.is_up]
         )
         return BackgroundControl(
-            self.table, switch, self._notify, self._settings.healing.layout_seconds
+            self.registers, switch, self._notify, self._settings.healing.layout_seconds
         )
 
     def _create_healing(self) -> None:
         """Creates the components that restore missing rows and shards, and collect garbage."""
         own, settings, switch = self._own, self._settings.healing, self.background.switch
         self.reference_checks = ReferenceCheckWorker(
-            table=self.table,
+            registers=self.registers,
             drives_of=self.layout_drives.drives_of,
             own=own,
             runtime=self.runtime,
@@ -131,7 +136,7 @@ class Core(Coordinator):
         self.healing = Healing(
             self.me,
             self.agreement,
-            self.table,
+            self.registers,
             self.layout_drives,
             self.peers.is_routable,
             own,
@@ -153,7 +158,7 @@ class Core(Coordinator):
         self.recoder = Recoder(self.store.context, self._own, settings, switch)
         notices = self.store.context.stop_notices
         self.rebalancer = Rebalancer(
-            self.me, self.agreement, self.table, self.layout_drives, self.peers.is_routable,
+            self.me, self.agreement, self.registers, self.layout_drives, self.peers.is_routable,
             lambda node: notices.is_in_maintenance(node, trio.current_time()), self.runtime,
             settings, switch,
         )  # fmt: skip
@@ -279,7 +284,7 @@ class Core(Coordinator):
         """Runs the services of all components until cancelled."""
         await keep_all_running(
             {
-                "table": self.table.run,
+                "table": self.registers.run,
                 "agreement": self.agreement.update_copies,
                 "peers": partial(self.peers.run, self.agreement.wait_changed),
                 "clocks": self.clock_watch.run,
@@ -291,7 +296,9 @@ class Core(Coordinator):
                 ),
                 "recoder": partial(self.recoder.run, self.agreement.wait_changed),
                 "rebalancer": self.rebalancer.run,
-                "progress of moves": MoveRecorder(self.rebalancer, self.table, self.runtime).run,
+                "progress of moves": MoveRecorder(
+                    self.rebalancer, self.registers, self.runtime
+                ).run,
                 "change feed": self.feed.run,
                 "maintenance": self.maintenance.run,
                 "settings of background work": self.background.run,

@@ -61,7 +61,7 @@ class NodeHealth:
     def _describe_unreadable_set(self) -> str:
         layout, core = self._node.layout, self._node.core
         for partition in (*(one.id for one in layout.representatives), SYSTEM):
-            members = self._node.table.members_of(partition)
+            members = self._node.registers.members_of(partition)
             if members.electorate.read.is_lost(members.unable()):
                 return core.describe_lost_quorum(partition)
             drives = core.layout_drives.drives_of(partition)

@@ -67,8 +67,8 @@ async def agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
 
     Raises ConfigError if the layout is missing or names another codec.
     """
-    table = core.table
-    if await table.read_document(agreement.LAYOUT_DOCUMENT) is None:
+    registers = core.registers
+    if await registers.read_document(agreement.LAYOUT_DOCUMENT) is None:
         if not plan.forming:
             raise ConfigError(
                 "these drives were in use, but have no layout: were they rolled back? Restore them."
@@ -78,9 +78,9 @@ async def agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
             raise UnavailableError(
                 f"the cluster is still being formed: node {first} has to finish its first start"
             )
-        if await table.create_document(agreement.LAYOUT_DOCUMENT, core.agreement.encoded):
+        if await registers.create_document(agreement.LAYOUT_DOCUMENT, core.agreement.encoded):
             return
-    agreed = await core.agreement.refresh(table)
+    agreed = await core.agreement.refresh(registers)
     if agreed.codec != CODEC:
         raise ConfigError(
             f"the cluster uses the erasure codec {agreed.codec}, but this program uses {CODEC}"

@@ -75,7 +75,7 @@ class SecretRotation:
             core, self._state.path, member, partial(_fetch_authorities, core)
         )
         self._on_change = on_change
-        self._document = rotation_document(core.table)
+        self._document = rotation_document(core.registers)
         self.record = RotationRecord()  # as last read
         self.has_read = False  # whether `record` is from the register
         self.rollback = (
@@ -245,7 +245,7 @@ class SecretRotation:
             await rewrap_records(core.directory)
             await self._master_key.remove_escrow()
         # A node that joins after this read of the layout reads this step or a later one before it serves.
-        others = set((await core.agreement.refresh(core.table)).members) - {core.me}
+        others = set((await core.agreement.refresh(core.registers)).members) - {core.me}
 
         def advance(now: RotationRecord) -> RotationRecord:
             is_due = now.rotation is not None and now.rotation.may_advance(others)

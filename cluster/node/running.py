@@ -74,7 +74,7 @@ class Node:
         self.core = core
         self.keyring = keyring
         self.member = member  # None if the node has no peer port
-        self.table, self.store = core.table, core.store
+        self.registers, self.store = core.registers, core.store
         self.recent_writes = RecentWrites(core)
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
@@ -171,7 +171,7 @@ class Node:
                 what, error = "the operator: this node was removed", ConfigError(REMOVED)
             case CorruptRowError() | LostDocumentError():
                 what = "drives: too few have intact records of the layout and the keys"
-                if len(self.core.table.members_of(SYSTEM).readers) == 1:
+                if len(self.core.registers.members_of(SYSTEM).readers) == 1:
                     what, error = "the operator: the index is damaged", ConfigError(_SALVAGE)
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"

@@ -10,7 +10,7 @@ from cluster.engine.local.settings import DriveSettings
 from cluster.feed.model import FeedSettings
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.healing.settings import HealingSettings
-from cluster.metadata.commit import TableSettings
+from cluster.metadata.commit import RegisterSettings
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.node.coordinator import CoreSettings
 from cluster.objects.settings import AckPolicy, ObjectSettings
@@ -35,7 +35,7 @@ def core_settings(
     return CoreSettings(
         is_restart=is_restart,
         write_locks=write_locks,
-        table=TableSettings(slow_seconds=slow_seconds),
+        registers=RegisterSettings(slow_seconds=slow_seconds),
         objects=ObjectSettings(
             ack=ack,
             stage_seconds=slow_seconds,

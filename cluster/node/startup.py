@@ -129,7 +129,8 @@ async def open_node(
             slots.find_open_directories, slots.count_directories, lambda: core.layout.k, runtime.rng
         )
         keyring = ClusterKeys(
-            state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
+            state, given, core.registers, core.vault, core.credentials, core.directory, runtime,
+            shares,
             state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,
             ask_peers=partial(fetch_master_keys, core), key_server=options.key_server,
         )  # fmt: skip

@@ -178,7 +178,7 @@ class StopGate:
         stopping = drives_on(layout, nodes).union(drives) - absent
         gone = stopping | absent
         sets = dict.fromkeys(map(set_of, partitions_with(layout, stopping)))
-        copiers = [Copier(context.table, one, self._settings) for one in sets]
+        copiers = [Copier(context.registers, one, self._settings) for one in sets]
         for copier in copiers:
             lagging = await find_lagging_drive(copier, gone, ignored)
             if lagging is not None:

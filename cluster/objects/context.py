@@ -13,7 +13,7 @@ from cluster.drives.drive import Drive
 from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
 from cluster.layout.version_1_0 import home_set
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.full_drives import FullDrives
@@ -32,7 +32,7 @@ from cluster.register.partitions import partition_of
 class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     """The registers, drives, caches, buffers and settings of one object store."""
 
-    table: Table
+    registers: RegisterClient
     drives_of: Callable[[PartitionId], Sequence[Drive]]  # by position
     layout: Callable[[], Layout]
     clock: HybridClock

@@ -41,7 +41,9 @@ async def list_objects(
     span = Span(
         start=low, stop=stop, bucket_epoch=bucket.epoch, delimiter=delimiter, prefix_len=len(first)
     )
-    found, cursor = await Scanner(context.table, deadline).scan(bucket.placement_sets, span, limit)
+    found, cursor = await Scanner(context.registers, deadline).scan(
+        bucket.placement_sets, span, limit
+    )
     entries = tuple(
         Entry(
             key=object_key(item.row), versions=decode_outline(item.encoded) if item.encoded else ()
@@ -74,7 +76,7 @@ async def list_versions(
     position = start if start.key >= prefix else VersionPosition(prefix)
     cursor: RowKey | None = object_row(bucket.bucket_id, position.key)
     entries: list[VersionEntry] = []
-    scanner = Scanner(context.table, deadline)
+    scanner = Scanner(context.registers, deadline)
 
     def make_page(resume: VersionPosition | None) -> VersionListing:
         keys = map(object_key, sorted(scanner.skipped))
@@ -122,8 +124,8 @@ async def list_key_versions(
 ) -> Sequence[Version]:
     """See ObjectStore.versions_of."""
     ref = context.key_ref(bucket, key)
-    state = (await context.table.read(ref)).state
-    return (await read_versions(context.table, ref, state, behind, count))[1][:count]
+    state = (await context.registers.read(ref)).state
+    return (await read_versions(context.registers, ref, state, behind, count))[1][:count]
 
 
 async def _entries(
@@ -138,7 +140,7 @@ async def _entries(
     current, versions = state.versions[0].version_ballot, versions_after(state.versions, behind)
     if state.spilled is not None:
         ref = context.key_ref(bucket, key)
-        current, versions = await read_versions(context.table, ref, state, behind, count)
+        current, versions = await read_versions(context.registers, ref, state, behind, count)
     return (
         VersionEntry(key=key, version=v, is_latest=v.version_ballot == current) for v in versions
     )

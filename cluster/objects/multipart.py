@@ -9,16 +9,16 @@ import trio
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import RowKey, UploadId
+from cluster.metadata.register_client import RegisterRef
 from cluster.metadata.scan import ScannedRow, Scanner, Span
-from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import (
+    BodySummary,
     Bucket,
     PartChoice,
     PartInfo,
     PutRequest,
-    Seal,
-    SealParts,
+    SummarizeParts,
     UploadInfo,
 )
 from cluster.objects.spill.registers import find_register, start_move
@@ -58,20 +58,20 @@ async def create_upload(
     context: StoreContext, bucket: Bucket, key: bytes, attributes: bytes
 ) -> UploadId:
     """Opens an upload. Raises QuotaExceededError, StorageFullError, TooManyUploadsError."""
-    runtime, table = context.runtime, context.table
+    runtime, registers = context.runtime, context.registers
     ref = context.key_ref(bucket, key)
-    table.members_for(ref).require_free_space()
+    registers.members_for(ref).require_free_space()
     upload_id = UploadId(runtime.rng.randbytes(16))
     upload = Upload(upload_id, BALLOT_ZERO, attributes, runtime.wall_ms())
     mutation = OpenUpload(upload=upload)
-    write = partial(table.commit, ref, mutation, expect=(BelowUploadLimit(),))
+    write = partial(registers.commit, ref, mutation, expect=(BelowUploadLimit(),))
     await context.quotas.commit(bucket, key, mutation, write)
     return upload_id
 
 
 async def get_upload(context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId) -> Upload:
     """Finds an open upload. Raises NotFoundError("upload")."""
-    reading = await context.table.read(context.key_ref(bucket, key))
+    reading = await context.registers.read(context.key_ref(bucket, key))
     found = find_upload(reading.state, upload)
     if found is None:
         raise NotFoundError("upload")
@@ -118,7 +118,7 @@ async def complete_upload(
     key: bytes,
     upload: UploadId,
     choices: Sequence[PartChoice],
-    seal: SealParts,
+    summarize: SummarizeParts,
     expect: tuple[Precondition, ...],
     cause: Cause,
 ) -> Version:
@@ -128,7 +128,7 @@ async def complete_upload(
     repeated call therefore changes nothing and returns the original ETag and version ballot.
     """
     ref = context.key_ref(bucket, key)
-    state = (await context.table.read(ref)).state
+    state = (await context.registers.read(ref)).state
     opened = find_upload(state, upload)
     if opened is None:
         return await _find_completed(context, ref, state, upload)
@@ -137,20 +137,20 @@ async def complete_upload(
     try:
         parts = tuple(present[choice.number, choice.etag] for choice in choices)
     except KeyError as error:
-        again = (await context.table.read(ref)).state
+        again = (await context.registers.read(ref)).state
         if find_upload(again, upload) is None:
             return await _find_completed(context, ref, again, upload)
         raise NotFoundError("part", str(error.args[0][0])) from None
-    work = partial(seal, opened, parts)
-    sealed = work() if len(parts) <= _BATCH_PARTS else await context.runtime.offload(work)
-    version, bodies = _make_version(context, upload, parts, sealed)
-    insertion = insertion_of(sealed.imported)
+    work = partial(summarize, opened, parts)
+    summary = work() if len(parts) <= _BATCH_PARTS else await context.runtime.offload(work)
+    version, bodies = _make_version(context, upload, parts, summary)
+    insertion = insertion_of(summary.imported)
     named = insertion is not None or bucket.names_versions
     limit = (BelowVersionLimit(),) if named else ()
     mutation = CompleteUpload(upload_id=upload, version=version, named=named, insertion=insertion)
     write = partial(
         commit_version,
-        context.table,
+        context.registers,
         ref,
         mutation,
         expect=(UploadOpen(upload_id=upload), *expect, *limit),
@@ -164,7 +164,7 @@ async def complete_upload(
     except NotFoundError as error:
         if error.kind != "upload":
             raise
-        state = (await context.table.read(ref)).state
+        state = (await context.registers.read(ref)).state
         return await _find_completed(context, ref, state, upload)
     start_move(context, ref, done)
     if not done.wrote:  # the key has the imported version already
@@ -174,22 +174,22 @@ async def complete_upload(
 
 
 def _make_version(
-    context: StoreContext, upload_id: UploadId, parts: tuple[Part, ...], seal: Seal
+    context: StoreContext, upload_id: UploadId, parts: tuple[Part, ...], summary: BodySummary
 ) -> tuple[Version, dict[BodyId, bytes]]:
     body, bodies = make_part_list(parts) if len(parts) > PARTS_IN_RECORD else (None, {})
     version = Version(
         version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0,
-        size=sum(part.size for part in parts), etag=seal.etag,
-        attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(), body=body,
+        size=sum(part.size for part in parts), etag=summary.etag,
+        attributes=summary.attributes, mtime_ms=context.runtime.wall_ms(), body=body,
         parts=() if body is not None else parts, upload_id=upload_id,
     )  # fmt: skip
-    return imported_as(version, seal.imported), bodies
+    return imported_as(version, summary.imported), bodies
 
 
 async def abort_upload(context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId) -> None:
     """Closes an upload, whose parts then become garbage. Raises NotFoundError("upload")."""
     ref, mutation = context.key_ref(bucket, key), AbortUpload(upload_id=upload)
-    write = partial(context.table.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),))
+    write = partial(context.registers.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),))
     await context.quotas.commit(bucket, key, mutation, write)
 
 
@@ -204,7 +204,7 @@ async def list_uploads(
     deadline: float,
 ) -> tuple[Sequence[UploadInfo], bool]:
     """Returns open uploads by key and creation time, and whether more follow."""
-    found, cursor = await Scanner(context.table, deadline).scan_uploads(
+    found, cursor = await Scanner(context.registers, deadline).scan_uploads(
         bucket.placement_sets, bucket.bucket_id, bucket.epoch, max(start, prefix), limit, skips_corrupt=skips_corrupt
     )  # fmt: skip
     infos: list[UploadInfo] = []
@@ -230,7 +230,7 @@ async def _scan_parts(
         bucket_epoch=bucket.epoch,
         owner=home.row,
     )
-    return await Scanner(context.table).scan([home.set_id], span, limit)
+    return await Scanner(context.registers).scan([home.set_id], span, limit)
 
 
 async def _stored_parts(
@@ -259,7 +259,7 @@ async def _find_completed(
     done = next((done for done in state.done if done.upload_id == upload_id), None)
     if done is None:
         raise NotFoundError("upload")
-    _, holder = await find_register(context.table, ref, state, done.version_id)
+    _, holder = await find_register(context.registers, ref, state, done.version_id)
     for version in holder.versions:
         if version.upload_id == upload_id:
             return version

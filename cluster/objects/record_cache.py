@@ -14,7 +14,7 @@ import msgspec
 import trio
 
 from cluster.base.ids import RowKey
-from cluster.metadata.table import Reading, RegisterRef
+from cluster.metadata.register_client import Reading, RegisterRef
 from cluster.objects.write_counts import WriteCounters
 
 _HOT = 3  # consecutive reads without a write that make a key hot
@@ -23,12 +23,12 @@ _VERSION_BYTES = 1000  # for a version without its inline data, roughly
 
 
 class ReadRegister(Protocol):
-    """A quorum read of a register, such as Table.read."""
+    """A quorum read of a register, such as RegisterClient.read."""
 
     async def __call__(
         self, ref: RegisterRef, *, bodies: bool = False, shards: bool = False
     ) -> Reading:
-        """Reads the register. See Table.read."""
+        """Reads the register. See RegisterClient.read."""
         ...
 
 
@@ -48,7 +48,7 @@ class _SharedRead:
 
 
 class RecordCache:
-    """An LRU cache of records, limited to `budget` bytes. All reads raise the errors of Table.read."""
+    """An LRU cache of records, limited to `budget` bytes. All reads raise the errors of RegisterClient.read."""
 
     def __init__(
         self,

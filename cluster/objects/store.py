@@ -17,7 +17,7 @@ from cluster.base.supervision import Background, run_for_each
 from cluster.drives.drive import Drive
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.usage import read_usage
 from cluster.objects import multipart
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE, Buckets
@@ -35,7 +35,7 @@ from cluster.objects.model import (
     PartInfo,
     PutRequest,
     Quota,
-    SealParts,
+    SummarizeParts,
     UploadInfo,
     Versioning,
     VersionListing,
@@ -69,7 +69,7 @@ class ObjectStore:
     """The implementation of `Objects`, which documents the operations. `nursery` must outlive all requests."""
 
     def __init__(
-        self, *, table: Table, drives_of: Callable[[PartitionId], Sequence[Drive]],
+        self, *, registers: RegisterClient, drives_of: Callable[[PartitionId], Sequence[Drive]],
         layout: Callable[[], Layout], clock: HybridClock, runtime: Runtime, node_id: NodeId,
         nursery: Background, settings: ObjectSettings | None = None,
         writes: WriteCounts | None = None,
@@ -79,22 +79,22 @@ class ObjectStore:
         def counters_of(ref: RegisterRef) -> WriteCounters | None:
             return None if writes is None else writes.read(layout(), ref.set_id, ref.row)
 
-        records = RecordCache(table.read, settings.record_cache_bytes, counters_of)
-        self._buckets = Buckets(table, runtime, layout, records)
+        records = RecordCache(registers.read, settings.record_cache_bytes, counters_of)
+        self._buckets = Buckets(registers, runtime, layout, records)
         self.context = StoreContext(
-            table=table, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
+            registers=registers, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
             node_id=node_id, nursery=nursery, settings=settings, buckets=self._buckets,
             buffers=BufferPool(settings.buffer_budget),
             slow_uploads=BufferPool(settings.buffer_budget),
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
             full_drives=FullDrives(),
             records=records,
-            quotas=Quotas(table), stop_notices=StopNotices(),
+            quotas=Quotas(registers), stop_notices=StopNotices(),
         )  # fmt: skip
 
     def check_put(self, partition: PartitionId) -> None:
         """Raises StorageFullError or UnavailableError if a PUT to this partition would fail now."""
-        members_of = self.context.table.members_of
+        members_of = self.context.registers.members_of
         for members in (members_of(SYSTEM), members_of(partition)):  # the system set has the bucket
             if members.electorate.cannot_accept(members.unable()):
                 raise UnavailableError("too few drives are available for a write quorum")
@@ -165,7 +165,7 @@ class ObjectStore:
     async def usage(self, buckets: Sequence[Bucket]) -> Sequence[Counts]:
         """Returns what each of these distinct buckets holds, without a scan. Raises QuorumError."""
         placements = {bucket.bucket_id: bucket.placement_sets for bucket in buckets}
-        return await read_usage(self.context.table, placements)
+        return await read_usage(self.context.registers, placements)
 
     async def delete_bucket(self, bucket: Bucket) -> None:
         """See Objects."""
@@ -402,14 +402,14 @@ class ObjectStore:
         key: bytes,
         upload: UploadId,
         choices: Sequence[PartChoice],
-        seal: SealParts,
+        summarize: SummarizeParts,
         expect: tuple[Precondition, ...] = (),
         *,
         cause: Cause = NO_CAUSE,
     ) -> Version:
         """See Objects."""
         return await self._run(
-            multipart.complete_upload, bucket, key, upload, choices, seal, expect, cause
+            multipart.complete_upload, bucket, key, upload, choices, summarize, expect, cause
         )
 
     async def abort_upload(self, bucket: Bucket, key: bytes, upload: UploadId) -> None:

@@ -10,7 +10,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DataId, RowKey
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.document import Document
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.register.keys import owner_row
 from cluster.register.records import Tiered
@@ -88,16 +88,16 @@ class TierHealth(msgspec.Struct, frozen=True, array_like=True):
 _decoder = msgspec.msgpack.Decoder(dict[str, TierHealth])
 
 
-def health_of_tiers(table: Table) -> Document[dict[str, TierHealth]]:
+def health_of_tiers(registers: RegisterClient) -> Document[dict[str, TierHealth]]:
     """Returns the document, which must not be written below feature level 2."""
-    return Document(table, b"tier-health", _decoder, {})
+    return Document(registers, b"tier-health", _decoder, {})
 
 
 async def change_health(
-    table: Table, tier: str, change: Callable[[TierHealth], TierHealth]
+    registers: RegisterClient, tier: str, change: Callable[[TierHealth], TierHealth]
 ) -> None:
     """Changes the entry of one tier. See Document.update."""
-    await health_of_tiers(table).update(
+    await health_of_tiers(registers).update(
         lambda old: old | {tier: change(old.get(tier, TierHealth()))}
     )
 
@@ -121,4 +121,4 @@ async def report_loss(
     if context.layout().feature_level >= SECOND_LEVEL:
         loss = describe_loss(holder, version_id, tiered, reason)
         with suppress(ClusterError):
-            await change_health(context.table, tiered.tier, lambda old: old.with_losses([loss]))
+            await change_health(context.registers, tiered.tier, lambda old: old.with_losses([loss]))

@@ -25,7 +25,7 @@ from cluster.layout.encoding import decode_layout, encode_layout
 from cluster.layout.forks import inherit_layout
 from cluster.layout.levels import FeatureLevelError
 from cluster.layout.validation import LayoutError
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.mutations import HeadIs
 from cluster.register.records import Version
 from cluster.topology.changes.history import add_to_history
@@ -139,12 +139,14 @@ class LayoutAgreement:
         """Waits until another layout comes into force."""
         await self._changed.wait()
 
-    async def refresh(self, table: Table) -> Layout:
-        """Reads the layout register and adopts its value. Raises the errors of Table.read_document."""
-        await self._read(table)
+    async def refresh(self, registers: RegisterClient) -> Layout:
+        """Reads the layout register and adopts its value. Raises the errors of RegisterClient.read_document."""
+        await self._read(registers)
         return self.current
 
-    async def propose(self, table: Table, change: Callable[[Layout], Layout]) -> Layout:
+    async def propose(
+        self, registers: RegisterClient, change: Callable[[Layout], Layout]
+    ) -> Layout:
         """Applies `change` to the current layout, and returns the result once it is chosen and adopted here.
 
         If another change is chosen first, `change` is applied again to its result. A change that removes a member also
@@ -152,33 +154,37 @@ class LayoutAgreement:
 
         Raises:
             LayoutRacedError: Other changes were chosen first in every attempt.
-            ClusterError: As raised by `change` or Table.write_document.
+            ClusterError: As raised by `change` or RegisterClient.write_document.
         """
         for _ in range(_TRIES):
-            version = await self._read(table)
+            version = await self._read(registers)
             base = self.current
-            changed = add_to_history(base, change(base), table.wall_ms())
+            changed = add_to_history(base, change(base), registers.wall_ms())
             if set(base.members) - set(changed.members):
-                changed = replace(changed, token_salt=table.rng.randbytes(16))
+                changed = replace(changed, token_salt=registers.rng.randbytes(16))
             assert changed.epoch == base.epoch + 1
             assert changed.cluster == base.cluster
-            if await self._write(table, changed, version):
+            if await self._write(registers, changed, version):
                 return changed
         raise LayoutRacedError(
             f"the layout was changed concurrently, to epoch {self.current.epoch}: check it, and try again"
         )
 
-    async def _write(self, table: Table, changed: Layout, version: Version | None) -> bool:
+    async def _write(
+        self, registers: RegisterClient, changed: Layout, version: Version | None
+    ) -> bool:
         """Writes a layout over `version` of the register and adopts it. Returns False if another one was chosen."""
         data = encode_layout(changed)
         expect = (HeadIs(version_ballot=version.version_ballot if version is not None else None),)
         try:
-            await table.write_document(LAYOUT_DOCUMENT, data, expect=expect)
+            await registers.write_document(LAYOUT_DOCUMENT, data, expect=expect)
         except PreconditionError:
             return False
         except OutcomeUnknownError:
             with suppress(UnavailableError):  # then the outcome stays unknown
-                await self._read(table)  # a read settles the outcome, by confirming what it returns
+                await self._read(
+                    registers
+                )  # a read settles the outcome, by confirming what it returns
             chosen = [one for one in self.current.history if one.epoch == changed.epoch]
             if not chosen:
                 raise
@@ -187,9 +193,9 @@ class LayoutAgreement:
         await self.adopt(data)
         return True
 
-    async def _read(self, table: Table) -> Version | None:
+    async def _read(self, registers: RegisterClient) -> Version | None:
         epoch = self.current.epoch  # a peer may bring a newer one during the read
-        found = await table.read_document(LAYOUT_DOCUMENT)
+        found = await registers.read_document(LAYOUT_DOCUMENT)
         if found is None:
             return None
         data = found[0]
@@ -202,8 +208,8 @@ class LayoutAgreement:
             # A forced layout takes effect before it is in the register. The first node that is able to stores it there.
             with suppress(PreconditionError):
                 expect = (HeadIs(version_ballot=found[1].version_ballot),)
-                await table.write_document(LAYOUT_DOCUMENT, self.encoded, expect=expect)
-            return await self._read(table)
+                await registers.write_document(LAYOUT_DOCUMENT, self.encoded, expect=expect)
+            return await self._read(registers)
         if stored < epoch:
             # The register must hold at least the layout under whose epoch it was read.
             raise LayoutConflictError(

@@ -26,7 +26,7 @@ async def examine_disks(node: Node) -> list[CheckResult]:
     core, drives = node.core, [one for one in node.drives if isinstance(one, LocalDrive)]
     with trio.move_on_after(_SECONDS), suppress(OSError):  # the check "health" reports such a disk
         inventory = await take_inventory(
-            core.table, core.layout_drives, [DriveRef(one.drive_id, core.me) for one in drives]
+            core.registers, core.layout_drives, [DriveRef(one.drive_id, core.me) for one in drives]
         )
         work = partial(_examine, drives, inventory, node.slots.settings.index_directories)
         return await trio.to_thread.run_sync(work, abandon_on_cancel=True)

@@ -80,7 +80,7 @@ class IamCall:
 
     async def read(self, kind: type[_E], name: str) -> _E | None:
         """Returns a record, or None if it is missing or belongs to another account."""
-        found = await read_record(self.directory.editor.table, register_of(kind, name), kind)
+        found = await read_record(self.directory.editor.registers, register_of(kind, name), kind)
         return found[0] if found is not None and self.is_own(found[0]) else None
 
     def is_own(self, record: IamEntity) -> bool:
@@ -105,7 +105,7 @@ class IamCall:
     async def names(self, kind: type[_E]) -> list[str]:
         """Lists the names of all records of a kind, in any account."""
         prefix = register_of(kind, "")
-        found = await list_names(self.directory.editor.table, prefix)
+        found = await list_names(self.directory.editor.registers, prefix)
         return [name.removeprefix(prefix).decode() for name in found]
 
     def has_path(self, record: IamEntity) -> bool:

@@ -17,8 +17,8 @@ async def keys_of_user(call: IamCall, user: User) -> list[AccessKey]:
 
 
 async def _find_key(call: IamCall, user: User, key_id: str) -> AccessKey:
-    table = call.directory.editor.table
-    found = await read_record(table, key_name(key_id), AccessKey) if is_key_id(key_id) else None
+    registers = call.directory.editor.registers
+    found = await read_record(registers, key_name(key_id), AccessKey) if is_key_id(key_id) else None
     if found is None or found[0].user_id != user.user_id:
         raise no_such_entity(f"access key of user {user.name}: {key_id:.128}")
     return found[0]

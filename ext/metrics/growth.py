@@ -123,7 +123,7 @@ async def get_growth(context: AdminContext, request: GetGrowth) -> list[GrowthPo
 
 def _document(node: Node, bucket_id: bytes = b"") -> Document[SizeHistory]:
     name = b"%b/%b" % (_DOCUMENT, bucket_id.hex().encode()) if bucket_id else _DOCUMENT
-    return Document(node.table, name, _decoder, SizeHistory(), _HEADER)
+    return Document(node.registers, name, _decoder, SizeHistory(), _HEADER)
 
 
 async def _measure_store(node: Node, usage: BucketCounts) -> DailySize:

@@ -185,7 +185,7 @@ async def _describe_queues(
     if not entries:
         return []
     pending, dead = await core.feed.backlog(PENDING), await core.feed.backlog(DEAD)
-    overflows = await overflow_counts(core.table).read()
+    overflows = await overflow_counts(core.registers).read()
     return [
         replace(
             _describe(one),

@@ -47,6 +47,6 @@ def count_dropped(counts: Mapping[str, Overflow], target: str) -> int:
 async def forget_dropped(core: Core, target: str) -> None:
     """Removes the counts of a target, which a later one with its name must not inherit. Raises UnavailableError."""
     queues = {PENDING + target, DEAD + target}
-    await overflow_counts(core.table).update(
+    await overflow_counts(core.registers).update(
         lambda old: {name: one for name, one in old.items() if name not in queues}
     )

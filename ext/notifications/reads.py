@@ -127,7 +127,7 @@ def _describe_read(core: Coordinator, bucket: Bucket, key: bytes, event: Answere
         bucket=bucket.name,
         bucket_id=bucket.bucket_id,
         key=key,
-        sequencer=core.table.clock.tick().pack(),
+        sequencer=core.registers.clock.tick().pack(),
         time_ms=core.runtime.wall_ms(),
         kind=ChangeKind.READ,
         cause=CAUSE_OF_READ[event.operation],

@@ -29,10 +29,10 @@ _MAX_PREFIX = 512
 
 async def list_tiers(core: Core) -> list[api.TierInfo]:
     """See ListTiers. Raises UnavailableError."""
-    found, health = [], await health_of_tiers(core.table).read()
+    found, health = [], await health_of_tiers(core.registers).read()
     for name, entry in (await core.registries.of(TIERS).read()).items():
         tasks, _ = await read_tasks(
-            core.table, name, TaskQueue.CLEANUP, limit=api.MOST_TASKS_COUNTED
+            core.registers, name, TaskQueue.CLEANUP, limit=api.MOST_TASKS_COUNTED
         )
         tier = entry.settings
         scrub = describe_tier_scrub(core, name, health.get(name, TierHealth()))
@@ -104,14 +104,14 @@ async def remove_tier(core: Coordinator, name: str, *, force: bool) -> None:
             await tiers.update(name, reopen)
         raise
     await tiers.update(name, drop)
-    await health_of_tiers(core.table).update(
+    await health_of_tiers(core.registers).update(
         lambda old: {tier: one for tier, one in old.items() if tier != name}
     )
     await _release_remotes(core, name)
     for queue in TaskQueue:
-        while tasks := (await read_tasks(core.table, name, queue, limit=256))[0]:
+        while tasks := (await read_tasks(core.registers, name, queue, limit=256))[0]:
             for queued in tasks:
-                await remove_task(core.table, queued.ref)
+                await remove_task(core.registers, queued.ref)
 
 
 async def _require_no_rules(core: Coordinator, name: str) -> None:
@@ -137,14 +137,18 @@ async def _require_no_tasks(core: Coordinator, name: str, *, force: bool) -> Non
     """Raises NotEmptyError if there is a task. With `force`, only if it guards an upload that may still succeed."""
     start = None
     while True:
-        tasks, start = await read_tasks(core.table, name, TaskQueue.CLEANUP, limit=256, start=start)
+        tasks, start = await read_tasks(
+            core.registers, name, TaskQueue.CLEANUP, limit=256, start=start
+        )
         if tasks and not force:
             raise NotEmptyError(
                 f"tier {name} has copies that have yet to be deleted: wait until `storectl tier list` shows no "
                 "pending cleanups, or leave them on the remote with --force"
             )
         for queued in tasks:
-            if queued.task.kind is TaskKind.UPLOAD and not await settle(core.table, queued.task):
+            if queued.task.kind is TaskKind.UPLOAD and not await settle(
+                core.registers, queued.task
+            ):
                 raise NotEmptyError(
                     f"an upload to tier {name} may still be running: try again after its time limit"
                 )

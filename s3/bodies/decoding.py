@@ -1,6 +1,6 @@
 """Reads a request body for the object store, removing the aws-chunked framing and computing the checksums.
 
-`SignedBody.seal` runs after the last byte and before the commit, and rejects a body that differs from what the client
+`SignedBody.verify` runs after the last byte and before the commit, and rejects a body that differs from what the client
 announced.
 """
 
@@ -33,7 +33,7 @@ _SCRATCH_BYTES = 64 * 1024
 _MIN_READ_BYTES = 8 * 1024  # the smallest read from an aws-chunked body
 
 
-class Sealed(msgspec.Struct, frozen=True):
+class VerifiedBody(msgspec.Struct, frozen=True):
     """The size and checksums of a body that has been verified."""
 
     size: int
@@ -161,7 +161,7 @@ class SignedBody:
         self._decoded = self._decoded[count:]
         return count
 
-    def seal(self, size: int) -> Sealed:
+    def verify(self, size: int) -> VerifiedBody:
         """Verifies the body after its last byte. If this raises S3Error, the body must not be committed."""
         if self._decoder is None and self.size_hint is not None and size != self.size_hint:
             raise S3Error("IncompleteBody")
@@ -187,7 +187,7 @@ class SignedBody:
                 ExpectedDigest=self._content_md5.hex(), CalculatedDigest=encode_value(md5),
             )  # fmt: skip
         if self._wanted is None or self._checksum is None:
-            return Sealed(size, md5, None)
+            return VerifiedBody(size, md5, None)
         algorithm, computed = self._wanted.algorithm, self._checksum.digest()
         expected = self._wanted.value
         if expected is None and not self._is_unannounced:
@@ -202,7 +202,7 @@ class SignedBody:
                 "BadDigest",
                 f"The {algorithm.name} you specified did not match the calculated checksum.",
             )
-        return Sealed(size, md5, (algorithm, computed))
+        return VerifiedBody(size, md5, (algorithm, computed))
 
     async def read_all(self, limit: int) -> bytes:
         """Reads and verifies a small body, such as XML. Raises S3Error if it is invalid or exceeds `limit` bytes."""
@@ -216,7 +216,7 @@ class SignedBody:
                 raise S3Error("MaxMessageLengthExceeded", MaxMessageLengthBytes=limit)
         for digest in self.digests:
             digest.update(data)
-        self.seal(len(data))
+        self.verify(len(data))
         return bytes(data)
 
     @property

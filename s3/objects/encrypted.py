@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, DisabledError, NotFoundError
 from cluster.objects.model import (
+    BodySummary,
     Bucket,
     Digest,
     Object,
     PartOutline,
     PutRequest,
     Reader,
-    Seal,
     Source,
     Version,
 )
@@ -49,8 +49,8 @@ from s3.request import Context
 
 _BATCH_BYTES = 4 * SEGMENT  # bytes that a thread hashes and encrypts in one step
 
-# Adapts the Seal of the plaintext, given its size in bytes, to the encrypted object.
-Finish = Callable[[Seal, int], Seal]
+# Adapts the BodySummary of the plaintext, given its size in bytes, to the encrypted object.
+Finish = Callable[[BodySummary, int], BodySummary]
 
 
 async def with_key(
@@ -180,12 +180,12 @@ async def store_object(
         return await context.objects.put(bucket, key, put)
     codec = await codec_to_write(context, bucket, how, imported_etag)
 
-    def finish(seal: Seal, size: int) -> Seal:
-        meta = decode(seal.attributes)
+    def finish(summary: BodySummary, size: int) -> BodySummary:
+        meta = decode(summary.attributes)
         checksum = DigestCipher([secret]).encrypt(meta.checksum_value)
         meta = replace(meta, encryption=replace(how, size=size), checksum_value=checksum)
-        etag = codec.for_store(key, imported_etag or _etag(how, secret, seal.etag))
-        return replace(seal, etag=etag, attributes=encode(meta))
+        etag = codec.for_store(key, imported_etag or _etag(how, secret, summary.etag))
+        return replace(summary, etag=etag, attributes=encode(meta))
 
     version = await context.objects.put(bucket, key, _encrypted(context, put, secret, finish))
     return codec.shown(key, version)
@@ -206,12 +206,12 @@ async def encrypted_part(
     upload_key = await _key_of(context, encryption, sent)
     key, cipher = part_key(upload_key, salt), DigestCipher([upload_key])
 
-    def finish(seal: Seal, size: int) -> Seal:
-        part = decode_part(seal.attributes)
+    def finish(summary: BodySummary, size: int) -> BodySummary:
+        part = decode_part(summary.attributes)
         value, default = (cipher.encrypt(text, salt) for text in (part.value, part.default_value))
         part = replace(part, value=value, default_value=default, salt=salt, size=size)
-        etag = _etag(encryption, key, seal.etag)
-        return Seal(
+        etag = _etag(encryption, key, summary.etag)
+        return BodySummary(
             etag=stored_part_etag(encryption, cipher, number, etag), attributes=encode(part)
         )
 
@@ -226,12 +226,12 @@ def _etag(encryption: Encryption, key: bytes, md5: str) -> str:
 def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) -> PutRequest:
     source = _EncryptingSource(context, put.source, put.digests, key)
 
-    def seal(_stored: int) -> Seal:
-        sealed = put.seal(source.size)
+    def summarize(_stored: int) -> BodySummary:
+        summary = put.summarize(source.size)
         assert put.source.size_hint in {None, source.size}, "the whole plaintext was encrypted"
-        return finish(sealed, source.size)
+        return finish(summary, source.size)
 
-    return replace(put, source=source, digests=(), seal=seal, is_shareable=False)
+    return replace(put, source=source, digests=(), summarize=summarize, is_shareable=False)
 
 
 @attrs.define

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import UploadId
-from cluster.objects.model import Bucket, Part, PartChoice, Precondition, Seal, Upload
+from cluster.objects.model import BodySummary, Bucket, Part, PartChoice, Precondition, Upload
 from s3.authorization.arguments import condition_arguments, condition_needs
 from s3.buckets.ownership import bucket_owner_id, check_acl
 from s3.buckets.settings import settings_of
@@ -138,7 +138,7 @@ async def complete_multipart_upload(
     opened = with_default_retention(context, request, opened, bucket, origin)
     codec = await codec_to_write(context, bucket, encryption, imported_etag)
 
-    def seal(_upload: Upload, parts: Sequence[Part]) -> Seal:
+    def summarize(_upload: Upload, parts: Sequence[Part]) -> BodySummary:
         known = [decrypt_part(part.attributes, cipher) for part in parts]
         sizes = [part_size(part) for part in parts]
         _check_parts(request, listed, known, sizes)
@@ -152,7 +152,7 @@ async def complete_multipart_upload(
             )
         etag = imported_etag or _multipart_etag([part_etag(cipher, part) for part in parts])
         etag = codec.for_store(request.key, etag)
-        return Seal(etag=etag, attributes=encode(meta), imported=imported)
+        return BodySummary(etag=etag, attributes=encode(meta), imported=imported)
 
     def choose() -> list[PartChoice]:
         return [
@@ -173,7 +173,7 @@ async def complete_multipart_upload(
             request.key,
             upload,
             choices,
-            seal,
+            summarize,
             expect,
             cause=caused_by_write(CauseName.MULTIPART, request, origin),
         )

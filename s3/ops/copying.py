@@ -12,7 +12,15 @@ from msgspec.structs import replace
 
 from cluster.base.errors import DeleteMarkerError, NotFoundError, NotShareableError
 from cluster.base.path_sizes import MEDIUM_WORK
-from cluster.objects.model import Bucket, Object, Precondition, PutRequest, Seal, Source, Version
+from cluster.objects.model import (
+    BodySummary,
+    Bucket,
+    Object,
+    Precondition,
+    PutRequest,
+    Source,
+    Version,
+)
 from cluster.objects.read.source import object_source
 from s3.bodies.decoding import MAX_PUT_BYTES
 from s3.buckets.settings import protected_by, settings_of
@@ -228,8 +236,10 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     inherited = ALGORITHMS.get(old.checksum, DEFAULT_ALGORITHM)
     copied = _CopyDigests(named_algorithm(request.headers) or inherited)
 
-    def seal(_size: int) -> Seal:
-        return Seal(etag=copied.etag, attributes=encode(with_checksum(meta, copied.checksum)))
+    def summarize(_size: int) -> BodySummary:
+        return BodySummary(
+            etag=copied.etag, attributes=encode(with_checksum(meta, copied.checksum))
+        )
 
     bucket = await find_bucket(request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
@@ -247,7 +257,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     else:
         async with _reading(context, found, 0, size) as body:
             put = PutRequest(
-                source=body, digests=copied.digests, seal=seal, expect=expect, cause=cause
+                source=body, digests=copied.digests, summarize=summarize, expect=expect, cause=cause
             )
             version = await store_object(context, bucket, request.key, put, key, meta.encryption)
         checksum = checksum_xml(with_checksum(meta, copied.checksum))
@@ -320,9 +330,9 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
     copied, default = _CopyDigests(ALGORITHMS.get(opened.checksum)), default_hasher(opened)
     digests = copied.digests if default is None else [*copied.digests, default]
 
-    def seal(_size: int) -> Seal:
+    def summarize(_size: int) -> BodySummary:
         attributes = encode(part_with_checksums(copied.checksum, default))
-        return Seal(etag=copied.etag, attributes=attributes)
+        return BodySummary(etag=copied.etag, attributes=attributes)
 
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(opened)]
     await request.keep_client_waiting(known)
@@ -339,7 +349,7 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
             part = await context.objects.put_part(bucket, request.key, upload, number, put)
             return result(part.etag, decode_part(part.attributes))
     async with _reading(context, found, start, stop) as body:
-        put = PutRequest(source=body, digests=digests, seal=seal)
+        put = PutRequest(source=body, digests=digests, summarize=summarize)
         put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
         part = await context.objects.put_part(bucket, request.key, upload, number, put)
     return result(part_etag(cipher, part), part_with_checksums(copied.checksum, None))

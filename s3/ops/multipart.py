@@ -11,10 +11,10 @@ import msgspec
 
 from cluster.base.ids import UploadId
 from cluster.objects.model import (
+    BodySummary,
     Bucket,
     Precondition,
     PutRequest,
-    Seal,
     Upload,
     UploadInfo,
     is_page_due,
@@ -183,14 +183,14 @@ async def upload_part(context: Context, request: S3Request, parsed: UploadPart) 
         body.add_checksum(ALGORITHMS[opened.checksum])
     stored, default = PartMeta(), default_hasher(opened)
 
-    def seal(size: int) -> Seal:
+    def summarize(size: int) -> BodySummary:
         nonlocal stored
-        sealed = body.seal(size)
-        stored = part_with_checksums(sealed.checksum, default)
-        return Seal(etag=sealed.md5.hex(), attributes=encode(stored))
+        verified = body.verify(size)
+        stored = part_with_checksums(verified.checksum, default)
+        return BodySummary(etag=verified.md5.hex(), attributes=encode(stored))
 
     digests = body.digests if default is None else [*body.digests, default]
-    put = PutRequest(source=body, digests=digests, seal=seal)
+    put = PutRequest(source=body, digests=digests, summarize=summarize)
     put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
     part = await context.objects.put_part(bucket, request.key, upload, number, put)
     headers = [(b"ETag", quoted(part_etag(cipher, part))), *encryption_headers(opened)]

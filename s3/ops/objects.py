@@ -10,12 +10,12 @@ from cluster.base.cache import MIB, memoize
 from cluster.base.errors import SupersededError
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.objects.model import (
+    BodySummary,
     Bucket,
     Object,
     Precondition,
     PutRequest,
     Reader,
-    Seal,
     Version,
 )
 from s3.authorization.arguments import deletion_needs
@@ -111,11 +111,13 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
     body.ensure_checksum()
     stored = meta
 
-    def seal(size: int) -> Seal:
+    def summarize(size: int) -> BodySummary:
         nonlocal stored
-        sealed = body.seal(size)
-        stored = with_checksum(meta, sealed.checksum)
-        return Seal(etag=etag or sealed.md5.hex(), attributes=encode(stored), imported=imported)
+        verified = body.verify(size)
+        stored = with_checksum(meta, verified.checksum)
+        return BodySummary(
+            etag=etag or verified.md5.hex(), attributes=encode(stored), imported=imported
+        )
 
     bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
@@ -129,7 +131,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
     put = PutRequest(
         source=body,
         digests=body.digests,
-        seal=seal,
+        summarize=summarize,
         expect=expect,
         is_repeatable=is_replayable(request.raw_body),
         cause=caused_by_write(

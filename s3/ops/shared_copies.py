@@ -14,6 +14,7 @@ from cluster.base.errors import ClusterError, NotFoundError, NotShareableError
 from cluster.base.ids import UploadId
 from cluster.base.supervision import run_for_each
 from cluster.objects.model import (
+    BodySummary,
     Bucket,
     Cause,
     Object,
@@ -21,7 +22,6 @@ from cluster.objects.model import (
     PartChoice,
     Precondition,
     PutRequest,
-    Seal,
     Version,
 )
 from cluster.objects.write.dedup import can_share
@@ -44,8 +44,10 @@ class _NoBytes:
         raise NotImplementedError
 
 
-def _same_as(part: Part, seal: Seal, expect: tuple[Precondition, ...] = ()) -> PutRequest:
-    return PutRequest(source=_NoBytes(part.size), seal=lambda _: seal, expect=expect, same_as=part)
+def _same_as(part: Part, summary: BodySummary, expect: tuple[Precondition, ...] = ()) -> PutRequest:
+    return PutRequest(
+        source=_NoBytes(part.size), summarize=lambda _: summary, expect=expect, same_as=part
+    )
 
 
 async def share_object(
@@ -67,16 +69,16 @@ async def share_object(
         return None
     meta = replace(meta, checksum=old.checksum, checksum_type=old.checksum_type)
     attributes = encode(replace(meta, checksum_value=old.checksum_value))
-    seal = Seal(etag=source.version.etag, attributes=attributes)
+    summary = BodySummary(etag=source.version.etag, attributes=attributes)
     with suppress(NotShareableError, NotFoundError):  # another client may abort the upload
         if source.version.upload_id is None:
-            put = replace(_same_as(parts[0], seal, expect), cause=cause)
+            put = replace(_same_as(parts[0], summary, expect), cause=cause)
             return await context.objects.put(bucket, key, put)
         upload = await context.objects.create_upload(bucket, key, encode(meta))
         try:
             choices = await _share_parts(context, bucket, key, upload, parts)
             return await context.objects.complete_upload(
-                bucket, key, upload, choices, lambda *_: seal, expect, cause=cause
+                bucket, key, upload, choices, lambda *_: summary, expect, cause=cause
             )
         except BaseException:
             with suppress(ClusterError), trio.move_on_after(_ABORT_SECONDS, shield=True):
@@ -89,7 +91,7 @@ async def _share_parts(
     context: Context, bucket: Bucket, key: bytes, upload: UploadId, parts: Sequence[Part]
 ) -> list[PartChoice]:
     async def share(part: Part) -> None:
-        request = _same_as(part, Seal(etag=part.etag, attributes=part.attributes))
+        request = _same_as(part, BodySummary(etag=part.etag, attributes=part.attributes))
         await context.objects.put_part(bucket, key, upload, part.number, request)
 
     await run_for_each(parts, share, _PARTS_AT_ONCE)
@@ -115,7 +117,7 @@ async def whole_part_request(
         meta = PartMeta(checksum=upload.checksum, value=known[upload.checksum])
     else:
         return None
-    return _same_as(part, Seal(etag=part.etag, attributes=encode(meta)))
+    return _same_as(part, BodySummary(etag=part.etag, attributes=encode(meta)))
 
 
 async def _shareable_parts(bucket: Bucket, source: Object, target: ObjectMeta) -> Sequence[Part]:

@@ -17,7 +17,7 @@ from random import Random
 import msgspec
 import trio
 
-from cli.serve.machine import Machine, tune_garbage_collector
+from cli.serve.runtime import SystemRuntime, tune_garbage_collector
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.supervision import TaskFailed
 from cluster.erasure.profile import Profile
@@ -87,7 +87,7 @@ def plan(count):
 
 
 async def open_cores(stack, nursery, layout, options):
-    runtime = Machine(_raise_failures)
+    runtime = SystemRuntime(_raise_failures)
     now_ms = runtime.wall_ms()
     network = Cluster(authority=make_authority(CLUSTER, now_ms), runtime=runtime)
     drives = {entry.node: {} for entry in layout.nodes}
@@ -135,7 +135,7 @@ async def measure_membership(core, nursery):
     sizes = len(peer.encode(ping, 1.0)), len(msgspec.msgpack.encode(pong))
     print(f"a ping has {sizes[0]} bytes, and its reply {sizes[1]} without the header")
     await core.agreement.open()
-    nursery.start_soon(core.table.run)
+    nursery.start_soon(core.registers.run)
     nursery.start_soon(core.peers.run, core.agreement.wait_changed)
     for peer in peers:
         await peer.wait_up()
@@ -166,7 +166,7 @@ async def measure_requests(core):
 async def measure_layout_change(core):
     change = partial(set_node_state, node=core.me, state="draining")
     with timed("changing the layout, and storing it on the node's drives"):
-        await core.agreement.propose(core.table, change)
+        await core.agreement.propose(core.registers, change)
     with timed("receiving the same layout from every peer"):
         for _ in core.layout.members:
             await core.agreement.adopt(bytes(bytearray(core.agreement.encoded)))

@@ -5,7 +5,7 @@ import time
 import attrs
 import trio
 
-from cli.serve.machine import tune_malloc
+from cli.serve.runtime import tune_malloc
 from cluster.transport.base import Traffic
 from cluster.transport.greeting import receive_exactly
 from cluster.transport.quic import path

@@ -13,9 +13,9 @@ from cluster.base.errors import ClusterError, NotFoundError
 from cluster.engine.index.rows import CheckKind
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
-from cluster.metadata.commit import TableSettings
-from cluster.metadata.table import RegisterRef
-from cluster.objects.model import PartChoice, Seal
+from cluster.metadata.commit import RegisterSettings
+from cluster.metadata.register_client import RegisterRef
+from cluster.objects.model import BodySummary, PartChoice
 from cluster.objects.read.source import object_source
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
@@ -43,7 +43,7 @@ def make_plan(rng: Random, shape: Shape | None = None) -> Plan:
         sets=1 if shape else 2,
         limits=LIMITS,
         grace_ms=3_000,
-        table=TableSettings(
+        registers=RegisterSettings(
             round_seconds=1.0,
             lock_seconds=1.0,
             op_ttl_ms=LIMITS.op_ttl_ms,
@@ -147,8 +147,8 @@ class AwayWorld(Spread):
         if end < 0.4:
             await store.abort_upload(bucket, key, upload)
             return
-        seal = Seal(etag=f"{value[0]}-{value[1]}", attributes=b"")
-        self._note(await store.complete_upload(bucket, key, upload, choices, lambda _, __: seal))
+        summary = BodySummary(etag=f"{value[0]}-{value[1]}", attributes=b"")
+        self._note(await store.complete_upload(bucket, key, upload, choices, lambda _, __: summary))
 
     # -- faults and cleanup
 
@@ -250,12 +250,12 @@ class AwayWorld(Spread):
 
     async def _parts_of(self, life, home: RegisterRef) -> dict:
         """Returns the bodies of a key's versions and open uploads, each with the key's home set."""
-        table = life.core.table
-        state = (await persist(lambda: table.read(home))).state
+        registers = life.core.registers
+        state = (await persist(lambda: registers.read(home))).state
         parts = [part for version in state.versions for part in version.parts]
         for version in state.versions:
             if version.body is not None and version.body.count:
-                data = await table.read_body(home, version.body)
+                data = await registers.read_body(home, version.body)
                 parts += decode_parts(data)
         still_open = {upload.upload_id for upload in state.uploads}
         rows = {
@@ -266,7 +266,7 @@ class AwayWorld(Spread):
         }
         for row in sorted(rows):
             ref = RegisterRef(row, home.set_id, ANY_EPOCH)
-            part_state = (await persist(partial(table.read, ref))).state
+            part_state = (await persist(partial(registers.read, ref))).state
             parts += [part for version in part_state.versions for part in version.parts]
         return {(part.set_id, part.data_id): (part, home.set_id) for part in parts}
 

@@ -160,7 +160,7 @@ class ChangingWorld(ClusterWorld):
             return None
         with trio.move_on_after(10):
             try:
-                layout = await process.core.agreement.propose(process.core.table, change)
+                layout = await process.core.agreement.propose(process.core.registers, change)
             except ClusterError as error:
                 self.trace.say("refused", what, type(error).__name__)
                 return None

@@ -201,7 +201,7 @@ class CloneWorld(ClusterWorld):
         if any(mark is not None and mark.incarnation > COPIED_INCARNATIONS for mark in marks):
             raise ViolationError("I30: a copy has displaced the original")
         with suppress(ClusterError), trio.move_on_after(1):
-            await clone.core.table.write_document(b"rehearsal", b"written through a copy")
+            await clone.core.registers.write_document(b"rehearsal", b"written through a copy")
             raise ViolationError("I30: a copy has written to the store")
 
 

@@ -55,7 +55,7 @@ class GatewayLife:
             self.is_serving.set()
             await self.died.wait()
             nursery.cancel_scope.cancel()
-        await self.core.table.run()  # so that the pending requests of this process time out
+        await self.core.registers.run()  # so that the pending requests of this process time out
 
     def die(self) -> None:
         self.died.set()

@@ -23,7 +23,7 @@ class QuietChanges(ChangingWorld):
 
     async def propose(self, change):
         core = self.processes[FIRST].core
-        await core.agreement.propose(core.table, change)
+        await core.agreement.propose(core.registers, change)
 
 
 def quiet_changes(rng, trace):

@@ -11,7 +11,7 @@ from cluster.base.errors import ClusterError
 from cluster.drives.drive import ANSWERING
 from cluster.engine.rows.queues.hints import HintedHandoff
 from cluster.erasure.profile import Profile
-from cluster.objects.model import PartChoice, Seal
+from cluster.objects.model import BodySummary, PartChoice
 from cluster.register.messages import Accept, Learn
 from cluster.topology.changes.drive_list import list_drives, set_drive_state
 from cluster.topology.changes.refusals import WrongStepError
@@ -84,7 +84,7 @@ class QuietMoves(MovingWorld):
                     changed = set_drive_state(changed, [one.drive_id for one in drives], state)
             return replace(changed, epoch=layout.epoch + 1)
 
-        await self.core.agreement.propose(self.core.table, change)
+        await self.core.agreement.propose(self.core.registers, change)
 
     async def begin_move(self, old, new=None):
         """Retires a drive in favour of another one, by default a new one on the same node, and returns that."""
@@ -134,7 +134,7 @@ async def moves(rng, trace, k, m, *, base=QuietMoves):
         ):
             world = found[0]
             world.links = "calm"
-            await world.core.agreement.propose(world.core.table, upgraded)
+            await world.core.agreement.propose(world.core.registers, upgraded)
             nursery.start_soon(world.collect)
             yield found
             nursery.cancel_scope.cancel()
@@ -207,5 +207,5 @@ async def put_upload(store, bucket, key, size, count=3):
         piece = part_request(data[number * step : (number + 1) * step], Random(1))
         part = await store.put_part(bucket, key, upload, number + 1, piece)
         choices.append(PartChoice(number=number + 1, etag=part.etag))
-    seal = Seal(etag="upload", attributes=b"")
-    await store.complete_upload(bucket, key, upload, choices, lambda *_: seal)
+    summary = BodySummary(etag="upload", attributes=b"")
+    await store.complete_upload(bucket, key, upload, choices, lambda *_: summary)

@@ -65,7 +65,7 @@ class Recovering(Spread):
         await self.settle()
         self.nursery.start_soon(self.upkeep)
         core = self.core
-        await core.table.write_document(b"layout", core.agreement.encoded)
+        await core.registers.write_document(b"layout", core.agreement.encoded)
         while core.layout.feature_level > FIRST_LEVEL and not core.layout.drives:
             await core.agreement.wait_changed()  # the rebalancer lists the drives of a new store
         self.bucket = await core.store.create_bucket("bucket", "root", b"")
@@ -74,7 +74,7 @@ class Recovering(Spread):
         with trio.fail_after(60):
             while True:
                 with suppress(UnavailableError):
-                    return await self.core.agreement.propose(self.core.table, change)
+                    return await self.core.agreement.propose(self.core.registers, change)
                 await trio.sleep(0.5)
 
     # -- clients
@@ -131,7 +131,7 @@ class Recovering(Spread):
         """Forces the recovery, and records the keys reported as lost. Returns the worst risk."""
         core = self.core
         planned, _ = await prepare_recovery(core)
-        survey = Survey(core.table, core.layout, core.layout_drives, planned.survivors.drives)
+        survey = Survey(core.registers, core.layout, core.layout_drives, planned.survivors.drives)
         assert list((await survey.bucket_names()).values()) == ["bucket"]
         for set_id in core.layout.by_set:
             found, following = await survey.check_page(set_id, span_of(set_id)[0])

@@ -21,9 +21,9 @@ from cluster.base.errors import (
 )
 from cluster.objects.model import (
     NULL_VERSION,
+    BodySummary,
     Imported,
     PartChoice,
-    Seal,
     Versioning,
     VersionPosition,
 )
@@ -51,8 +51,8 @@ class Side:
         self.stores = [self.world.coordinator(nursery) for _ in range(2)]
         self.is_calm = False
         for store in self.stores:
-            table = store.context.table
-            table.commit = partial(self._commit_or_die, table.commit)
+            registers = store.context.registers
+            registers.commit = partial(self._commit_or_die, registers.commit)
         self.stored = set()  # seen here at some time
         self.doomed = set()  # a client has tried to delete them
         self.deleted = set()  # replicas whose deletion was acknowledged
@@ -78,14 +78,14 @@ class Side:
         store, bucket, rng = self.store, self.bucket, self.rng
         if value is None:
             return await store.delete(bucket, KEY, imported=imported)
-        seal = Seal(etag=tag_of(value), attributes=attributes, imported=imported)
+        summary = BodySummary(etag=tag_of(value), attributes=attributes, imported=imported)
         if rng.random() < 0.7:
-            request = replace(put_request(value, rng), seal=lambda _: seal)
+            request = replace(put_request(value, rng), summarize=lambda _: summary)
             return await store.put(bucket, KEY, request)
         upload = await store.create_upload(bucket, KEY, b"")
         part = await store.put_part(bucket, KEY, upload, 1, part_request(content(value), rng))
         choices = [PartChoice(number=1, etag=part.etag)]
-        return await store.complete_upload(bucket, KEY, upload, choices, lambda *_: seal)
+        return await store.complete_upload(bucket, KEY, upload, choices, lambda *_: summary)
 
     async def write(self, value):
         before = max(self.stored, default=b"")

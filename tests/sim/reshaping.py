@@ -247,7 +247,7 @@ class Episode:
 
     async def _propose(self, change):
         core = self.world.pick()
-        await core.agreement.propose(core.table, change)
+        await core.agreement.propose(core.registers, change)
 
     async def _take_inventory(self):
         core = self.world.pick()

@@ -74,9 +74,9 @@ class AccessWorld(ClusterWorld):
 
     def start(self, node):
         # On slow links, a round that is limited to 0.1 seconds could never succeed.
-        table = self.settings.table
-        table = attrs.evolve(table, round_seconds=max(0.5, table.round_seconds))
-        self.settings = attrs.evolve(self.settings, access=self.lease_settings, table=table)
+        registers = self.settings.registers
+        registers = attrs.evolve(registers, round_seconds=max(0.5, registers.round_seconds))
+        self.settings = attrs.evolve(self.settings, access=self.lease_settings, registers=registers)
         super().start(node)
         core = self.processes[node].core
         core.vault.open(MASTER_KEY)
@@ -158,7 +158,7 @@ class AccessWorld(ClusterWorld):
 
             with trio.move_on_after(3), contextlib.suppress(ClusterError):
                 if not process.died.is_set():
-                    layout = await process.core.agreement.propose(process.core.table, move)
+                    layout = await process.core.agreement.propose(process.core.registers, move)
                     self.moves += 1
                     self.trace.say("the system set moves", layout.epoch)
 

@@ -9,7 +9,7 @@ import attrs
 import trio
 
 from cluster.erasure.profile import Profile
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.sharing.spaces import read_savings
 from tests.sim.away_world import LIMITS, make_plan
 from tests.sim.sharing_world import create_sharing_bucket, read_and_verify
@@ -64,9 +64,9 @@ async def scene(rng, trace, *, sets=1, checks=True, limits=LIMITS):
     healing = attrs.evolve(plan.healing, limits=limits, reference_seconds=1 if checks else math.inf)
     plan = attrs.evolve(plan, profile=Profile(2, 1), sets=sets, healing=healing, limits=limits)
     with (
-        replaced(Table, "_read_newest", _stepped),
-        replaced(Table, "query_set", _stepped),
-        replaced(Table, "commit", _stepped),
+        replaced(RegisterClient, "_read_newest", _stepped),
+        replaced(RegisterClient, "query_set", _stepped),
+        replaced(RegisterClient, "commit", _stepped),
     ):
         async with trio.open_nursery() as nursery:
             world = Scene(rng, nursery, plan, trace.say)

@@ -13,7 +13,7 @@ from cluster.base.errors import (
     SupersededError,
     UnavailableError,
 )
-from cluster.objects.model import Absent, PartChoice, Seal
+from cluster.objects.model import Absent, BodySummary, PartChoice
 from cluster.objects.sharing.spaces import set_dedup
 from cluster.register.records import decode_state
 from cluster.register.shared import SpacePart, decode_body_status, is_shared, referrer_row
@@ -47,7 +47,9 @@ async def create_sharing_bucket(store, name, owner="root"):
 def copy_request(part, etag, rng):
     """Returns a request that shares the body of a part."""
     return replace(
-        part_request(b"", rng), same_as=part, seal=lambda _: Seal(etag=etag, attributes=b"")
+        part_request(b"", rng),
+        same_as=part,
+        summarize=lambda _: BodySummary(etag=etag, attributes=b""),
     )
 
 
@@ -137,8 +139,8 @@ class SharingWorld(AwayWorld):
                     request = copy_request(part, part.etag, self.rng)
                     await store.put_part(bucket, key, upload, part.number, request)
                 choices = [PartChoice(number=part.number, etag=part.etag) for part in parts]
-                seal = Seal(etag=etag, attributes=b"")
-                await store.complete_upload(bucket, key, upload, choices, lambda *_: seal)
+                summary = BodySummary(etag=etag, attributes=b"")
+                await store.complete_upload(bucket, key, upload, choices, lambda *_: summary)
             self.copies += 1
 
     async def _use_brief_bucket(self, store, key, value) -> None:

@@ -8,7 +8,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import QuorumError, StaleBucketError
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.buckets import catalog
 from cluster.objects.model import Quota, Versioning
 from s3.authorization import cached_buckets
@@ -47,7 +47,7 @@ MUTANTS = {
         "if True:",
     ),
     "a long PUT does not wait for its promises": (
-        Table.validate,
+        RegisterClient.validate,
         "if not await early.wait_promised(",
         "if False and not await early.wait_promised(",
     ),

@@ -137,7 +137,7 @@ async def move(rng, trace):
                 drive.crash()
         moved = world.start_copy(FIRST, copies)
         await trio.sleep(3)
-        await moved.core.table.write_document(b"moved", b"written at the new address")
+        await moved.core.registers.write_document(b"moved", b"written at the new address")
         assert all(drive.state is DriveState.ACTIVE for drive in copies)
 
         world.start(FIRST)  # the drives that were left behind are the old copy now

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from cluster.base.errors import NotFoundError
-from cluster.metadata.commit import TableSettings
+from cluster.metadata.commit import RegisterSettings
 from cluster.metadata.rounds import TICK_SECONDS
 from cluster.register.messages import Accepted
 from cluster.rpc import messages as rpc
@@ -228,7 +228,7 @@ def test_a_write_that_is_given_up_before_its_accept_never_takes_effect():
 @pytest.mark.parametrize("silent", NODES[1:])
 def test_a_write_waits_for_a_silent_node_no_longer_than_a_read(silent):
     """PREPARE goes to the nearest drives first, and one of their nodes may just have died."""
-    settings = TableSettings()
+    settings = RegisterSettings()
 
     async def main(rng, trace):
         async with quiet_world(rng, trace, delay=DELAY, commit=COMMIT, read=READ) as (

@@ -19,7 +19,7 @@ from cluster.drives.drive import DriveState
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.layout.partitions import DriveRef
-from cluster.objects.model import PartChoice, Seal
+from cluster.objects.model import BodySummary, PartChoice
 from cluster.objects.read.source import object_source
 from cluster.register.age_rule import Limits
 from cluster.topology.changes.positions import PositionRef, begin_replacement, position_at
@@ -121,8 +121,8 @@ def test_multipart_and_copy_use_any_set():
             sets.append(part.set_id)
             choices.append(PartChoice(number=number, etag=part.etag))
         assert sets == [0, 1, 1]
-        seal = Seal(etag="v", attributes=b"")
-        await store.complete_upload(bucket, name, upload, choices, lambda _, __: seal)
+        summary = BodySummary(etag="v", attributes=b"")
+        await store.complete_upload(bucket, name, upload, choices, lambda _, __: summary)
         await read(store, bucket, name, 3 * SIZE)
         found = await store.get(bucket, name)
         source = await object_source(found)
@@ -187,7 +187,7 @@ def test_a_replacement_drive_queues_the_shards_of_remote_bodies_for_repair():
         )
         world.lives[node].core._own()[new.drive_id] = Face(new, world.lives[node].died)
         replace = partial(begin_replacement, target=place, new=DriveRef(new.drive_id, node))
-        await life.core.agreement.propose(life.core.table, replace)
+        await life.core.agreement.propose(life.core.registers, replace)
         old.vanish()
         with trio.fail_after(60):
             while not position_at(life.core.layout, place).voting:

@@ -83,7 +83,7 @@ async def rows_are_corrupt(rng, trace):
             corrupt([object_row(bucket.bucket_id, b"bad")], world.hosted[1:])
         await trio.sleep(120)
         assert clients.deliveries >= 2
-        queue = ChangeQueue(store.context.table, 0, STEADY)
+        queue = ChangeQueue(store.context.registers, 0, STEADY)
         assert await queue.read(queue.start) == ([], None)
         for drive in world.hosted:
             drive.disk.index.corrupt.clear()
@@ -221,14 +221,14 @@ async def only_the_leader_accepts(rng, trace):
             world.network.partition(LEADER, other)
         await trio.sleep(4)
         await clients.delete(store, bucket, b"key")
-        await store.context.table.confirm(store.context.key_ref(bucket, b"key"), rewrite=True)
+        await store.context.registers.confirm(store.context.key_ref(bucket, b"key"), rewrite=True)
         world.network.heal()
 
 
 def _trusts_one_copy(_):
-    async def read_changes(table, set_id, rows):
+    async def read_changes(registers, set_id, rows):
         await trio.lowlevel.checkpoint()
-        heads = table.members_of(set_id).drives[0].disk.index.rows
+        heads = registers.members_of(set_id).drives[0].disk.index.rows
         return {
             row: ChosenChanges(heads[row].ballot, decode_state(heads[row].state).changes)
             for row in rows

@@ -22,7 +22,7 @@ from cluster.healing.anti_entropy.missing_rows import DeliveredHints, FilledRows
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.cover import Cover
 from cluster.objects.buckets.fence import fence_set
-from cluster.objects.model import PutRequest, Seal
+from cluster.objects.model import BodySummary, PutRequest
 from cluster.register.keys import bucket_of, object_row
 from cluster.register.messages import (
     Accept,
@@ -69,9 +69,11 @@ def test_drive_failures_during_a_put_raise_a_single_cluster_error():
                             drive.fail("broken")
                     return len(buffer)
 
-            seal = Seal(etag="v", attributes=b"")
+            summary = BodySummary(etag="v", attributes=b"")
             with pytest.raises(ClusterError):
-                await store.put(bucket, b"key", PutRequest(source=Source(), seal=lambda _: seal))
+                await store.put(
+                    bucket, b"key", PutRequest(source=Source(), summarize=lambda _: summary)
+                )
             nursery.cancel_scope.cancel()
 
     for seed in range(20, 50):
@@ -203,7 +205,7 @@ def test_a_drive_that_stays_in_a_shrinking_system_set_copies_the_writes_it_misse
             drive.faults.hung = True
             bucket = await core.store.create_bucket("late", "root", b"")
             drive.faults.hung = False
-            await core.agreement.propose(core.table, partial(begin_system_change, size=1))
+            await core.agreement.propose(core.registers, partial(begin_system_change, size=1))
             with trio.fail_after(30):
                 while core.layout.system_set != SYSTEM:
                     await core.agreement.wait_changed()
@@ -234,8 +236,8 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
 
     async def main(rng, trace):
         async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, _):
-            table = world.processes[NODES[0]].core.table
-            members = table.members_of(0)
+            registers = world.processes[NODES[0]].core.registers
+            members = registers.members_of(0)
 
             def cover(drives):
                 return Cover(0, {}, {0: attrs.evolve(members, drives=drives)})
@@ -247,11 +249,11 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
             ]
             fence = Fence(bucket=BucketId(b"b" * 16), bucket_epoch=2)
             began = trio.current_time()
-            await fence_set(cover(drives), fence, table.timer)
+            await fence_set(cover(drives), fence, registers.timer)
             assert trio.current_time() - began < 1
             broken = [Busy(drive, busy * 1000) for drive in members.drives]
             with pytest.raises(QuorumError):
-                await fence_set(cover(broken), fence, table.timer)
+                await fence_set(cover(broken), fence, registers.timer)
             assert trio.current_time() - began < 7
 
     simulate(main, seed=1)

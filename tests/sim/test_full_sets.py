@@ -7,7 +7,7 @@ import trio
 
 from cluster.base.errors import NotFoundError, StorageFullError
 from cluster.drives.drive import DriveState
-from cluster.objects.model import PartChoice, Seal
+from cluster.objects.model import BodySummary, PartChoice
 from cluster.objects.write import put
 from tests.sim.reading import read
 from tests.sim.several_sets import bucket_in_the_first_set, fill_up, run
@@ -70,9 +70,9 @@ def test_drives_that_are_out_of_space_refuse_new_objects_but_allow_deletions(set
             await store.delete(bucket, name)
             with pytest.raises(NotFoundError):
                 await store.get(bucket, name)
-        seal = Seal(etag="v", attributes=b"")
+        summary = BodySummary(etag="v", attributes=b"")
         choices = [PartChoice(number=1, etag=part.etag)]
-        await store.complete_upload(bucket, uploading, upload, choices, lambda _, __: seal)
+        await store.complete_upload(bucket, uploading, upload, choices, lambda _, __: summary)
         await store.delete(bucket, uploading)
         await store.delete_bucket(bucket)
         await store.create_bucket("other", "me", b"")

@@ -31,7 +31,7 @@ async def upload_that_is_never_committed(rng, trace):
         first = list(world.hosted)
         await world.pool()
         await trio.sleep(3)
-        await world.core.agreement.propose(world.core.table, upgraded)
+        await world.core.agreement.propose(world.core.registers, upgraded)
         await world.until(lambda: world.follow().drives)
         await world.use([], [drive for drive in world.hosted if drive not in first])
         await world.until_moved()

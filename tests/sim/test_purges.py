@@ -42,7 +42,7 @@ async def delete_and_purge(world, name):
     await trio.sleep(1)
     world.oracle.look()
     world.calendar.leap(1)
-    await until(lambda: record_ref(core.table, name).row not in rows)
+    await until(lambda: record_ref(core.registers, name).row not in rows)
 
 
 async def purge_before_a_drive_joins(rng, trace):
@@ -99,9 +99,9 @@ async def drive_that_returns(rng, trace, *, hears_that_it_left):
         await until(lambda: len(world.newest_layout.system) == 3)
         await until(lambda: not world.newest_layout.system_previous)
         rows = returning.disk.index.rows
-        if record_ref(core.table, "sim").row in rows:
+        if record_ref(core.registers, "sim").row in rows:
             raise ViolationError("I31: the record of a bucket has outlived its tombstone")
-        assert record_ref(core.table, "kept").row in rows
+        assert record_ref(core.registers, "kept").row in rows
         world.oracle.look()
 
 

@@ -21,7 +21,7 @@ from cluster.layout import votes
 from cluster.layout.document import Layout
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.partitions import Code
-from cluster.objects.model import PartChoice, Seal, Versioning
+from cluster.objects.model import BodySummary, PartChoice, Versioning
 from cluster.objects.sharing.spaces import set_dedup
 from cluster.register.keys import object_row
 from cluster.topology.changes import code as code_steps, resize
@@ -107,8 +107,8 @@ async def every_kind_of_body(rng, trace, *, old, new):
             downloaded += b"".join(buffers)
         await reader.aclose()
         assert downloaded == content((3, 12_000_000))
-        seal = Seal(etag="upload", attributes=b"")
-        await store.complete_upload(bucket, b"open", upload, choices, lambda *_: seal)
+        summary = BodySummary(etag="upload", attributes=b"")
+        await store.complete_upload(bucket, b"open", upload, choices, lambda *_: summary)
         assert {(p.k, p.m) for p in await (await store.get(bucket, b"open")).parts()} == {new}
         for before in versions:
             found = await store.get(bucket, b"key", before.version_id)
@@ -178,7 +178,7 @@ def at_third_level(layout):
 
 async def rows_that_no_drive_can_supply(rng, trace):
     async with changing(rng, trace, 1, 0) as (world, bucket):
-        await world.core.agreement.propose(world.core.table, at_third_level)
+        await world.core.agreement.propose(world.core.registers, at_third_level)
         store, (old,) = world.store, world.hosted
         for key, value in ((b"corrupt", LARGE), (b"good", LARGE), (b"inline", (1, 100))):
             await store.put(bucket, key, put_request(value, rng))
@@ -236,7 +236,7 @@ async def damage_beside_a_dead_drive(rng, trace):
 
         async def set_state(state):
             change = partial(set_drive_state, drives=[dead.drive_id], state=state)
-            await world.core.agreement.propose(world.core.table, change)
+            await world.core.agreement.propose(world.core.registers, change)
 
         async def give_up():
             written_off = find_written_off(world.core.layout, ())

@@ -83,7 +83,7 @@ async def old_members_return(rng, trace):
             await old[0].store.put(world.bucket, key, put_request((1000 + number, 100), rng))
         for name in "abc":
             change = partial(change_node, node=old[0].node, name=name)
-            await old[0].core.agreement.propose(old[0].core.table, change)
+            await old[0].core.agreement.propose(old[0].core.registers, change)
         world.network.heal()
         for _ in range(2):
             await trio.sleep(10)
@@ -127,7 +127,7 @@ async def interrupted(rng, trace):
         world.network.heal()
         world.start(1)
         await trio.sleep(40)
-        stored, _ = await world.core.table.read_document(b"layout")
+        stored, _ = await world.core.registers.read_document(b"layout")
         assert stored == encode_layout(planned.layout)
         await world.check_all()
         assert await world.write(KEYS[0])
@@ -219,9 +219,9 @@ def test_a_bucket_whose_record_was_undone_is_not_fenced_for_ever():
 def test_a_recovery_finishes_however_long_all_buckets_take(monkeypatch):
     read_bucket = outdated_buckets.read_bucket
 
-    async def read_slowly(table, name):
+    async def read_slowly(registers, name):
         await trio.sleep(8)
-        return await read_bucket(table, name)
+        return await read_bucket(registers, name)
 
     monkeypatch.setattr(outdated_buckets, "read_bucket", read_slowly)
     monkeypatch.setattr(outdated_buckets, "_AT_ONCE", 1)

@@ -15,7 +15,7 @@ from cluster.base.errors import (
     StorageFullError,
 )
 from cluster.drives.drive import DriveError, DriveFullError
-from cluster.objects.model import Absent, Imported, Seal, Versioning
+from cluster.objects.model import Absent, BodySummary, Imported, Versioning
 from cluster.objects.write.refused import CommitWatch
 from tests.sim.away_world import LIMITS
 from tests.sim.sharing_scenes import SIZE, scene
@@ -35,8 +35,8 @@ async def refusals(rng, trace, *, is_shared, sets):
         imported = Imported(1000, b"" if is_shared else Ballot(1000, 0, 1).pack())
 
         def request(value):
-            seal = Seal(etag=tag_of(value), attributes=b"", imported=imported)
-            return replace(put_request(value, rng), seal=lambda _: seal)
+            summary = BodySummary(etag=tag_of(value), attributes=b"", imported=imported)
+            return replace(put_request(value, rng), summarize=lambda _: summary)
 
         await store.put(world.bucket, b"key", request(KEPT))
         await trio.sleep(1)

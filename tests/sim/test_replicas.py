@@ -33,7 +33,7 @@ MUTANTS = {
     "copies-are-listed": (listing._merge, "version.order: version", "id(version): version", "listed twice"),
     "foreign-ids-move-the-clock": (
         imported.commit_version, "    def revise_insertion",
-        "    table.clock.advance_past(BALLOT_ZERO.unpack(insertion.order))\n\n    def revise_insertion", "clock",
+        "    registers.clock.advance_past(BALLOT_ZERO.unpack(insertion.order))\n\n    def revise_insertion", "clock",
     ),
     "the-last-to-arrive-wins": (merging.merge_changes, "meta.changed.tags_ms, sorted(meta.tags.items())", "0", "differ"),
 }  # fmt: skip

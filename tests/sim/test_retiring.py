@@ -92,7 +92,7 @@ async def stop_a_retirement(rng, trace):
                 await trio.sleep(0.01)
         core = world.processes[FIRST].core
         await core.agreement.propose(
-            core.table, partial(set_node_state, node=THIRD, state="active")
+            core.registers, partial(set_node_state, node=THIRD, state="active")
         )
         assert own_positions()
         with trio.fail_after(300):

@@ -42,15 +42,15 @@ class Script:
     def __init__(self, world, bucket):
         self.world, self.bucket, self.drives = world, bucket, world.drives
         core = world.processes[NODES[0]].core
-        self.store, self.table = core.store, core.table
+        self.store, self.registers = core.store, core.registers
         self.row = self.row_of(b"key")
-        self.ask = Copier(self.table, 0, HealingSettings()).ask
+        self.ask = Copier(self.registers, 0, HealingSettings()).ask
 
     def row_of(self, key):
         return object_row(self.bucket.bucket_id, key)
 
     def about(self, kind, **fields):
-        epoch = self.table.layout().epoch
+        epoch = self.registers.layout().epoch
         return kind(row=self.row, epoch=epoch, bucket_epoch=ANY_EPOCH, set_id=0, **fields)
 
     def accept(self, ballot, state=EMPTY):
@@ -78,19 +78,21 @@ class Script:
     async def refill(self, drive):
         """Ends the lost range at once, so that no row has been repaired yet."""
         (lost,) = drive.disk.index.losses.ranges
-        await lost_ranges.refill_page(self.table, HealingSettings(), drive.lost_rows, lost)
+        await lost_ranges.refill_page(self.registers, HealingSettings(), drive.lost_rows, lost)
 
     async def list_rows(self):
         start = self.row_of(b"")
         span = Span(start=start, stop=end_of(start), bucket_epoch=ANY_EPOCH)
-        return [one.row for one in (await Scanner(self.table).scan([0], span, 100))[0]]
+        return [one.row for one in (await Scanner(self.registers).scan([0], span, 100))[0]]
 
     async def expect_row(self):
         """The store may be unavailable, but it must not deny the row."""
         with suppress(UnavailableError), trio.move_on_after(2):
-            await self.table.read(healing_ref(self.row_of(b"b"), 0))  # looks up the gap around it
+            await self.registers.read(
+                healing_ref(self.row_of(b"b"), 0)
+            )  # looks up the gap around it
         with suppress(UnavailableError), trio.move_on_after(2):
-            if (await self.table.read(healing_ref(self.row, 0))).state.live is None:
+            if (await self.registers.read(healing_ref(self.row, 0))).state.live is None:
                 raise ViolationError("I36: a read denies the row")
         with suppress(UnavailableError), trio.move_on_after(2):
             if self.row not in await self.list_rows():
@@ -170,7 +172,7 @@ async def gap_beside_a_lost_range(rng, trace):
 async def accepts_arrive_after_the_refill(rng, trace):
     """A proposer has counted the vote that the drive then loses. No other drive knows of the key yet."""
     async with script(rng, trace) as s:
-        accept = s.accept(s.table.clock.tick())
+        accept = s.accept(s.registers.clock.tick())
         assert isinstance(await s.ask(s.drives[0], accept), Accepted)
         await s.lose(s.drives[0], s.row)
         await s.heal()
@@ -182,7 +184,7 @@ async def accepts_arrive_after_the_refill(rng, trace):
 async def promise_before_the_loss(rng, trace):
     """A promise is kept during the loss and after it, also by a drive that has been restarted."""
     async with script(rng, trace) as s:
-        drive, (first, low, high) = s.drives[0], (s.table.clock.tick() for _ in range(3))
+        drive, (first, low, high) = s.drives[0], (s.registers.clock.tick() for _ in range(3))
         assert isinstance(await s.ask(drive, s.accept(first)), Accepted)
         assert isinstance(await s.ask(drive, s.about(Prepare, ballot=high)), Promise)
         await s.lose(drive, s.row)
@@ -209,7 +211,7 @@ async def forgotten_row_is_still_cached(rng, trace):
     """No cleanup would ever find such a row, since they all scan the index (I31)."""
     async with script(rng, trace) as s:
         drive = s.drives[0]
-        assert isinstance(await s.ask(drive, s.accept(s.table.clock.tick())), Accepted)
+        assert isinstance(await s.ask(drive, s.accept(s.registers.clock.tick())), Accepted)
         drive.disk.index.lose([s.row])
         await s.refill(drive)
         if (await s.ask(drive, s.about(Query))).register.ballot != BALLOT_ZERO:
@@ -219,7 +221,7 @@ async def forgotten_row_is_still_cached(rng, trace):
 async def row_with_a_change_is_lost(rng, trace):
     """The drive may be the only one in a read quorum that had the change (I23, I24)."""
     async with script(rng, trace) as s:
-        drive, ballot = s.drives[0], s.table.clock.tick()
+        drive, ballot = s.drives[0], s.registers.clock.tick()
         change = PendingChange(
             sequencer=ballot, time_ms=0, kind=ChangeKind.CREATED, cause="", bucket="sim", version_id=None,
             delete_marker=False, size=0, etag="", details=b"", recipients=(("subscriber", ""),),
@@ -237,10 +239,10 @@ async def last_system_row_is_lost(rng, trace):
     async with script(rng, trace) as s:
         drive = next(one for one in s.drives if SYSTEM in one.lost_rows.holdings.held)
         rows = sorted(drive.disk.index.rows)[:-1]
-        assert {record_ref(s.table, "sim").row, s.row_of(b"a")} <= set(rows)
+        assert {record_ref(s.registers, "sim").row, s.row_of(b"a")} <= set(rows)
         drive.disk.index.lose(rows)
         drive.crash()
-        assert (await s.table.read(record_ref(s.table, "sim"))).state.live
+        assert (await s.registers.read(record_ref(s.registers, "sim"))).state.live
         while drive.disk.index.losses.ranges:  # noqa: ASYNC110 - anti-entropy would soon hide a mistake
             await trio.sleep(0.001)
         if not drive.disk.index.rows.keys() >= set(rows):
@@ -250,7 +252,7 @@ async def last_system_row_is_lost(rng, trace):
 async def tombstone_is_purged_meanwhile(rng, trace):
     """The others purge a tombstone that the drive has lost. Then old messages about the key reach it (I9)."""
     async with script(rng, trace) as s:
-        drive, epoch = s.drives[0], s.table.layout().epoch
+        drive, epoch = s.drives[0], s.registers.layout().epoch
         await s.put(b"key", (1, 70_000))
         await trio.sleep(1)
         head = drive.disk.index.rows[s.row]

@@ -83,16 +83,18 @@ async def races(rng, trace, *, is_copy=False, pauses=None):
 
         async def race(deleted, written):
             value = next(numbers), SIZE
-            key, table = b"%d" % value[0], world.lives[2].core.table
+            key, registers = b"%d" % value[0], world.lives[2].core.registers
             old = await world.put(b"old", value)
             await world.store.delete(world.bucket, b"old")
-            await referrers.remove_referrer(table, old.shared, old.data_id)
+            await referrers.remove_referrer(registers, old.shared, old.data_id)
 
             async def copy():
                 with suppress(NotShareableError):
                     await world.store.put(world.bucket, key, copy_request(old, tag_of(value), rng))
 
-            deletion = Steps(world.nursery, partial(referrers.delete_if_unused, table, old.shared))
+            deletion = Steps(
+                world.nursery, partial(referrers.delete_if_unused, registers, old.shared)
+            )
             write = Steps(world.nursery, copy if is_copy else partial(world.put, key, value))
             await deletion.advance(deleted)
             await write.advance(written)
@@ -256,7 +258,7 @@ async def a_lost_body(rng, trace):
             )  # fmt: skip
             drive.report_bad_shard(header, "missing")
         await trio.sleep(1)
-        lost, copier = [], Copier(world.store.context.table, 0, world.plan.healing)
+        lost, copier = [], Copier(world.store.context.registers, 0, world.plan.healing)
         await find_lost_data(copier, world.store.context.drives_of, 10, lost)
         assert {object_key(one.owner) for one in lost} == {b"old", b"older"}
 
@@ -295,15 +297,15 @@ def test_a_shared_body_is_repaired_and_moved():
 def test_referrers_that_a_forced_recovery_has_lost_are_restored():
     async def run(rng, trace):
         async with scene(rng, trace) as world:
-            store, table = world.store, world.store.context.table
+            store, registers = world.store, world.store.context.registers
             upload = await store.create_upload(world.bucket, b"open", b"")
             request = part_request(content(VALUE), rng)
             lost = [await store.put_part(world.bucket, b"open", upload, 1, request)]
             lost.append(await world.put(b"kept"))
             await world.put(b"deleted")
             for part in lost:
-                await referrers.remove_referrer(table, part.shared, part.data_id)
-            await restore_referrers(table, world.bucket)
+                await referrers.remove_referrer(registers, part.shared, part.data_id)
+            await restore_referrers(registers, world.bucket)
             await store.delete(world.bucket, b"deleted")
             await trio.sleep(5)
             check_space(world, lost)
@@ -314,8 +316,8 @@ def test_referrers_that_a_forced_recovery_has_lost_are_restored():
 
 _DELETE, _CLAIM = referrers.delete_if_unused, references.claim_body
 _ADD, _HOLD = (
-    "await add_referrer(table, reference, holder)",
-    "stored = await hold_open(table, body)",
+    "await add_referrer(registers, reference, holder)",
+    "stored = await hold_open(registers, body)",
 )
 MUTANTS = {
     "the mark is ignored": (races, "I26", (referrers.hold_open, "not status.closing", "True")),

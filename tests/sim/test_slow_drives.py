@@ -9,8 +9,8 @@ import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.base.supervision import run_for_each, run_together
-from cluster.metadata.commit import TableSettings
-from cluster.objects.model import PartChoice, Seal, VersionPosition
+from cluster.metadata.commit import RegisterSettings
+from cluster.objects.model import BodySummary, PartChoice, VersionPosition
 from cluster.register.keys import is_object
 from cluster.register.messages import Query
 from tests.sim.reading import SIZE, read
@@ -40,7 +40,9 @@ def run(work, keys=KEYS, **plan):
         drop_caches(world)
         await work(world, store, bucket)
 
-    simulate(in_a_spread(Plan(table=TableSettings(slow_seconds=60), **plan), main, 1), seed=1)
+    simulate(
+        in_a_spread(Plan(registers=RegisterSettings(slow_seconds=60), **plan), main, 1), seed=1
+    )
 
 
 def drop_caches(world):
@@ -77,7 +79,7 @@ def test_every_kind_of_request_waits_for_disks_that_spin_up(nodes):
         upload = await store.create_upload(bucket, b"parts", b"")
         part = await store.put_part(bucket, b"parts", upload, 1, put_request((1, 9), Random(1)))
         choices = [PartChoice(number=1, etag=part.etag)]
-        seal = Seal(etag="e", attributes=b"")
+        summary = BodySummary(etag="e", attributes=b"")
         drop_caches(world)
         for number, drive in enumerate(world.drives()):
             drive.faults.asleep_until = trio.current_time() + 12 + 2 * number
@@ -89,7 +91,7 @@ def test_every_kind_of_request_waits_for_disks_that_spin_up(nodes):
             partial(store.delete, bucket, KEYS[1]),
             partial(list_keys, store, bucket),
             partial(store.list_uploads, bucket, prefix=b"", start=b"", limit=9),
-            partial(store.complete_upload, bucket, b"parts", upload, choices, lambda *_: seal),
+            partial(store.complete_upload, bucket, b"parts", upload, choices, lambda *_: summary),
             partial(store.create_bucket, "third", "me", b""),
             partial(store.delete_bucket, empty),
             partial(world.lives[world.nodes[-1]].core.credentials.find_providers),

@@ -11,7 +11,7 @@ from cluster.base.errors import UnavailableError
 from cluster.erasure.shard_format import block_crc
 from cluster.layout.levels import FIRST_LEVEL
 from cluster.metadata.queries import OvertakenDrives, QuorumQuery
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.read.chunk_read import decode_small
 from cluster.rpc import drive_requests, node
 from cluster.rpc.node import RemoteNode
@@ -193,7 +193,7 @@ RULES = {
     ),
     "reads wait for the feature level": (
         in_world(work_at_the_first_level, FirstLevelWorld),
-        lambda: edited(Table._count_data_shards, ">= SECOND_LEVEL", ">= 1"),
+        lambda: edited(RegisterClient._count_data_shards, ">= SECOND_LEVEL", ">= 1"),
         "level 2",
     ),
     "writes wait for the feature level": (

@@ -82,7 +82,7 @@ async def test_the_warning_of_a_node_that_has_just_died_has_advice(world, core):
 @in_quiet_world
 async def test_a_machine_that_has_just_died_gets_one_warning(world, core):
     for node in NODES[1:]:
-        await core.agreement.propose(core.table, partial(change_node, node=node, machine="big"))
+        await core.agreement.propose(core.registers, partial(change_node, node=node, machine="big"))
     world.processes[NODES[1]].die()
     await trio.sleep(5)
     await kill_between_pings(world, core, NODES[2])
@@ -93,7 +93,7 @@ async def test_a_machine_that_has_just_died_gets_one_warning(world, core):
 @in_quiet_world
 async def test_without_the_system_set_nothing_is_ready(world, core):
     """No bucket can be looked up, although every erasure set has its quorum."""
-    await core.agreement.propose(core.table, partial(begin_system_change, size=1))
+    await core.agreement.propose(core.registers, partial(begin_system_change, size=1))
     with trio.fail_after(30):
         while core.layout.system_set != SYSTEM or core.layout.system_previous:
             await core.agreement.wait_changed()

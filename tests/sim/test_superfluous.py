@@ -15,7 +15,7 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.gc import reference_checks as healing_checks
 from cluster.healing.settings import HealingSettings
 from cluster.objects.buckets import deletion as bucket_deletion
-from cluster.objects.model import PartChoice, Seal
+from cluster.objects.model import BodySummary, PartChoice
 from cluster.register.age_rule import Limits
 from cluster.register.eras import EVERY_BUCKET
 from cluster.register.keys import object_row
@@ -60,8 +60,8 @@ async def object_of_a_long_list_away(world):
         part = await life.store.put_part(bucket, b"key", upload, number, piece)
         assert part.set_id == 1
         choices.append(PartChoice(number=number, etag=part.etag))
-    seal = Seal(etag="v", attributes=b"")
-    await life.store.complete_upload(bucket, b"key", upload, choices, lambda _, __: seal)
+    summary = BodySummary(etag="v", attributes=b"")
+    await life.store.complete_upload(bucket, b"key", upload, choices, lambda _, __: summary)
     return life.store, bucket
 
 

@@ -10,7 +10,7 @@ import trio
 from cluster.base.errors import ClusterError, CorruptError, OutcomeUnknownError, UnavailableError
 from cluster.healing.tiering import tasks, transition, worker
 from cluster.healing.tiering.restore import RestoreOutcome
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.model import Resubscribe, Subscription, Versioning
 from cluster.register import tiering
 from cluster.register.keys import is_object, is_spill
@@ -216,7 +216,9 @@ async def late_deletion(rng, trace):
         version = await world.write(world.store, bucket, b"key")
         assert await world.transition(world.store, bucket, b"key", version)
         with (
-            replaced(Table, "_release", lambda usual: lambda *args: release_slowly(usual, *args)),
+            replaced(
+                RegisterClient, "_release", lambda usual: lambda *args: release_slowly(usual, *args)
+            ),
             suppress(UnavailableError),
         ):
             await world.store.delete(bucket, b"key", version_id=id_of(version))
@@ -236,7 +238,7 @@ SAFEGUARDS = {
     ),
     "an upload has a task": (
         corrupted_upload,
-        mutant(TRANSITION.run, "await table.add_tier_task(task, until_ms)", "ref"),
+        mutant(TRANSITION.run, "await registers.add_tier_task(task, until_ms)", "ref"),
         LEFT,
     ),
     "a late upload has a new task": (
@@ -251,12 +253,12 @@ SAFEGUARDS = {
     ),
     "the record is fenced": (
         accepted_by_a_minority,
-        mutant(tasks.settle, "await table.confirm(ref, rewrite=True)", "pass"),
+        mutant(tasks.settle, "await registers.confirm(ref, rewrite=True)", "pass"),
         LOST,
     ),
     "the spill register is fenced": (
         partial(accepted_by_a_minority, newer=3),
-        mutant(tasks.settle, "await table.confirm(holder, rewrite=True)", "pass"),
+        mutant(tasks.settle, "await registers.confirm(holder, rewrite=True)", "pass"),
         LOST,
     ),
     "a transition has a time limit": (
@@ -368,8 +370,8 @@ def test_a_restored_version_is_read_without_its_tier_and_expires_only_if_its_cop
             await world.read(world.store, *place)
             for _ in range(3):
                 assert (await world.restore(world.store, *place))[0] is RestoreOutcome.EXTENDED
-            table = world.store.context.table
-            waiting, _ = await tasks.read_tasks(table, TIERS[0], TaskQueue.RESTORE, limit=9)
+            registers = world.store.context.registers
+            waiting, _ = await tasks.read_tasks(registers, TIERS[0], TaskQueue.RESTORE, limit=9)
             assert len(waiting) < 3  # a task that is being postponed is there twice
             await trio.sleep(10)  # it has expired, but may be all that is left
             await world.read(world.store, *place)

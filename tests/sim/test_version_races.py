@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from cluster.base.errors import NotEmptyError, NotFoundError, UnavailableError
-from cluster.metadata.table import Table
-from cluster.objects.model import NULL_VERSION, PartChoice, Seal, Versioning
+from cluster.metadata.register_client import RegisterClient
+from cluster.objects.model import NULL_VERSION, BodySummary, PartChoice, Versioning
 from cluster.objects.spill import registers as spilled
 from cluster.register import spill
 from cluster.register.spill import MoveVersions
@@ -49,8 +49,8 @@ class Key:
             request = part_request(data[100 * number - 100 : 100 * number], self.rng)
             part = await store.put_part(bucket, KEY, upload, number, request)
             choices.append(PartChoice(number=number, etag=part.etag))
-        seal = Seal(etag="whole", attributes=b"")
-        made = await store.complete_upload(bucket, KEY, upload, choices, lambda *_: seal)
+        summary = BodySummary(etag="whole", attributes=b"")
+        made = await store.complete_upload(bucket, KEY, upload, choices, lambda *_: summary)
         self.ids.append(made.version_id)
 
     async def move_back(self):
@@ -64,15 +64,15 @@ class Key:
         """The new spill register is filled, but the coordinator fails before the record drops the versions."""
 
         def failing(commit):
-            async def fail_last_step(table, ref, mutation, **options):
-                if table is self.other.context.table and isinstance(mutation, MoveVersions):
+            async def fail_last_step(registers, ref, mutation, **options):
+                if registers is self.other.context.registers and isinstance(mutation, MoveVersions):
                     raise UnavailableError("the node has died")
-                return await commit(table, ref, mutation, **options)
+                return await commit(registers, ref, mutation, **options)
 
             return fail_last_step
 
         await self.move_back()
-        with replaced(Table, "commit", failing):
+        with replaced(RegisterClient, "commit", failing):
             await self.put()
 
     async def attributes(self, version_id):
@@ -91,7 +91,7 @@ async def open_key(rng, trace, versioning):
 
 async def interleave(store, pause_at, request, interference):
     """Runs `interference` before that register access of `request`. False: the request has fewer accesses."""
-    table, task, accesses = store.context.table, trio.lowlevel.current_task(), count()
+    registers, task, accesses = store.context.registers, trio.lowlevel.current_task(), count()
 
     def paused(call):
         async def access(*arguments, **options):
@@ -102,7 +102,7 @@ async def interleave(store, pause_at, request, interference):
         return access
 
     for name in ("_read_newest", "query_set", "commit", "read_body"):
-        setattr(table, name, paused(getattr(table, name)))
+        setattr(registers, name, paused(getattr(registers, name)))
     await request()
     return next(accesses) > pause_at
 

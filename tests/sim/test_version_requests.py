@@ -31,7 +31,7 @@ BUGS = {
     ),
     "a retention can be shortened": (object_lock.put_retention, "_may_bypass(request, request.key, retention_arguments(mode, until_ms))", "True", UNEXPLAINED),
     "a read misses a version that has moved back": (
-        spilled.find_register, "again = (await table.read(ref)).state", "again = state", UNEXPLAINED,
+        spilled.find_register, "again = (await registers.read(ref)).state", "again = state", UNEXPLAINED,
     ),
     "attributes change while their version moves": (spill.may_change, "v.version_id >= edge", "True", UNEXPLAINED),
     "attributes overwrite each other": (

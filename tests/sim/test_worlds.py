@@ -7,7 +7,7 @@ import trio
 
 from cluster.layout.encoding import decode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from tests.sim.seeds import sweep
 from tests.sim.worlds import CURRENT, RESHAPED, VERSION_1, WORLDS
 from tests.support.objects.local_store import open_store
@@ -45,15 +45,15 @@ def find_first_layout(scenario, seed):
     """Runs a seed only until a coordinator starts, and returns the layout of that coordinator."""
     layouts, scope = [], trio.CancelScope()
 
-    async def note_layout(table):
-        layouts.append(table.layout())
+    async def note_layout(registers):
+        layouts.append(registers.layout())
         scope.cancel()
 
     async def main(rng, trace):
         with scope:
             await scenario(rng, trace)
 
-    with replaced(Table, "run", lambda _: note_layout):
+    with replaced(RegisterClient, "run", lambda _: note_layout):
         simulate(main, seed=seed)
     return layouts[0]
 
@@ -95,5 +95,8 @@ def test_scripted_clusters_have_the_current_level():
 
 async def test_the_local_store_and_its_drives_have_the_current_level(tmp_path):
     async with open_store(tmp_path) as local:
-        layouts = [local.table.layout(), *(decode_layout(one.layout.data) for one in local.drives)]
+        layouts = [
+            local.registers.layout(),
+            *(decode_layout(one.layout.data) for one in local.drives),
+        ]
     assert {layout.feature_level for layout in layouts} == {SUPPORTED_LEVEL}

@@ -9,7 +9,7 @@ from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
-from cluster.metadata.commit import TableSettings
+from cluster.metadata.commit import RegisterSettings
 from cluster.topology.changes.members import add_node, change_node
 from cluster.topology.planner import assignment
 from cluster.topology.remaining import remaining_tolerance
@@ -34,7 +34,7 @@ class ZonedWorld(MovingWorld):
 
 
 async def propose(core, change):
-    await core.agreement.propose(core.table, change)
+    await core.agreement.propose(core.registers, change)
 
 
 async def count_tolerated_zones(core):
@@ -80,7 +80,7 @@ async def lose(world, zone):
     await core.store.put(new, b"1", put_request(STILL[b"1"], world.rng))
     assert await read_all(core.store, new, b"1") == content(STILL[b"1"])
     # No real node starts before the writes that it has missed are recorded in hints, on which the status relies.
-    await trio.sleep(2 * TableSettings().straggler_seconds)
+    await trio.sleep(2 * RegisterSettings().straggler_seconds)
     for node in ZONES[zone]:
         world.start(node)
     with trio.fail_after(120):

@@ -10,7 +10,14 @@ from cluster.healing.tiering.restore import Restorer, RestoreRequest, request_re
 from cluster.healing.tiering.tasks import read_tasks
 from cluster.healing.tiering.transition import TransferSettings, transition_version
 from cluster.healing.tiering.worker import TaskSettings, TierWorker
-from cluster.objects.model import NULL_VERSION, Cause, PartChoice, Seal, Versioning, VersionPosition
+from cluster.objects.model import (
+    NULL_VERSION,
+    BodySummary,
+    Cause,
+    PartChoice,
+    Versioning,
+    VersionPosition,
+)
 from cluster.register import spill
 from cluster.register.tiering import TaskQueue
 from tests.sim.away_world import LIMITS, SHAPES, AwayWorld
@@ -87,8 +94,8 @@ class TierWorld(AwayWorld):
             body = part_request(content(value)[(number - 1) * step : number * step], self.rng)
             part = await store.put_part(bucket, key, upload, number, body)
             choices.append(PartChoice(number=number, etag=part.etag))
-        seal = Seal(etag=tag_of(value), attributes=b"")
-        return await store.complete_upload(bucket, key, upload, choices, lambda *_: seal)
+        summary = BodySummary(etag=tag_of(value), attributes=b"")
+        return await store.complete_upload(bucket, key, upload, choices, lambda *_: summary)
 
     async def transition(self, store, bucket, key, version, tier=TIERS[0]) -> bool:
         return await transition_version(
@@ -198,7 +205,7 @@ class TierWorld(AwayWorld):
                 copies.add((version.tiered.tier, version.tiered.copy_id))
         for tier in TIERS:
             for queue in TaskQueue:
-                if (await read_tasks(self.store.context.table, tier, queue, limit=1))[0]:
+                if (await read_tasks(self.store.context.registers, tier, queue, limit=1))[0]:
                     return f"a task is left in {tier} {queue}"
         if self.tiers.partial or self.tiers.copies.keys() != copies:
             return f"left on a tier: {self.tiers.partial | (self.tiers.copies.keys() ^ copies)}"

@@ -13,8 +13,8 @@ from cli.chaos.messages import HttpReply
 from cli.chaos.versions.client import CREATE_BUCKET
 from cli.chaos.versions.workload import Workload
 from cluster.base.errors import ClusterError
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner
-from cluster.metadata.table import Table
 from cluster.register import spill
 from s3.errors import S3Error
 from tests.sim.versions import short_records
@@ -102,8 +102,8 @@ def pauses(rng):
 
     with (
         replaced(Scanner, "scan", paused),
-        replaced(Table, "read", paused),
-        replaced(Table, "commit", paused),
+        replaced(RegisterClient, "read", paused),
+        replaced(RegisterClient, "commit", paused),
     ):
         yield
 

@@ -21,7 +21,7 @@ from cluster.base.errors import (
     OutcomeUnknownError,
     PreconditionError,
 )
-from cluster.objects.model import Absent, PartChoice, Seal, Versioning, VersionPosition
+from cluster.objects.model import Absent, BodySummary, PartChoice, Versioning, VersionPosition
 from cluster.register import spill
 from cluster.register.messages import Learn
 from s3.protocol.version_ids import NULL, parse_version_id, version_text
@@ -233,13 +233,13 @@ class VersionClients:
         for number, body in enumerate(bodies, 1):
             part = await store.put_part(bucket, key, upload, number, part_request(body, self.rng))
             choices.append(PartChoice(number=number, etag=part.etag))
-        seal = Seal(etag=tag_of(value), attributes=b"")
+        summary = BodySummary(etag=tag_of(value), attributes=b"")
         verdicts = []
 
         async def complete():
             try:
                 verdicts.append(
-                    await store.complete_upload(bucket, key, upload, choices, lambda _, __: seal)
+                    await store.complete_upload(bucket, key, upload, choices, lambda _, __: summary)
                 )
             except ClusterError as error:
                 verdicts.append(error)

@@ -10,7 +10,7 @@ from cluster.erasure.profile import Profile
 from cluster.layout.document import Pool
 from cluster.layout.partitions import Code, DriveRef, Partition, Position
 from cluster.layout.quorum import Quorum
-from cluster.objects.model import PutRequest, Seal
+from cluster.objects.model import BodySummary, PutRequest
 from cluster.objects.read.get import StoredObject
 from cluster.objects.read.source import object_source
 from cluster.objects.write import sharded_put
@@ -115,13 +115,13 @@ async def move_body(context, ref, version, set_id):
         local=LocalData(body, () if body else parts),
     )  # fmt: skip
     with replaced(mutations, "apply_tiered", lambda _: _apply_move):
-        assert (await context.table.commit(ref, move, bodies=bodies)).wrote
+        assert (await context.registers.commit(ref, move, bodies=bodies)).wrote
 
 
 async def _copy_part(context, ref, stored, offset, part):
-    seal = Seal(etag=part.etag, attributes=part.attributes)
+    summary = BodySummary(etag=part.etag, attributes=part.attributes)
     async with aclosing(await object_source(stored, offset, offset + part.size)) as source:
-        request = PutRequest(source=source, seal=lambda _: seal)
+        request = PutRequest(source=source, summarize=lambda _: summary)
         copy, _ = await sharded_put.store_shards(context, ref, request, bytearray(), part.number)
     return copy
 

@@ -189,7 +189,7 @@ async def _retire(
         if request.is_change():
             await node.core.rebalancer.list_drives()
             change = partial(set_drive_state, drives=[old.ref.drive], state="retiring")
-            await node.core.agreement.propose(node.table, as_checked(checked, change))
+            await node.core.agreement.propose(node.registers, as_checked(checked, change))
     return api.DriveRetirement(
         old=described, moves=len(node.layout.positions_of(old.ref.drive)), has_begun=has_begun
     )
@@ -200,7 +200,7 @@ async def _cancel_retirement(
 ) -> api.DriveInfo:
     drive = await _find(context.node, request.drive)
     change = partial(set_drive_state, drives=[drive.ref.drive], state="active")
-    await context.node.core.agreement.propose(context.node.table, change)
+    await context.node.core.agreement.propose(context.node.registers, change)
     return describe_drive(context.node.layout, drive)
 
 

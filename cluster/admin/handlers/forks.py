@@ -18,7 +18,7 @@ def describe_fork(layout: Layout) -> api.ForkState | None:
 
 async def _promote(context: AdminContext, request: api.PromoteStore) -> api.Promotion:
     core = context.node.core
-    layout = await core.agreement.refresh(core.table)
+    layout = await core.agreement.refresh(core.registers)
     if core.outbound.sign_of_copy:
         if {*request.turn_on, *layout.turned_off} != OUTBOUND_WORK.keys():
             raise ConfigError(
@@ -28,7 +28,9 @@ async def _promote(context: AdminContext, request: api.PromoteStore) -> api.Prom
     elif not layout.ancestors:
         raise ConfigError("this store is not a fork, and nothing is turned off in it")
     if not set(layout.turned_off).isdisjoint(request.turn_on):  # the request may be repeated
-        layout = await core.agreement.propose(core.table, partial(turn_on, kinds=request.turn_on))
+        layout = await core.agreement.propose(
+            core.registers, partial(turn_on, kinds=request.turn_on)
+        )
     return api.Promotion(list(layout.turned_off))
 
 

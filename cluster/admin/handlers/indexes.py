@@ -195,7 +195,7 @@ async def _record(node: Node, labels: Mapping[DriveId, int]) -> None:
         await node.core.rebalancer.list_drives()
     with suppress(WrongStepError):
         set_index_disks(node.layout, labels)  # it raises if there is nothing to propose
-        await node.core.agreement.propose(node.table, partial(set_index_disks, labels=labels))
+        await node.core.agreement.propose(node.registers, partial(set_index_disks, labels=labels))
 
 
 async def _begin_next(

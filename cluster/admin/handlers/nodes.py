@@ -117,7 +117,7 @@ async def _remove(context: AdminContext, request: api.RemoveNode) -> api.Removed
     core = context.node.core
     target = await _plan_removal(context, api.PlanNodeRemoval(request.node))
     change = partial(remove_node, node=NodeId(target.node))
-    layout = await core.agreement.propose(core.table, change)
+    layout = await core.agreement.propose(core.registers, change)
     return api.RemovedNode(target.node, target.name, layout.epoch)
 
 
@@ -154,7 +154,7 @@ async def _retire(
     if request.is_change():
         await node.core.rebalancer.list_drives()
         change = partial(set_node_state, node=target, state="draining")
-        await node.core.agreement.propose(node.table, as_checked(checked, change))
+        await node.core.agreement.propose(node.registers, as_checked(checked, change))
     return describe_node_retirement(node, target)
 
 
@@ -163,7 +163,7 @@ async def _cancel_retirement(
 ) -> api.NodeRetirement:
     node, target = context.node, context.find_node(request.node)
     change = partial(set_node_state, node=target, state="active")
-    await node.core.agreement.propose(node.table, change)
+    await node.core.agreement.propose(node.registers, change)
     return describe_node_retirement(node, target)
 
 

@@ -121,7 +121,7 @@ async def _list_undecodable(
     planned = await _plan_again(node, request.survivors)
     if request.set not in node.layout.by_set:
         raise NotFoundError("set", str(request.set))
-    survey = Survey(node.table, node.layout, node.core.layout_drives, planned.survivors.drives)
+    survey = Survey(node.registers, node.layout, node.core.layout_drives, planned.survivors.drives)
     start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(request.set)[0]
     found, deadline = list[Undecodable](), trio.current_time() + _PAGE_SECONDS
     while start is not None and len(found) < _PAGE_OBJECTS and trio.current_time() < deadline:
@@ -157,8 +157,8 @@ async def _resume_gc(context: AdminContext, _: api.ResumeGarbageCollection) -> a
     if node.layout.is_gc_paused:
         for bucket in await node.store.list_buckets():
             if bucket.sharing is not None:
-                await restore_referrers(node.table, bucket)
-        await node.core.agreement.propose(node.table, resume_gc)
+                await restore_referrers(node.registers, bucket)
+        await node.core.agreement.propose(node.registers, resume_gc)
     return _describe_steps(node.layout)
 
 

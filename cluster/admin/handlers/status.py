@@ -31,7 +31,7 @@ from cluster.layout.document import Layout
 from cluster.layout.partitions import Code, Partition
 from cluster.layout.quorum import data_shards
 from cluster.layout.version_1_0 import home_set
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.node.running import Node
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.tier_format import copy_name
@@ -230,13 +230,13 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
     bucket = await node.store.get_bucket(request.bucket)
     row = object_row(bucket.bucket_id, key)
     ref = RegisterRef(row, home_set(bucket.bucket_id, key, bucket.placement_sets), bucket.epoch)
-    reading = await node.table.read(ref, bodies=True)
+    reading = await node.registers.read(ref, bodies=True)
     live = reading.state.live
     if live is None:
         raise NotFoundError("key", request.key)
     parts = live.parts
     if live.body is not None and live.body.count:
-        data = reading.bodies.get(live.body.id) or await node.table.read_body(ref, live.body)
+        data = reading.bodies.get(live.body.id) or await node.registers.read_body(ref, live.body)
         parts = decode_parts(data) if data is not None else ()
     shared = await read_shared_parts(node.store.context, parts)
     parts = tuple(

@@ -49,10 +49,10 @@ async def _upgrade(context: AdminContext, request: api.UpgradeCluster) -> api.Up
         raise FeatureLevelError(
             f"these nodes do not support feature level {level}: {', '.join(too_old)}. Upgrade them first"
         )
-    layout = await core.agreement.refresh(core.table)
+    layout = await core.agreement.refresh(core.registers)
     if layout.feature_level != level:  # the request may be repeated
         change = partial(raise_feature_level, level=level, without=lost)
-        layout = await core.agreement.propose(core.table, change)
+        layout = await core.agreement.propose(core.registers, change)
     return replace(plan, feature_level=layout.feature_level)
 
 

@@ -9,7 +9,7 @@ from cluster.healing.anti_entropy.pages import ScannedPage, list_rows
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref
 from cluster.metadata.fan_out import group_by_drives
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.register.anti_entropy import (
     DropUnneeded,
     RowAt,
@@ -45,7 +45,7 @@ async def drop_closed_parts(
 
     async def check_owner(owner: RowKey) -> None:
         ref = healing_ref(owner, copier.set_id)
-        reading = await copier.table.read(ref)
+        reading = await copier.registers.read(ref)
         still_open = {upload.upload_id for upload in reading.state.uploads}
         closed = [s for s in by_owner[owner] if part_upload(s.row) not in still_open]
         if closed and await _knows_chosen(copier, drive, ref, reading.ballot):
@@ -82,7 +82,9 @@ async def _drop_on_others(
 
     others = [
         (drive, some)
-        for drives, some in group_by_drives(copier.table, copier.set_id, parts, only_voters=True)
+        for drives, some in group_by_drives(
+            copier.registers, copier.set_id, parts, only_voters=True
+        )
         for drive in drives
         if drive.drive_id != own.drive_id and drive.state in VOTING
     ]

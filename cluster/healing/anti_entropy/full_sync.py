@@ -154,7 +154,7 @@ async def _read_page(
     if epoch < progress.since:
         # A source in an older epoch could still accept states that this page would not show.
         return None
-    if progress.masks not in (None, copier.table.layout().masks):
+    if progress.masks not in (None, copier.registers.layout().masks):
         return None  # after a split, the same ids stand for fewer rows
     missing = await copier.missing_rows(drive, 0)
     if missing is None:

@@ -24,14 +24,14 @@ from cluster.healing.row_repair import Copier, make_install
 from cluster.healing.settings import HealingSettings
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.members import Members
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import CHANGES, Done
 
 
 async def refill_page(
-    table: Table,
+    registers: RegisterClient,
     settings: HealingSettings,
     drive: LostRows,
     lost: LostRange,
@@ -50,13 +50,13 @@ async def refill_page(
         UnavailableError: Too few drives can supply the start of the range.
         DriveError: The drive itself has failed.
     """
-    holdings, epoch = drive.holdings, table.layout().epoch
+    holdings, epoch = drive.holdings, registers.layout().epoch
     if holdings.layout is None or holdings.layout.epoch != epoch:
         raise UnavailableError("the layout is changing: try again")
     by_set: dict[int, dict[PartitionId, Members]] = {}
     for partition, place in holdings.held.items():
         if (partition == SYSTEM) is (lost.start < AFTER_SYSTEM):
-            by_set.setdefault(place.set_id, {})[partition] = table.members_of(partition)
+            by_set.setdefault(place.set_id, {})[partition] = registers.members_of(partition)
     until, found, floor = lost.stop, list[tuple[int, SyncRow]](), BALLOT_ZERO
     for set_id, partitions in by_set.items():
         request = Sync(
@@ -64,7 +64,7 @@ async def refill_page(
             epoch=epoch, set_id=set_id, is_survey=gives_up and set_id != SYSTEM,
         )  # fmt: skip
         sources = {key: _other_voters(one, holdings.drive) for key, one in partitions.items()}
-        pages = await _read_pages(Copier(table, set_id, settings), sources, lost, request)
+        pages = await _read_pages(Copier(registers, set_id, settings), sources, lost, request)
         for partition, drives in sources.items():
             needed = partitions[partition].electorate.read.needed
             if gives_up:
@@ -80,12 +80,12 @@ async def refill_page(
     with_changes = {one.row for _, one in found if one.flags & CHANGES}
     await drive.name(lost, until, sets, floor, with_changes=with_changes, gives_up=gives_up)
     for set_id, one in found if gives_up else ():
-        await _take_copy(Copier(table, set_id, settings), holdings.drive, one)
+        await _take_copy(Copier(registers, set_id, settings), holdings.drive, one)
 
 
 async def _take_copy(copier: Copier, target: DriveId, row: SyncRow) -> None:
     """Installs another drive's state, unless the target has a newer one. Anti-entropy makes up for a failure."""
-    drives = copier.table.members_of(copier.locate(row.row)).drives
+    drives = copier.registers.members_of(copier.locate(row.row)).drives
     drive = next((one for one in drives if one.drive_id == target), None)
     listed = drive and await copier.missing_rows(drive, 0)
     if (

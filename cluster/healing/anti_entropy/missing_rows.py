@@ -89,7 +89,7 @@ async def list_hints(
 ) -> list[RowPage | None]:
     """Returns from each peer the next page of the rows that a drive has missed, or None if it does not respond."""
     partitions, (_, stop) = copier.partitions_of(drive), span_of(copier.set_id)
-    members = copier.table.members_of(partitions[0]).drives if partitions else ()
+    members = copier.registers.members_of(partitions[0]).drives if partitions else ()
     position = next((at for at, one in enumerate(members) if one.drive_id == drive), None)
     if position is None:
         return [RowPage([], None)] * len(afters)
@@ -134,7 +134,7 @@ async def find_missed_rows(
 
 
 def _is_member(copier: Copier, drive: Drive, row: RowKey) -> bool:
-    members = copier.table.members_of(copier.locate(row))
+    members = copier.registers.members_of(copier.locate(row))
     return any(one.drive_id == drive.drive_id for one in members.drives)
 
 
@@ -144,7 +144,7 @@ def _plan_drops(
     """Returns the requests that drop a drive's hints. Those of a position that it is handing over are its learner's."""
     by_position: dict[tuple[int, int], list[RowAt]] = {}
     for row in rows:
-        members = copier.table.members_of(copier.locate(row.row))
+        members = copier.registers.members_of(copier.locate(row.row))
         places = len(members.drives) - (members.handover is not None)
         for position, one in enumerate(members.drives[:places]):
             if one.drive_id == drive and position != members.handover:

@@ -56,7 +56,7 @@ async def ask_ballots(
     """Asks each voting drive once for its ballots of these rows. As a side effect, it records those that it lacks."""
     questions = [
         (drive, request)
-        for drives, some in group_by_drives(copier.table, copier.set_id, rows, only_voters=True)
+        for drives, some in group_by_drives(copier.registers, copier.set_id, rows, only_voters=True)
         for request in [GetBallots(rows=some, epoch=copier.epoch, set_id=copier.set_id)]
         for drive in drives
         if is_asked(drive)

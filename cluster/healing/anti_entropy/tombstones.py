@@ -37,7 +37,7 @@ async def purge(
     If a drive lacks a tombstone, the tombstone is copied to it and purged in a later round. Such a drive may still hold
     the deleted state, or an earlier purge may have reached only some drives. See AntiEntropyScan.step for `leads`.
     """
-    now_ms, members_of = copier.table.clock.tick().hlc, copier.table.members_of
+    now_ms, members_of = copier.registers.clock.tick().hlc, copier.registers.members_of
     # A drive may be away for months.
     before_ms = {
         one: now_ms - after_ms * (1 if leads is None or one in leads else 2)
@@ -61,7 +61,7 @@ async def purge(
     ready = held_by_all(rows, answers) if layout.epoch == copier.epoch else []
     requests = [
         (drive, request)
-        for drives, some in group_by_drives(copier.table, copier.set_id, ready)
+        for drives, some in group_by_drives(copier.registers, copier.set_id, ready)
         for request in [Purge(rows=some, epoch=layout.epoch, set_id=copier.set_id)]
         for drive in drives
     ]

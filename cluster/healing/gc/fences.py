@@ -101,7 +101,7 @@ async def drop_fences(copier: Copier, drives: Sequence[Drive], vanished: Vanishe
 
     Returns False if some drives still have them, which is harmless.
     """
-    era = await begin_era(copier.table)
+    era = await begin_era(copier.registers)
     epoch = copier.epoch
     steps: tuple[Request, ...] = (
         Fence(bucket=EVERY_BUCKET, bucket_epoch=pack_bucket_epoch(era, 0)),
@@ -126,7 +126,7 @@ async def read_fences(
 async def _pages_of(copier: Copier, drives: Sequence[Drive]) -> list[SyncPage | None]:
     request = Sync(
         start=AFTER_SYSTEM, stop=AFTER_SYSTEM, limit=1, max_bytes=1, epoch=copier.epoch, fences=True,
-        is_survey=copier.table.layout().feature_level >= SECOND_LEVEL,  # the drives may have different sets
+        is_survey=copier.registers.layout().feature_level >= SECOND_LEVEL,  # the drives may have different sets
     )  # fmt: skip
     pages = await copier.ask_each([(drive, request) for drive in drives])
     return [page if isinstance(page, SyncPage) else None for page in pages]

@@ -11,8 +11,8 @@ from cluster.base.ids import NO_DATA_ID, RowKey
 from cluster.healing.references import read_open_parts, read_parts
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import healing_ref
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import Table
 from cluster.objects.model import Bucket
 from cluster.objects.sharing.referrers import add_referrer, hold_open
 from cluster.register.eras import ANY_EPOCH
@@ -22,7 +22,7 @@ _PAGE_ROWS = 256
 _AT_ONCE = 32
 
 
-async def restore_referrers(table: Table, bucket: Bucket) -> None:
+async def restore_referrers(registers: RegisterClient, bucket: Bucket) -> None:
     """Writes the referrer of every reference in a bucket again. Raises UnavailableError; it can then be repeated."""
     stop = parts_span(bucket.bucket_id)[0]  # the part rows follow the object rows
     for set_id in dict.fromkeys(bucket.placement_sets):
@@ -30,7 +30,7 @@ async def restore_referrers(table: Table, bucket: Bucket) -> None:
         while cursor is not None:
             span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH)
             try:
-                rows, cursor = await Scanner(table).scan(
+                rows, cursor = await Scanner(registers).scan(
                     [set_id], span, _PAGE_ROWS, only_live=False
                 )
             except StaleBucketError:  # the bucket has been deleted
@@ -40,17 +40,17 @@ async def restore_referrers(table: Table, bucket: Bucket) -> None:
                 for row in rows
                 if (state := row.state) and (state.names_data or state.uploads or state.spilled)
             ]
-            if await for_each(keys, _AT_ONCE, partial(_restore_key, table, set_id)):
+            if await for_each(keys, _AT_ONCE, partial(_restore_key, registers, set_id)):
                 raise UnavailableError(f"the shared data of bucket {bucket.name} cannot be checked")
 
 
-async def _restore_key(table: Table, set_id: int, row: RowKey) -> None:
+async def _restore_key(registers: RegisterClient, set_id: int, row: RowKey) -> None:
     ref = healing_ref(row, set_id)
     # Open uploads are read first, so that the parts of one that is completed meanwhile are found in its version.
-    parts = await read_open_parts(table, ref, (await table.read(ref)).state)
+    parts = await read_open_parts(registers, ref, (await registers.read(ref)).state)
     # The search for an id that no body has reads all versions.
-    parts += await read_parts(table, ref, (await table.read(ref)).state, {NO_DATA_ID})
+    parts += await read_parts(registers, ref, (await registers.read(ref)).state, {NO_DATA_ID})
     for part in parts:
         if part.shared is not None:
-            await add_referrer(table, part, ref)
-            await hold_open(table, part.shared)
+            await add_referrer(registers, part, ref)
+            await hold_open(registers, part.shared)

@@ -20,7 +20,7 @@ from cluster.healing.gc.fences import read_fences
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.buckets.records import (
     begin_era,
     read_bucket,
@@ -52,43 +52,45 @@ async def retry_while_unavailable(step: Callable[[], Awaitable[_T]]) -> _T:
     raise UnavailableError(reason)
 
 
-async def catch_up_with_fences(table: Table, layout: Layout) -> None:
+async def catch_up_with_fences(registers: RegisterClient, layout: Layout) -> None:
     """Raises the epochs of buckets and the era to their fences, and removes the records of deleted buckets.
 
     Raises UnavailableError if a step makes no progress for 20 seconds, for example because a drive does not answer.
     """
-    epochs, dead = await retry_while_unavailable(partial(_collect_fences, table, layout))
+    epochs, dead = await retry_while_unavailable(partial(_collect_fences, registers, layout))
 
     async def raise_era() -> None:
-        while pack_bucket_epoch(await read_era(table), 0) < epochs.get(EVERY_BUCKET, 0):
-            await begin_era(table)
+        while pack_bucket_epoch(await read_era(registers), 0) < epochs.get(EVERY_BUCKET, 0):
+            await begin_era(registers)
 
     async def catch_up(name: str) -> None:
         with suppress(NotFoundError, PreconditionError):  # a client has changed it meanwhile
-            record, version_ballot = await read_bucket(table, name)
+            record, version_ballot = await read_bucket(registers, name)
             fence = epochs.get(record.bucket_id, 0)
             unchanged = HeadIs(version_ballot=version_ballot)
             if record.bucket_id in dead:
-                await table.commit(record_ref(table, name), DeleteVersion(), expect=(unchanged,))
+                await registers.commit(
+                    record_ref(registers, name), DeleteVersion(), expect=(unchanged,)
+                )
             elif fence > (next_bucket_epoch(record.epoch) if record.deleting else record.epoch):
                 current = replace(record, epoch=fence, deleting=False)
-                await write_bucket(table, name, current, unchanged)
+                await write_bucket(registers, name, current, unchanged)
 
     await retry_while_unavailable(raise_era)
-    names = await retry_while_unavailable(partial(recorded_names, table)) if epochs else []
+    names = await retry_while_unavailable(partial(recorded_names, registers)) if epochs else []
     steps = [partial(catch_up, name) for name, _ in names]
     await run_for_each(steps, retry_while_unavailable, _AT_ONCE)
 
 
 async def _collect_fences(
-    table: Table, layout: Layout
+    registers: RegisterClient, layout: Layout
 ) -> tuple[dict[BucketId, int], set[BucketId]]:
     """Returns each bucket's highest fence on any readable drive, and the buckets that any of them marks as dead."""
     epochs, dead = dict[BucketId, int](), set[BucketId]()
     for set_id in layout.by_set:
-        cover = table.directory.of_set(set_id)
+        cover = registers.directory.of_set(set_id)
         drives = [cover.drives[index] for index in cover.voted]
-        for fences in await read_fences(Copier(table, set_id, HealingSettings()), drives):
+        for fences in await read_fences(Copier(registers, set_id, HealingSettings()), drives):
             if fences is None:
                 raise UnavailableError("a drive does not answer")
             for fence in fences:

@@ -30,7 +30,7 @@ from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings
 from cluster.healing.version_1_0.check_delivery import CheckDelivery
 from cluster.healing.version_1_0.homeless_bodies import collect_homeless_bodies
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.sharing.referrers import delete_if_unused, remove_referrer
 from cluster.register.records import SharedBody
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
@@ -45,16 +45,16 @@ class ReferenceCheckWorker:
     def __init__(
         self,
         *,
-        table: Table,
+        registers: RegisterClient,
         drives_of: Callable[[PartitionId], Sequence[Drive]],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         runtime: Runtime,
         settings: HealingSettings,
         throttle: Throttle,
     ) -> None:
-        self._table, self._own, self._layout = table, own, table.layout
+        self._registers, self._own, self._layout = registers, own, registers.layout
         self._runtime, self._settings, self._throttle = runtime, settings, throttle
-        self.delivery = CheckDelivery(table.layout, drives_of, own, settings)
+        self.delivery = CheckDelivery(registers.layout, drives_of, own, settings)
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -85,7 +85,7 @@ class ReferenceCheckWorker:
         bodies, more = await read_due_checks(self._own().values(), CheckKind.OWN)
         await for_each(_by_owner(bodies), self._settings.at_once, self._check_bodies)
         drives = self._own().values()
-        return await collect_homeless_bodies(self._table, drives, self._settings) or more
+        return await collect_homeless_bodies(self._registers, drives, self._settings) or more
 
     async def _check_bodies(self, bodies: Sequence[DueBody]) -> None:
         """Checks bodies that belong to the same key."""
@@ -116,7 +116,7 @@ class ReferenceCheckWorker:
             return [BodyVerdict.COLLECT] * len(checks)
         if checks[0].home not in self._layout().by_set:
             return [BodyVerdict.LATER] * len(checks)  # a set of a newer layout than this node has
-        return await decide_bodies(self._table, checks, self._settings.limits)
+        return await decide_bodies(self._registers, checks, self._settings.limits)
 
     # -- checks of shared bodies
 
@@ -141,11 +141,13 @@ class ReferenceCheckWorker:
         """Removes referrers of one body. The checks stay until the body is decided too, so a crash leaks nothing."""
         body, found = garbage
         references = [DataId(one.check.data_id) for one in found if one.check.owner != body.row]
-        remove = partial(remove_referrer, self._table, body)
+        remove = partial(remove_referrer, self._registers, body)
         is_gone = None
         with suppress(ClusterError):
             if not await for_each(references, _REFERRERS_AT_ONCE, remove):
-                is_gone = await delete_if_unused(self._table, body, max(references, default=b""))
+                is_gone = await delete_if_unused(
+                    self._registers, body, max(references, default=b"")
+                )
         for one in found:
             if is_gone is None:
                 one.finish_shared(BodyVerdict.LATER, self._settings.reference_again_ms)

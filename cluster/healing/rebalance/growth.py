@@ -16,7 +16,7 @@ from cluster.drives.drive import VOTING
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.partitions import SYSTEM, DriveRef
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
@@ -36,12 +36,12 @@ class ClusterGrowth:
         self,
         me: NodeId,
         agreement: LayoutAgreement,
-        table: Table,
+        registers: RegisterClient,
         layout_drives: LayoutDrives,
         is_routable: Callable[[NodeId], bool],
         settings: HealingSettings,
     ) -> None:
-        self._me, self._agreement, self._table = me, agreement, table
+        self._me, self._agreement, self._registers = me, agreement, registers
         self._layout_drives, self._is_routable = layout_drives, is_routable
         self._settings = settings
 
@@ -71,7 +71,7 @@ class ClusterGrowth:
 
     async def is_fresh(self, ref: DriveRef) -> bool:
         """Returns whether an unused drive responds and holds no rows. Old rows could resurrect deleted data."""
-        copier, reply = Copier(self._table, SYSTEM, self._settings), None
+        copier, reply = Copier(self._registers, SYSTEM, self._settings), None
         for _ in range(_ADOPTION_TRIES):
             request = ListRows(
                 kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=1, epoch=copier.epoch
@@ -97,4 +97,4 @@ class ClusterGrowth:
         size = find_system_size(layout, down)
         if size is not None:
             change = partial(begin_system_change, size=size, avoid=down)
-            await self._agreement.propose(self._table, change)
+            await self._agreement.propose(self._registers, change)

@@ -17,7 +17,7 @@ from cluster.drives.shared_space import divide_shared_space
 from cluster.layout.document import Layout
 from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import DriveRef, Partition
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import HoldingsReport, ReadHoldings
 from cluster.topology.changes.drive_list import list_drives, usable_drives
 from cluster.topology.changes.positions import find_positions
@@ -162,7 +162,7 @@ class Inventory:
 
 
 async def take_inventory(
-    table: Table, drives: LayoutDrives, refs: Collection[DriveRef]
+    registers: RegisterClient, drives: LayoutDrives, refs: Collection[DriveRef]
 ) -> Inventory:
     """Asks these drives concurrently. It takes up to ten seconds, or longer if the layout changes."""
     answering = [drive for drive in map(drives.drive, refs) if drive.state in ANSWERING]
@@ -173,24 +173,24 @@ async def take_inventory(
             statuses.append(await drive.status())
 
     await run_together(*(partial(measure, drive) for drive in answering))
-    layout = table.layout()
-    reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
+    layout = registers.layout()
+    reports = await ask_holdings(registers, answering, layout.epoch, sizes=True)
     for _ in range(_TRIES - 1):
-        if len(reports) == len(answering) or table.layout() is layout:
+        if len(reports) == len(answering) or registers.layout() is layout:
             break
-        layout = table.layout()
-        reports = await ask_holdings(table, answering, layout.epoch, sizes=True)
+        layout = registers.layout()
+        reports = await ask_holdings(registers, answering, layout.epoch, sizes=True)
     divided = {one.drive: one for one in divide_shared_space(statuses)}
     return Inventory(layout, list(refs), divided, reports)
 
 
 async def ask_holdings(
-    table: Table, drives: Iterable[Drive], epoch: int, *, sizes: bool = False
+    registers: RegisterClient, drives: Iterable[Drive], epoch: int, *, sizes: bool = False
 ) -> dict[DriveId, HoldingsReport]:
     """Returns the reports of those drives that respond in this epoch."""
     asked = [drive for drive in drives if drive.state in ANSWERING]
     request = ReadHoldings(epoch=epoch, sizes=sizes)
-    replies = await table.ask_each([(drive, request) for drive in asked])
+    replies = await registers.ask_each([(drive, request) for drive in asked])
     return {
         drive.drive_id: reply
         for drive, reply in zip(asked, replies, strict=True)

@@ -27,7 +27,7 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
 from cluster.layout.quorum import Quorum
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import HoldingsReport, ListMissing, MissingRows, ReadHoldings
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
@@ -125,13 +125,13 @@ class LayoutChanger:
         self,
         me: NodeId,
         agreement: LayoutAgreement,
-        table: Table,
+        registers: RegisterClient,
         layout_drives: LayoutDrives,
         is_routable: Callable[[NodeId], bool],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
     ) -> None:
-        self._me, self._agreement, self._table = me, agreement, table
+        self._me, self._agreement, self._registers = me, agreement, registers
         self._layout_drives, self._is_routable = layout_drives, is_routable
         self._own, self._settings = own, settings
         self._progress: dict[tuple[DriveId, int, int], SyncProgress] = {}  # drive, set, since
@@ -144,7 +144,7 @@ class LayoutChanger:
     async def step(self) -> None:
         """Advances every change for which this node is responsible, as far as is possible now."""
         layout = self._agreement.current
-        await advance_moves(self._me, self._agreement, self._table, self._layout_drives)
+        await advance_moves(self._me, self._agreement, self._registers, self._layout_drives)
         with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
             await self._rebuild_all(layout)
         if system_change_leader(layout, self._is_routable) == self._me:
@@ -177,7 +177,7 @@ class LayoutChanger:
             )
             for one, synced in ready
         }
-        await self._agreement.propose(self._table, partial(change_positions, steps=steps))
+        await self._agreement.propose(self._registers, partial(change_positions, steps=steps))
 
     async def _rebuild(
         self, layout: Layout, rebuilds: Sequence[Rebuild]
@@ -189,7 +189,7 @@ class LayoutChanger:
             rebuilds[0].since,
         )
         if layout.feature_level >= SECOND_LEVEL:
-            report = await Copier(self._table, set_id, self._settings).ask(
+            report = await Copier(self._registers, set_id, self._settings).ask(
                 drive, ReadHoldings(epoch=layout.epoch)
             )
             if not isinstance(report, HoldingsReport):
@@ -248,7 +248,7 @@ class LayoutChanger:
     ) -> set[DriveId]:
         key = (drive.drive_id, set_id, since)
         progress = self._progress.setdefault(key, SyncProgress(since))
-        copier = Copier(self._table, set_id, self._settings)
+        copier = Copier(self._registers, set_id, self._settings)
         source_drives = [
             self._layout_drives.drive(ref) for ref in sources if ref.drive != drive.drive_id
         ]
@@ -263,7 +263,7 @@ class LayoutChanger:
         else:
             evidence = await self._sync_system_set(layout)
         step = finish_system_change if layout.system_previous else switch_system_set
-        await self._agreement.propose(self._table, lambda now: step(now, evidence))
+        await self._agreement.propose(self._registers, lambda now: step(now, evidence))
 
     async def _sync_system_set(self, layout: Layout) -> Evidence:
         old, new = layout.system_drives, layout.system_next
@@ -283,7 +283,7 @@ class LayoutChanger:
 
     async def _ask_floors(self, layout: Layout, refs: Sequence[DriveRef]) -> Evidence:
         drives = [self._layout_drives.drive(ref) for ref in dict.fromkeys(refs)]
-        reports = await ask_holdings(self._table, drives, layout.epoch)
+        reports = await ask_holdings(self._registers, drives, layout.epoch)
         return Evidence(
             epochs=dict.fromkeys(reports, layout.epoch),
             floors={drive: report.floor_ms for drive, report in reports.items()},
@@ -294,7 +294,7 @@ class LayoutChanger:
         self, layout: Layout, drives: Collection[DriveRef]
     ) -> Mapping[DriveId, int]:
         """Returns the layout epoch that each of these drives, if it responds, has stored durably."""
-        copier = Copier(self._table, SYSTEM, self._settings)
+        copier = Copier(self._registers, SYSTEM, self._settings)
         epochs: dict[DriveId, int] = {}
 
         async def ask(ref: DriveRef) -> None:

@@ -23,7 +23,7 @@ from cluster.healing.rebalance.next_steps import find_movable, plan_wave
 from cluster.healing.rebalance.rebalancer import Rebalancer
 from cluster.layout.partitions import Position
 from cluster.metadata.document import Document
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.topology.changes.code import list_witnesses
 from cluster.topology.safe_steps import SafeSteps
 
@@ -62,9 +62,9 @@ class MoveProgress(msgspec.Struct, frozen=True, array_like=True):
 _decoder = msgspec.msgpack.Decoder(MoveProgress)
 
 
-def progress_document(table: Table) -> Document[MoveProgress]:
+def progress_document(registers: RegisterClient) -> Document[MoveProgress]:
     """Returns the document with the last measurement. It exists from feature level 2 on."""
-    return Document(table, b"moves", _decoder, MoveProgress())
+    return Document(registers, b"moves", _decoder, MoveProgress())
 
 
 def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
@@ -152,9 +152,9 @@ class _Rate:
 class MoveRecorder:
     """Keeps the document up to date while `run` is running and this node's rebalancer is the one that acts."""
 
-    def __init__(self, rebalancer: Rebalancer, table: Table, runtime: Runtime) -> None:
-        self._rebalancer, self._table, self._runtime = rebalancer, table, runtime
-        self._document = progress_document(table)
+    def __init__(self, rebalancer: Rebalancer, registers: RegisterClient, runtime: Runtime) -> None:
+        self._rebalancer, self._registers, self._runtime = rebalancer, registers, runtime
+        self._document = progress_document(registers)
         self._last: MoveProgress | None = None  # None until this node has read it
         self._moving, self._recoding = _Rate(), _Rate()
 
@@ -170,10 +170,10 @@ class MoveRecorder:
 
     async def _record(self) -> None:
         last = self._last = self._last or await self._document.read()
-        now, recoding, layout = MoveProgress(), RecodingProgress(), self._table.layout()
+        now, recoding, layout = MoveProgress(), RecodingProgress(), self._registers.layout()
         if layout.has_moves or layout.code_change is not None:
             inventory = await self._rebalancer.take_inventory()
-            if inventory.layout is not layout or layout is not self._table.layout():
+            if inventory.layout is not layout or layout is not self._registers.layout():
                 return  # the drives have refused to report under the old epoch
             if layout.has_moves:
                 now = await self._runtime.offload(partial(measure_moves, last, inventory))

@@ -36,7 +36,7 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import Code, DriveRef
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.checked import as_checked
@@ -78,7 +78,7 @@ class Rebalancer:
         self,
         me: NodeId,
         agreement: LayoutAgreement,
-        table: Table,
+        registers: RegisterClient,
         layout_drives: LayoutDrives,
         is_routable: Callable[[NodeId], bool],
         in_maintenance: Callable[[NodeId], bool],
@@ -86,7 +86,12 @@ class Rebalancer:
         settings: HealingSettings,
         switch: BackgroundSwitch,
     ) -> None:
-        self._me, self._agreement, self._table, self._drives = me, agreement, table, layout_drives
+        self._me, self._agreement, self._registers, self._drives = (
+            me,
+            agreement,
+            registers,
+            layout_drives,
+        )
         self._is_routable, self._in_maintenance = is_routable, in_maintenance
         self._runtime, self._settings, self._switch = runtime, settings, switch
         self._absences = Absences()
@@ -145,7 +150,7 @@ class Rebalancer:
 
     async def take_inventory(self) -> Inventory:
         """Measures all drives of the cluster."""
-        return await take_inventory(self._table, self._drives, self.known_drives())
+        return await take_inventory(self._registers, self._drives, self.known_drives())
 
     async def list_drives(self) -> None:
         """Lists all new drives now, even those that wait for an operator. Raises ClusterError."""
@@ -162,7 +167,9 @@ class Rebalancer:
                 layout = replace(list_drives(layout, inventory.entries()), epoch=layout.epoch)
             return begin_code_change(layout, target)
 
-        await self._agreement.propose(self._table, as_checked(inventory.with_new_drives(), change))
+        await self._agreement.propose(
+            self._registers, as_checked(inventory.with_new_drives(), change)
+        )
 
     async def _step(self, layout: Layout) -> None:
         """Makes at most one change, so that each decision is based on the current layout."""
@@ -221,7 +228,7 @@ class Rebalancer:
         change = partial(list_drives, entries=entries, dropped=self._drives.find_dropped())
         with suppress(WrongStepError):
             change(self._agreement.current)  # it raises if there is nothing to propose
-            await self._agreement.propose(self._table, change)
+            await self._agreement.propose(self._registers, change)
 
     async def _judge_absences(
         self, layout: Layout, absences: Mapping[DriveId, float], down: Collection[DriveId]
@@ -235,7 +242,7 @@ class Rebalancer:
         )
         if returned := [drive for drive in failed if drive not in down and drive not in given_up]:
             await self._agreement.propose(
-                self._table, partial(set_drive_state, drives=returned, state="active")
+                self._registers, partial(set_drive_state, drives=returned, state="active")
             )
             return
         absent = [node for node in layout.members if not self._is_routable(node)]
@@ -258,7 +265,7 @@ class Rebalancer:
             shortage = await self._runtime.offload(partial(find_shortage, inventory, drives))
             if shortage is None:
                 await self._agreement.propose(
-                    self._table, partial(set_drive_state, drives=drives, state="failed")
+                    self._registers, partial(set_drive_state, drives=drives, state="failed")
                 )
                 return
             if drives == overdue and self._refusal != (
@@ -303,7 +310,7 @@ class Rebalancer:
             for target in switched
             for drive in self._drives.members_of(target.partition)
         }
-        reports = await ask_holdings(self._table, drives.values(), layout.epoch)
+        reports = await ask_holdings(self._registers, drives.values(), layout.epoch)
         floors = {drive: report.floor_ms for drive, report in reports.items()}
         gone = self._drives.find_dropped() if switched else ()
         finish = partial(finished, epoch=layout.epoch, floors=floors, gone=gone)
@@ -317,7 +324,7 @@ class Rebalancer:
             return
         if layout.drives and (change := plan_system_change(layout, states, dead)) is not None:
             with suppress(ConfigError):
-                await self._agreement.propose(self._table, change)
+                await self._agreement.propose(self._registers, change)
                 return
         if self.is_paused or not layout.has_moves:
             return
@@ -328,11 +335,11 @@ class Rebalancer:
 
     async def _take_steps(self, steps: Mapping[PositionRef, PositionStep]) -> None:
         if steps:
-            await self._agreement.propose(self._table, partial(change_positions, steps=steps))
+            await self._agreement.propose(self._registers, partial(change_positions, steps=steps))
 
     async def _propose_after(self, layout: Layout, changed: Layout | None) -> None:
         if changed is not None:
-            await self._agreement.propose(self._table, partial(_only_after, layout, changed))
+            await self._agreement.propose(self._registers, partial(_only_after, layout, changed))
 
     # -- the code
 
@@ -351,7 +358,7 @@ class Rebalancer:
 
     async def _ask_drives(self, layout: Layout) -> Mapping[DriveId, HoldingsReport]:
         drives = (self._drives.drive(ref) for ref in self.known_drives())
-        return await ask_holdings(self._table, drives, layout.epoch)
+        return await ask_holdings(self._registers, drives, layout.epoch)
 
 
 def _has_impossible_move(layout: Layout, usable: Collection[bytes]) -> bool:

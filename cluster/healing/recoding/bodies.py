@@ -17,9 +17,9 @@ from cluster.base.ids import DataId, RowKey, data_id_hlc
 from cluster.drives.drive import DriveError
 from cluster.drives.throttle import Priority, Throttle
 from cluster.layout.document import Layout
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import PutRequest, Seal
+from cluster.objects.model import BodySummary, PutRequest
 from cluster.objects.read.get import StoredObject
 from cluster.objects.read.source import ObjectSource, body_source
 from cluster.objects.spill.registers import change_version
@@ -139,13 +139,13 @@ class BodyRecoder:
         begun: Layout,
         copies: Collection[Part],
     ) -> Awaitable[Committed]:
-        table, ref, owner = self._context.table, self._ref, owner_row(self._ref.row)
+        registers, ref, owner = self._context.registers, self._ref, owner_row(self._ref.row)
         revise = partial(require_in_place, self._context, owner, begun, copies)
         if is_part(ref.row):
-            return table.commit(ref, mutation, revise=revise)
+            return registers.commit(ref, mutation, revise=revise)
         key = replace(ref, row=owner)
         return change_version(
-            table, key, version.version_id, mutation, (), bodies=bodies, revise=revise
+            registers, key, version.version_id, mutation, (), bodies=bodies, revise=revise
         )
 
     async def _copy(self, part: Part) -> Part:
@@ -154,8 +154,8 @@ class BodyRecoder:
             stored = await body_source(context, self._ref, part)
         async with aclosing(stored):
             source = _Original(part.size, stored, self._throttle, part.k, context.layout().chunk)
-            seal = Seal(etag=part.etag, attributes=part.attributes)
-            request = PutRequest(source=source, seal=lambda _: seal, needs_all_drives=True)
+            summary = BodySummary(etag=part.etag, attributes=part.attributes)
+            request = PutRequest(source=source, summarize=lambda _: summary, needs_all_drives=True)
             copy, _ = await store_shards(context, self._ref, request, bytearray(), part.number)
         assert copy.size == part.size
         await source.pause()

@@ -223,7 +223,7 @@ class Recoder:
         ref, throttle = healing_ref(row, set_id), self._switch.throttle(scan.drive.drive_id)
         recoder = BodyRecoder(context, ref, throttle, self._settings.limits.max_put_ms, on_recoded)
         is_current = False  # whether the chosen state is outdated too, and not only this drive's
-        for version in (await context.table.read(ref)).state.versions:
+        for version in (await context.registers.read(ref)).state.versions:
             try:
                 is_current |= await recoder.recode(version)
             except (UnreadableBodyError, StorageFullError) as error:
@@ -245,7 +245,7 @@ class Recoder:
             return
         context, copier, row = self._context, self._copier(outdated), outdated.row
         await copier.decide_row(scan.drive, row, outdated.ballot)
-        members = context.table.members_of(copier.locate(row))
+        members = context.registers.members_of(copier.locate(row))
         await copier.install_chosen(
             members.drives[find_responsible(context.layout(), outdated)], row
         )
@@ -256,10 +256,13 @@ class Recoder:
         if not is_part(row):
             return False
         ref = healing_ref(owner_row(row), outdated.holding.set_id)
-        if find_upload((await self._context.table.read(ref)).state, part_upload(row)) is not None:
+        if (
+            find_upload((await self._context.registers.read(ref)).state, part_upload(row))
+            is not None
+        ):
             return False
         await drop_closed_parts(self._copier(outdated), scan.drive, row)
         return True
 
     def _copier(self, outdated: OutdatedRow) -> Copier:
-        return Copier(self._context.table, outdated.holding.set_id, self._settings)
+        return Copier(self._context.registers, outdated.holding.set_id, self._settings)

@@ -102,7 +102,7 @@ class Completion:
         settings: HealingSettings,
         may_be_lost: Callable[[DataId], bool],
     ) -> None:
-        self._agreement, self._context, self._table = agreement, context, context.table
+        self._agreement, self._context, self._registers = agreement, context, context.registers
         self._may_be_lost = may_be_lost
         # The lost bodies of which a drive has all that is left, with the epoch in which it got their position.
         self._salvaged: set[tuple[DataId, DriveId, int]] = set()
@@ -120,7 +120,7 @@ class Completion:
         for drive in self._own().values():
             drive.exclude_unreferenced(unreferenced)
             for set_id, positions in incomplete_positions(layout, drive.drive_id).items():
-                is_idle, copier = False, Copier(self._table, set_id, self._settings)
+                is_idle, copier = False, Copier(self._registers, set_id, self._settings)
                 with suppress(ClusterError, DriveError):  # the next step tries again
                     for target in await self._find_complete(
                         copier, layout, drive, positions, unreferenced
@@ -133,7 +133,9 @@ class Completion:
         # After a split, the keys that were searched under a partition's id may have been only a part of it.
         if steps and self._agreement.current.masks == layout.masks:
             with suppress(ClusterError):
-                await self._agreement.propose(self._table, partial(change_positions, steps=steps))
+                await self._agreement.propose(
+                    self._registers, partial(change_positions, steps=steps)
+                )
 
     async def _find_complete(
         self,
@@ -178,7 +180,7 @@ class Completion:
         """
         found, by_previous = dict(left), dict[DriveRef, dict[PartitionId, PositionRef]]()
         for partition, target in left.items():
-            position, members = position_at(layout, target), copier.table.members_of(partition)
+            position, members = position_at(layout, target), copier.registers.members_of(partition)
             if position.was_handed_over and position.previous is not None:
                 by_previous.setdefault(position.previous, {})[partition] = target
                 if members.electorate.read.is_lost(members.unable()):
@@ -219,9 +221,9 @@ class Completion:
             if target is None or await drive.stat_shard(shard.data_id, target.position) is not None:
                 return True
             is_uncertain = shard.home is None and len(layout.by_set) > 1
-            if is_uncertain and not await is_in_set(self._table, copier.set_id, shard.owner):
+            if is_uncertain and not await is_in_set(self._registers, copier.set_id, shard.owner):
                 return True
-            part = await find_queued_part(self._table, shard, copier.set_id)
+            part = await find_queued_part(self._registers, shard, copier.set_id)
         except StaleBucketError:  # background work gets this only for deleted buckets
             return True
         except (QuorumError, DriveError):
@@ -291,7 +293,7 @@ class Completion:
         key = shard.data_id, drive.drive_id, position_at(layout, target).since
         if key in self._salvaged or not self._may_be_lost(shard.data_id):
             return key in self._salvaged
-        part = await find_queued_part(self._table, shard, target.set_id)
+        part = await find_queued_part(self._registers, shard, target.set_id)
         if part is None or target.position >= part.k + part.m:
             return False
         written_off = find_written_off(layout, self._layout_drives.find_dropped())
@@ -320,5 +322,5 @@ class Completion:
         holders |= set(former.values()) - down
         may_return = down - self._layout_drives.find_dropped()
         absent = [number for number, former_drive in former.items() if former_drive in may_return]
-        survey = Survey(self._table, layout, self._layout_drives, holders)
+        survey = Survey(self._registers, layout, self._layout_drives, holders)
         return await survey.is_lost(repair, set_of(partition), absent)

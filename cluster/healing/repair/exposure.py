@@ -27,7 +27,7 @@ async def find_lagging_drive(
     `gone` holds the drives that are stopping or out of service. Writes whose hybrid time in milliseconds is in
     `ignored` do not count. Raises UnavailableError if a drive does not respond.
     """
-    for drive in copier.table.directory.of_set(copier.set_id).drives:
+    for drive in copier.registers.directory.of_set(copier.set_id).drives:
         peers = [peer for peer in copier.peers_of(drive.drive_id) if peer.state in ANSWERING]
         if drive.drive_id not in gone and await find_missed_rows(copier, drive, peers, ignored):
             return drive.drive_id
@@ -62,12 +62,14 @@ async def has_exposed_body(
     after: DataId | None = NO_DATA_ID
     while after is not None and not exposed:
         remaining = [
-            d for d in copier.table.directory.of_set(copier.set_id).drives if d.drive_id not in gone
+            d
+            for d in copier.registers.directory.of_set(copier.set_id).drives
+            if d.drive_id not in gone
         ]
         bodies, after, is_complete = await read_repair_queues(
             copier, drives_of, remaining, after, gone
         )
-        few = (body for body in bodies if body.may_be_unreadable(copier.table.layout()))
+        few = (body for body in bodies if body.may_be_unreadable(copier.registers.layout()))
         counted = [body for body in few if data_id_hlc(body.repair.data_id) not in ignored]
         failures = await for_each(counted, copier.settings.at_once, check)
         if not exposed and (failures or not is_complete):
@@ -78,7 +80,7 @@ async def has_exposed_body(
 async def _find_part(copier: Copier, body: LackingBody) -> Part | None:
     """Returns None if no readable record refers to the body. Raises UnavailableError."""
     try:
-        return await find_queued_part(copier.table, body.repair, copier.set_id)
+        return await find_queued_part(copier.registers, body.repair, copier.set_id)
     except (StaleBucketError, CorruptError):  # the bucket is deleted, or the part list is lost
         return None
 

@@ -20,7 +20,7 @@ from cluster.base.ids import DriveId, RowKey, UploadId
 from cluster.healing.repair.damaged_body import DamagedBody
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.model import Bucket
 from cluster.objects.read.get import StoredObject
 from cluster.objects.sharing.referrers import body_ref
@@ -64,7 +64,7 @@ class GivingUp:
 
     async def delete_version(self, version_id: bytes | None) -> None:
         """Deletes a version of which some data is lost. None is the null version."""
-        ref, _ = await locate_version(self._store.context.table, self.key_ref, version_id)
+        ref, _ = await locate_version(self._store.context.registers, self.key_ref, version_id)
         same = await self._require_lost(ref, version_id)
         await self._store.delete(
             self._bucket, self._key, (same,), version_id=version_id or b"", cause=_DELETION
@@ -73,7 +73,7 @@ class GivingUp:
     async def delete_part(self, ref: RegisterRef) -> None:
         """Deletes a part of an open upload. The upload keeps its other parts, and this one can be uploaded again."""
         same = await self._require_lost(ref, None)
-        await self._store.context.table.commit(ref, DeleteVersion(), expect=(same,))
+        await self._store.context.registers.commit(ref, DeleteVersion(), expect=(same,))
 
     async def delete_record(self, ref: RegisterRef) -> None:
         """Replaces a record of which every copy is corrupt with a tombstone.
@@ -81,13 +81,13 @@ class GivingUp:
         No drive can promise for such a row, so a raised floor takes the place of the promises. The tombstone has the
         lowest ballot above it, and so cannot replace a write that follows another operator's tombstone.
         """
-        table = self._store.context.table
-        members = table.members_for(ref)
+        registers = self._store.context.registers
+        members = registers.members_for(ref)
         ceiling_ms = await self._require_corrupt(ref)
-        if not is_part(ref.row) and await find_spill(table, ref, LAST_ORDER):
+        if not is_part(ref.row) and await find_spill(registers, ref, LAST_ORDER):
             raise ConfigError("older versions of the key are intact, and would be lost as well")
         floor = RaiseFloor(floor=floor_at(ceiling_ms), epoch=members.epoch)
-        replies = await table.ask_each([(drive, floor) for drive in members.drives])
+        replies = await registers.ask_each([(drive, floor) for drive in members.drives])
         if not all(isinstance(one, Done) for one in replies):
             raise UnavailableError(_CHANGED)
         await self._require_corrupt(ref)
@@ -95,18 +95,18 @@ class GivingUp:
             row=ref.row, ballot=Ballot(ceiling_ms + 1, 0, 0), epoch=members.epoch, base=BALLOT_ZERO,
             bucket_epoch=ref.bucket_epoch, state=EMPTY, bodies={}, set_id=ref.set_id,
         )  # fmt: skip
-        replies = await table.ask_each([(drive, tombstone) for drive in members.drives])
+        replies = await registers.ask_each([(drive, tombstone) for drive in members.drives])
         if not any(isinstance(one, Accepted) for one in replies):
             raise OutcomeUnknownError("no drive has confirmed the deletion: try again")
-        await table.confirm(ref, rewrite=True)
+        await registers.confirm(ref, rewrite=True)
 
     async def _require_corrupt(self, ref: RegisterRef) -> int:
         """Returns a hybrid time above which no drive of the row has promised anything."""
-        table = self._store.context.table
+        registers = self._store.context.registers
         try:
-            await table.read(ref)
+            await registers.read(ref)
         except QuorumError:
-            pages = await Copier(table, ref.set_id, HealingSettings()).survey(ref.row)
+            pages = await Copier(registers, ref.set_id, HealingSettings()).survey(ref.row)
         else:
             raise ConfigError("the metadata of this key can be read, so it cannot be given up")
         if pages is None:
@@ -120,7 +120,7 @@ class GivingUp:
     async def _require_lost(self, ref: RegisterRef, version_id: bytes | None) -> AttributesAre:
         """Returns the precondition that the register still has the version that was examined."""
         context = self._store.context
-        version = find_version((await context.table.read(ref)).state, version_id)
+        version = find_version((await context.registers.read(ref)).state, version_id)
         if version is None:
             raise NotFoundError("part" if is_part(ref.row) else "version")
         if version.tiered is not None:
@@ -132,7 +132,7 @@ class GivingUp:
             if not await self._is_lost(ref, version):
                 raise ConfigError("its data can be read or repaired, so it cannot be given up")
             # Shards also disappear when a body is recoded, or moves to other drives or to a tier.
-            if find_version((await context.table.read(ref)).state, version_id) != version:
+            if find_version((await context.registers.read(ref)).state, version_id) != version:
                 break
             if context.layout().epoch == epoch:
                 return AttributesAre(
@@ -142,7 +142,7 @@ class GivingUp:
 
     async def _is_lost(self, ref: RegisterRef, version: Version) -> bool:
         context = self._store.context
-        copier = Copier(context.table, ref.set_id, HealingSettings())
+        copier = Copier(context.registers, ref.set_id, HealingSettings())
         if version.body is not None and await copier.is_body_lost(ref.row, version.body):
             return True
         parts = await StoredObject(context, ref, version, {}).parts()
@@ -159,7 +159,7 @@ class GivingUp:
         """Returns the owner and the description of a part's shards, which may be those of a shared body."""
         if part.shared is None:
             return owner_row(ref.row), part
-        stored = (await self._store.context.table.read(body_ref(part.shared))).state.live
+        stored = (await self._store.context.registers.read(body_ref(part.shared))).state.live
         if stored is None:
             raise UnavailableError(_CHANGED)
         return part.shared.row, stored.parts[0]
@@ -169,5 +169,5 @@ class GivingUp:
         context = self._store.context
         request = FindLacking(data=[part.data_id], epoch=context.layout().epoch)
         drives = context.drives_for(part.set_id, owner)[: part.k + part.m]
-        replies = await context.table.ask_each([(drive, request) for drive in drives])
+        replies = await context.registers.ask_each([(drive, request) for drive in drives])
         return sum(isinstance(one, Lacking) and bool(one.data) for one in replies)

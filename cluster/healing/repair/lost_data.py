@@ -12,8 +12,8 @@ from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref
 from cluster.metadata.members import DrivesOf
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.sharing.referrers import list_referrers
 from cluster.register.keys import (
     MAX_PART_NUMBER,
@@ -52,11 +52,11 @@ async def find_lost_data(
     If the call is cancelled, `lost` holds the results so far. Raises ClusterError.
     """
     after: DataId | None = NO_DATA_ID
-    table = copier.table
+    registers = copier.registers
 
     async def check(body: LackingBody) -> None:
         ref = owner_ref(body.repair, copier.set_id)
-        users = await _find_users(table, ref, lambda one: one.data_id == body.repair.data_id)
+        users = await _find_users(registers, ref, lambda one: one.data_id == body.repair.data_id)
         if not users or len(lost) >= limit:
             return
         *_, part = users[0]
@@ -64,23 +64,25 @@ async def find_lost_data(
             return
         if is_shared(ref.row):
             shared, users = SharedBody(ref.row, ref.set_id), []
-            for referrer in dict.fromkeys(await list_referrers(table, shared, limit)):
+            for referrer in dict.fromkeys(await list_referrers(registers, shared, limit)):
                 key = healing_ref(referrer.owner, referrer.home)
-                users += await _find_users(table, key, lambda one: one.shared == shared)
+                users += await _find_users(registers, key, lambda one: one.shared == shared)
         lost.extend(LostData(row, body.partition, one, part, shards) for row, one, _ in users)
         del lost[limit:]
 
     while after is not None and len(lost) < limit:
-        drives = table.directory.of_set(copier.set_id).drives
+        drives = registers.directory.of_set(copier.set_id).drives
         bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
-        few = [body for body in bodies if body.may_be_unreadable(table.layout())]
+        few = [body for body in bodies if body.may_be_unreadable(registers.layout())]
         await for_each(few, copier.settings.at_once, check)
 
 
 async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> None:
     """Like `find_lost_data`, for the rows that drives have found corrupt, and that the others cannot supply."""
-    table, rows = copier.table, dict[RowKey, None]()
-    drives = [one for one in table.directory.of_set(copier.set_id).drives if one.state in ANSWERING]
+    registers, rows = copier.registers, dict[RowKey, None]()
+    drives = [
+        one for one in registers.directory.of_set(copier.set_id).drives if one.state in ANSWERING
+    ]
 
     async def collect(at: int) -> None:
         if listed := await copier.missing_rows(drives[at], limit, only_corrupt=True):
@@ -88,7 +90,7 @@ async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> No
 
     async def check(row: RowKey) -> None:
         try:
-            state = (await table.read(healing_ref(row, copier.set_id))).state
+            state = (await registers.read(healing_ref(row, copier.set_id))).state
         except QuorumError:
             lost.append(LostData(row, copier.locate(row)))
         else:
@@ -102,7 +104,7 @@ async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> No
 
 
 async def _find_users(
-    table: Table, ref: RegisterRef, is_wanted: Callable[[Part], bool]
+    registers: RegisterClient, ref: RegisterRef, is_wanted: Callable[[Part], bool]
 ) -> list[tuple[RowKey, Version, Part]]:
     """Returns the wanted parts of a key's versions and open uploads, each with its register and its version."""
     found: list[tuple[RowKey, Version, Part]] = []
@@ -111,11 +113,11 @@ async def _find_users(
         for version in state.versions:
             parts = version.parts
             if version.body is not None and version.body.count:
-                data = await table.read_body(healing_ref(row, ref.set_id), version.body)
+                data = await registers.read_body(healing_ref(row, ref.set_id), version.body)
                 parts = () if data is None else decode_parts(data)
             found.extend((row, version, part) for part in parts if is_wanted(part))
 
-    own, bucket = (await table.read(ref)).state, bucket_of(ref.row)
+    own, bucket = (await registers.read(ref)).state, bucket_of(ref.row)
     await search(ref.row, own)
     spans = [spills_from(ref.row)] if own.spilled is not None else []
     spans += [
@@ -127,7 +129,7 @@ async def _find_users(
         cursor = start
         while cursor is not None:
             span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-            rows, cursor = await Scanner(table).scan(
+            rows, cursor = await Scanner(registers).scan(
                 [ref.set_id], span, _ROWS_AT_A_TIME, only_live=False
             )
             for one in rows:

@@ -285,7 +285,7 @@ class ShardRepair:
 
     async def _scan_queues(self, set_id: int, most: float) -> float:
         """Repairs the bodies with at most `most` intact shards. Returns the next higher count, or infinity."""
-        copier = Copier(self._context.table, set_id, self._settings)
+        copier = Copier(self._context.registers, set_id, self._settings)
         after: DataId | None = NO_DATA_ID
         left = math.inf
         while after is not None:
@@ -401,13 +401,13 @@ class ShardRepair:
         gone: list[DataId],
     ) -> None:
         """Looks up the queued bodies of one key. Adds referenced ones to `parts`, and garbage to `gone`."""
-        ref, table = healing_ref(owner, home), self._context.table
+        ref, registers = healing_ref(owner, home), self._context.registers
         wanted = {repair.data_id for repair in repairs}
         try:
-            state = (await table.read(ref)).state
-            found = {part.data_id: part for part in await read_parts(table, ref, state, wanted)}
+            state = (await registers.read(ref)).state
+            found = {part.data_id: part for part in await read_parts(registers, ref, state, wanted)}
             if state.uploads and not wanted <= found.keys():
-                found |= {p.data_id: p for p in await read_open_parts(table, ref, state)}
+                found |= {p.data_id: p for p in await read_open_parts(registers, ref, state)}
         except StaleBucketError:  # background work gets this only for deleted buckets
             gone += wanted
             return
@@ -416,7 +416,7 @@ class ShardRepair:
         if not unnamed:
             return
         checks = [first_check(data_id, owner, home) for data_id in unnamed]
-        verdicts = await decide_bodies(table, checks, self._settings.limits)
+        verdicts = await decide_bodies(registers, checks, self._settings.limits)
         for data_id, verdict in zip(unnamed, verdicts, strict=True):
             if verdict is BodyVerdict.COLLECT:
                 gone.append(data_id)
@@ -429,7 +429,7 @@ class ShardRepair:
         drives = self._context.drives_for(part.set_id, repair.owner)
         positions = [at for at in body.lacking if at < min(part.k + part.m, len(drives))]
         if not positions:  # the drives of a wider code have no shard of this body
-            copier = Copier(self._context.table, set_id, self._settings)
+            copier = Copier(self._context.registers, set_id, self._settings)
             request = DropMissingShards(data=[part.data_id], epoch=copier.epoch)
             await copier.ask_each([(drive, request) for drive in drives[part.k + part.m :]])
             self.count.dropped += 1

@@ -23,7 +23,7 @@ from cluster.healing.settings import HealingSettings, healing_ref, span_of
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.layout.votes import voters_of
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.buckets.records import bucket_name, decode_bucket
 from cluster.register.anti_entropy import (
     FindLacking,
@@ -53,9 +53,13 @@ class Survey:
     """A read-only view of the surviving drives. Every method raises UnavailableError if one does not respond."""
 
     def __init__(
-        self, table: Table, layout: Layout, drives: LayoutDrives, survivors: Collection[DriveId]
+        self,
+        registers: RegisterClient,
+        layout: Layout,
+        drives: LayoutDrives,
+        survivors: Collection[DriveId],
     ) -> None:
-        self._table, self._layout, self._drives = table, layout, drives
+        self._registers, self._layout, self._drives = registers, layout, drives
         self._survivors, self._settings = survivors, HealingSettings()
 
     async def bucket_names(self) -> dict[BucketId, str]:
@@ -101,7 +105,7 @@ class Survey:
 
         The positions in `absent`, whose drives cannot be reached now, are assumed to have their shards.
         """
-        part = await find_queued_part(self._table, repair, set_id)
+        part = await find_queued_part(self._registers, repair, set_id)
         return (
             part is not None
             and (await self._count_shards([(repair.owner, part)], absent))[part.data_id] < part.k
@@ -210,12 +214,12 @@ class Survey:
     async def _read_body(self, set_id: int, row: SyncRow, body: BodyRef) -> bytes | None:
         try:
             ref = healing_ref(row.row, set_id)
-            return row.bodies.get(body.id) or await self._table.read_body(ref, body)
+            return row.bodies.get(body.id) or await self._registers.read_body(ref, body)
         except CorruptError:
             return None
 
     def _copier(self, set_id: int) -> Copier:
-        return Copier(self._table, set_id, self._settings)
+        return Copier(self._registers, set_id, self._settings)
 
 
 def _silent(drive: Drive) -> UnavailableError:

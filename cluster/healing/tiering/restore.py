@@ -16,9 +16,9 @@ from cluster.base.errors import UnavailableError
 from cluster.base.ids import data_id_hlc
 from cluster.healing.settings import healing_ref
 from cluster.healing.tiering.tasks import find_referrer, settle
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket, Cause, Object, PutRequest, Seal
+from cluster.objects.model import BodySummary, Bucket, Cause, Object, PutRequest
 from cluster.objects.read.get import StoredObject, choose_version
 from cluster.objects.read.source import object_source
 from cluster.objects.read.tiered import verify_copy
@@ -75,9 +75,9 @@ async def request_restore(
 async def _mark(
     context: StoreContext, request: RestoreRequest, bucket: Bucket
 ) -> tuple[RestoreOutcome, Version]:
-    table, ref = context.table, context.key_ref(bucket, request.key)
+    registers, ref = context.registers, context.key_ref(bucket, request.key)
     for _ in range(_MAX_TRIES):
-        _, state = await locate_version(table, ref, request.version_id)
+        _, state = await locate_version(registers, ref, request.version_id)
         version = choose_version(state, request.version_id)
         tiered = version.tiered
         if tiered is None:
@@ -97,15 +97,15 @@ async def _mark(
             ref.row,
             ref.set_id,
             version.version_id,
-            now_ms + table.op_ttl_ms,
+            now_ms + registers.op_ttl_ms,
             bucket.name,
         )
         # A restored version has a task, which finds a later expiry by itself.
         if version.is_cold or wanted.restored_until_ms < tiered.restored_until_ms:
-            await table.add_tier_task(task, now_ms)
+            await registers.add_tier_task(task, now_ms)
         mutation = _change(version, wanted, task.until_ms)
         announce = context.announce(bucket, request.key, request.cause)
-        if (await change_version(table, ref, version.version_id, mutation, (), announce)).wrote:
+        if (await change_version(registers, ref, version.version_id, mutation, (), announce)).wrote:
             return outcome, version
     raise UnavailableError("the object changes faster than a restore can be requested")
 
@@ -127,11 +127,11 @@ class Restorer:
     async def run(self, task: TierTask) -> int | None:
         """Returns in how many milliseconds the task must run again, or None if it is done. Raises ClusterError."""
         context = self._context
-        found = await find_referrer(context.table, task)
+        found = await find_referrer(context.registers, task)
         if found is not None and _is_at_rest(found[1]):
-            if not await settle(context.table, task):
+            if not await settle(context.registers, task):
                 return 0  # the request may still be under way
-            found = await find_referrer(context.table, task)
+            found = await find_referrer(context.registers, task)
         if found is None or _is_at_rest(found[1]):
             return None
         holder, version = found
@@ -151,7 +151,7 @@ class Restorer:
         Returns the milliseconds for which the task should rest. The copy of a restored version is checked again only
         after a day, because each check downloads it.
         """
-        found = await find_referrer(self._context.table, task)
+        found = await find_referrer(self._context.registers, task)
         if found is None or (tiered := found[1].tiered) is None:
             return 0
         if tiered.restore_days:
@@ -161,7 +161,7 @@ class Restorer:
     async def _download(self, task: TierTask, cold: Object, tiered: Tiered) -> None:
         context, begun = self._context, self._context.layout()
         ref, parts, offset = healing_ref(task.owner, task.home), [], 0
-        context.table.members_for(ref).require_free_space()
+        context.registers.members_for(ref).require_free_space()
         for outline in await cold.parts():
             parts.append(await self._store_part(ref, cold, offset, outline))
             offset += outline.size
@@ -183,9 +183,9 @@ class Restorer:
     async def _store_part(
         self, ref: RegisterRef, cold: Object, offset: int, outline: PartOutline
     ) -> Part:
-        seal = Seal(etag=outline.etag, attributes=outline.attributes)
+        summary = BodySummary(etag=outline.etag, attributes=outline.attributes)
         async with aclosing(await object_source(cold, offset, offset + outline.size)) as source:
-            request = PutRequest(source=source, seal=lambda _: seal)
+            request = PutRequest(source=source, summarize=lambda _: summary)
             part, _ = await store_shards(self._context, ref, request, bytearray(), outline.number)
         return part
 
@@ -215,7 +215,7 @@ class Restorer:
             if ref.row != task.owner:
                 return False  # another bucket has taken the name
             done = await change_version(
-                context.table,
+                context.registers,
                 ref,
                 task.version_id,
                 mutation,

@@ -108,7 +108,7 @@ class TierScrubber:
         """Does one step for each tier, and returns whether any had work to do."""
         context, has_worked = self._store.context, False
         tiers = await context.tiers.storage.list_tiers()
-        known = await health_of_tiers(context.table).read() if tiers else {}
+        known = await health_of_tiers(context.registers).read() if tiers else {}
         is_review_due = trio.current_time() >= self._review_at
         for tier in tiers:
             health = known.get(tier, TierHealth())
@@ -124,9 +124,9 @@ class TierScrubber:
         return has_worked
 
     async def _forget_deleted(self, tier: str, lost: Sequence[LostCopy]) -> None:
-        table = self._store.context.table
-        if gone := {one.copy_id for one in lost if await find_referrer(table, one) is None}:
-            await change_health(table, tier, lambda old: old.without_losses(gone))
+        registers = self._store.context.registers
+        if gone := {one.copy_id for one in lost if await find_referrer(registers, one) is None}:
+            await change_health(registers, tier, lambda old: old.without_losses(gone))
 
     def _is_due(self, health: TierHealth) -> bool:
         context, last = self._store.context, health.scrub
@@ -150,13 +150,15 @@ class TierScrubber:
             window=(start, min(1.0, self._settings.verified_bytes / max(size, 1))),
         )
         self._retry_at.pop(tier, None)
-        await change_health(context.table, tier, lambda old: replace(old, scrub=begun, outage=""))
+        await change_health(
+            context.registers, tier, lambda old: replace(old, scrub=begun, outage="")
+        )
 
     async def _continue(self, tier: str, health: TierHealth) -> bool:
         """Checks the next page, unless the tier is unavailable. Returns whether it has done so."""
         if trio.current_time() < self._retry_at.get(tier, 0.0):
             return False
-        table, before, findings = self._store.context.table, health.scrub, _Findings()
+        registers, before, findings = self._store.context.registers, health.scrub, _Findings()
         begun = trio.current_time()
         bucket, entries, following = await self._list_page(before)
         await self._switch.throttle().pause(Priority.REBALANCE, begun)
@@ -175,9 +177,9 @@ class TierScrubber:
                     trio.current_time() + self._settings.retry_seconds,
                     str(error),
                 )
-                await change_health(table, tier, lambda old: replace(old, outage=outage))
+                await change_health(registers, tier, lambda old: replace(old, outage=outage))
                 return False
-        await change_health(table, tier, partial(_advance, before, following, findings))
+        await change_health(registers, tier, partial(_advance, before, following, findings))
         return True
 
     async def _list_page(
@@ -231,7 +233,7 @@ class TierScrubber:
         except CorruptError as error:
             ref = context.key_ref(bucket, entry.key)
             loss = describe_loss(ref, version.version_id, tiered, str(error))
-            if await find_referrer(context.table, loss) is None:
+            if await find_referrer(context.registers, loss) is None:
                 result = "ok"  # the copy has gone with its version since that was listed
                 return
             findings.lost.append(loss)

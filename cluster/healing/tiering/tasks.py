@@ -8,8 +8,8 @@ from cluster.base.errors import StaleBucketError
 from cluster.base.ids import RowKey
 from cluster.healing.settings import healing_ref
 from cluster.layout.partitions import SYSTEM
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.spill.registers import locate_version
 from cluster.objects.tier_health import LostCopy
 from cluster.register.keys import system_row
@@ -26,7 +26,7 @@ class QueuedTask(msgspec.Struct, frozen=True):
 
 
 async def read_tasks(
-    table: Table,
+    registers: RegisterClient,
     tier: str,
     queue: TaskQueue,
     *,
@@ -40,7 +40,7 @@ async def read_tasks(
     """
     stop = system_row(queue_position(tier, queue, due_ms) + b"~")
     span = Span(start=start or system_row(queue_position(tier, queue)), stop=stop, bucket_epoch=0)
-    rows, cursor = await Scanner(table).scan([SYSTEM], span, limit)
+    rows, cursor = await Scanner(registers).scan([SYSTEM], span, limit)
     found = [
         QueuedTask(RegisterRef(row.row, SYSTEM), decode_task(state.versions[0]))
         for row in rows
@@ -49,18 +49,18 @@ async def read_tasks(
     return found, cursor if cursor is not None and cursor < stop else None
 
 
-async def remove_task(table: Table, ref: RegisterRef) -> None:
-    """Removes a task, if it exists. Raises the errors of Table.commit."""
-    await table.commit(ref, DeleteVersion())
+async def remove_task(registers: RegisterClient, ref: RegisterRef) -> None:
+    """Removes a task, if it exists. Raises the errors of RegisterClient.commit."""
+    await registers.commit(ref, DeleteVersion())
 
 
 async def find_referrer(
-    table: Table, task: TierTask | LostCopy
+    registers: RegisterClient, task: TierTask | LostCopy
 ) -> tuple[RegisterRef, Version] | None:
     """Returns the version that refers to a task's copy in a chosen state, and its register. Raises ClusterError."""
     try:
         holder, state = await locate_version(
-            table, healing_ref(task.owner, task.home), task.version_id
+            registers, healing_ref(task.owner, task.home), task.version_id
         )
     except StaleBucketError:  # background work gets this only for deleted buckets
         return None
@@ -70,18 +70,18 @@ async def find_referrer(
     return holder, version
 
 
-async def settle(table: Table, task: TierTask) -> bool:
+async def settle(registers: RegisterClient, task: TierTask) -> bool:
     """Ensures that the step that a task guards has taken effect or never will. Returns False if that is too early.
 
     The registers that may hold the version are rewritten at a ballot after `until_ms`. This decides a proposal that
     only a minority has accepted, and makes later ones void. Raises ClusterError.
     """
-    if table.clock.tick().hlc <= task.until_ms:
+    if registers.clock.tick().hlc <= task.until_ms:
         return False
     ref = healing_ref(task.owner, task.home)
     with suppress(StaleBucketError):  # the bucket is deleted
-        await table.confirm(ref, rewrite=True)
-        holder, _ = await locate_version(table, ref, task.version_id)
+        await registers.confirm(ref, rewrite=True)
+        holder, _ = await locate_version(registers, ref, task.version_id)
         if holder != ref:
-            await table.confirm(holder, rewrite=True)
+            await registers.confirm(holder, rewrite=True)
     return True

@@ -100,17 +100,17 @@ class _Transition:
         found = await self._find()
         if not can_transition(version) or self._relabel(found.version) is None:
             return False
-        parts, table = await found.parts(), context.table
+        parts, registers = await found.parts(), context.registers
         seconds = settings.seconds + version.size / settings.slowest_rate
         seconds = min(seconds, _MAX_TRANSFER_SECONDS)
-        until_ms = context.clock.tick().hlc + int(seconds * 1000) + table.op_ttl_ms
+        until_ms = context.clock.tick().hlc + int(seconds * 1000) + registers.op_ttl_ms
         mac_key = context.runtime.rng.randbytes(MAC_KEY_BYTES)
         tiered = Tiered(tier, context.draw_data_id(), mac_key, settings.block, BALLOT_ZERO)
         ref = context.key_ref(self._bucket, self._key)
         task = TierTask(
             TaskKind.UPLOAD, tier, tiered.copy_id, ref.row, ref.set_id, version.version_id, until_ms
         )
-        task_ref = await table.add_tier_task(task, until_ms)
+        task_ref = await registers.add_tier_task(task, until_ms)
         try:
             await self._upload(found, tiered, seconds)
         except ClusterError:
@@ -120,7 +120,7 @@ class _Transition:
         if not await self._commit(tiered, parts, until_ms):
             return False
         with suppress(ClusterError):  # its worker finds that the copy is needed
-            await remove_task(table, task_ref)
+            await remove_task(registers, task_ref)
         return True
 
     async def _upload(self, found: Object, tiered: Tiered, seconds: float) -> None:
@@ -136,7 +136,7 @@ class _Transition:
         """Stores the task again if it may have run before the upload ended, as it does while a node is suspended."""
         now_ms = self._context.clock.tick().hlc
         if now_ms > task.until_ms:
-            await self._context.table.add_tier_task(task, now_ms)
+            await self._context.registers.add_tier_task(task, now_ms)
 
     async def _find(self) -> Object:
         """Looks the version up. Raises NotFoundError, or SupersededError if its data is no longer where it was."""
@@ -169,7 +169,13 @@ class _Transition:
             ref = context.key_ref(bucket, self._key)
             announce = context.announce(bucket, self._key, self._cause)
             done = await change_version(
-                context.table, ref, version.version_id, mutation, (same,), announce, bodies=bodies
+                context.registers,
+                ref,
+                version.version_id,
+                mutation,
+                (same,),
+                announce,
+                bodies=bodies,
             )
             return done.wrote
 

@@ -96,13 +96,13 @@ class TierWorker:
     async def _start_due(
         self, tier: str, queue: TaskQueue, slots: trio.Semaphore, nursery: trio.Nursery
     ) -> None:
-        table, this_pass = self.context.table, _Pass()
+        registers, this_pass = self.context.registers, _Pass()
         grace_seconds = self.settings.grace_seconds if queue is TaskQueue.CLEANUP else 0
-        due_ms = table.clock.tick().hlc - int(grace_seconds * 1000)
+        due_ms = registers.clock.tick().hlc - int(grace_seconds * 1000)
         start: RowKey | None = None
         while True:
             page, start = await read_tasks(
-                table, tier, queue, limit=_PAGE, due_ms=due_ms, start=start
+                registers, tier, queue, limit=_PAGE, due_ms=due_ms, start=start
             )
             for queued in page:
                 copy_id = queued.task.copy_id
@@ -119,14 +119,14 @@ class TierWorker:
                 return
 
     async def _run_task(self, queued: QueuedTask, slots: trio.Semaphore, this_pass: _Pass) -> None:
-        table, task = self.context.table, queued.task
+        registers, task = self.context.registers, queued.task
         try:
             again_ms = await self._attempt(task, this_pass)
             with suppress(ClusterError):  # the task stays, and runs again
                 if again_ms:
-                    await table.add_tier_task(task, table.clock.tick().hlc + again_ms)
+                    await registers.add_tier_task(task, registers.clock.tick().hlc + again_ms)
                 if again_ms != 0:
-                    await remove_task(table, queued.ref)
+                    await remove_task(registers, queued.ref)
         finally:
             self._busy.discard((task.queue, task.copy_id))
             slots.release()
@@ -157,12 +157,12 @@ async def clean_up(context: StoreContext, task: TierTask) -> bool:
     A copy is referenced at most once. If the step that the task guards has taken effect, the outcome is therefore
     final. Otherwise that step must be ruled out first. Raises ClusterError.
     """
-    table, is_upload = context.table, task.kind is TaskKind.UPLOAD
-    is_needed = await find_referrer(table, task) is not None
+    registers, is_upload = context.registers, task.kind is TaskKind.UPLOAD
+    is_needed = await find_referrer(registers, task) is not None
     if is_needed != is_upload:
-        if not await settle(table, task):
+        if not await settle(registers, task):
             return False
-        is_needed = await find_referrer(table, task) is not None
+        is_needed = await find_referrer(registers, task) is not None
     if not is_needed:
         await context.tiers.storage.delete(task.tier, task.copy_id, may_be_partial=is_upload)
         TIER_OPERATIONS.add(1, (task.tier, "cleanup", "ok"))

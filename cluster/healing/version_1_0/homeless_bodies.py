@@ -21,8 +21,8 @@ from cluster.healing.references import decide_bodies
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings, healing_ref, is_settled
 from cluster.metadata.queries import ask_each
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import Table
 from cluster.register.age_rule import is_collectable
 from cluster.register.eras import ANY_EPOCH
 from cluster.register.messages import Nack, Prepare, Promise
@@ -34,7 +34,7 @@ _TRIES = 2  # the first ballot may be below a drive's floor
 
 
 async def collect_homeless_bodies(
-    table: Table, drives: Iterable[HostedDrive], settings: HealingSettings
+    registers: RegisterClient, drives: Iterable[HostedDrive], settings: HealingSettings
 ) -> bool:
     """Collects the garbage among the bodies whose set a drive cannot tell. Returns whether there may be more."""
     by_owner: dict[RowKey, dict[DataId, list[ReferenceChecks]]] = {}
@@ -47,8 +47,8 @@ async def collect_homeless_bodies(
             more = more or len(found) == CHECKS_AT_A_TIME
 
     async def collect(owner: RowKey) -> None:
-        garbage = await find_garbage(table, owner, by_owner[owner], settings)
-        for data_id in () if table.layout().is_gc_paused else garbage:
+        garbage = await find_garbage(registers, owner, by_owner[owner], settings)
+        for data_id in () if registers.layout().is_gc_paused else garbage:
             for keeper in by_owner[owner][data_id]:
                 keeper.collect_homeless(data_id)
 
@@ -57,16 +57,16 @@ async def collect_homeless_bodies(
 
 
 async def find_garbage(
-    table: Table, owner: RowKey, bodies: Collection[DataId], settings: HealingSettings
+    registers: RegisterClient, owner: RowKey, bodies: Collection[DataId], settings: HealingSettings
 ) -> list[DataId]:
     """Returns those of a key's bodies that are provably garbage now. Raises ClusterError."""
-    for set_id in table.layout().by_set:
-        if await is_in_set(table, set_id, owner):
+    for set_id in registers.layout().by_set:
+        if await is_in_set(registers, set_id, owner):
             checks = [first_check(one, owner, set_id, set_id=set_id) for one in bodies]
-            verdicts = await decide_bodies(table, checks, settings.limits)
+            verdicts = await decide_bodies(registers, checks, settings.limits)
             judged = zip(bodies, verdicts, strict=True)
             return [one for one, verdict in judged if verdict is BodyVerdict.COLLECT]
-    ballot = await _fence_absent_row(table, owner, settings.round_seconds)
+    ballot = await _fence_absent_row(registers, owner, settings.round_seconds)
     if ballot is None:
         return []
     empty = Register(ballot=ballot, state=BOTTOM.state, chosen=True)
@@ -77,7 +77,7 @@ async def find_garbage(
     ]
 
 
-async def is_in_set(table: Table, set_id: int, row: RowKey) -> bool:
+async def is_in_set(registers: RegisterClient, set_id: int, row: RowKey) -> bool:
     """Returns whether a set has a row that is not a tombstone. Raises ClusterError.
 
     A register must never be read in a set that may be the wrong one. Drives that hold both sets would return it, and
@@ -85,30 +85,32 @@ async def is_in_set(table: Table, set_id: int, row: RowKey) -> bool:
     """
     epoch = healing_ref(row, set_id).bucket_epoch
     span = Span(start=row, stop=RowKey(row + b"\0"), bucket_epoch=epoch, owner=row)
-    found, _ = await Scanner(table).scan([set_id], span, 1, only_live=False)
+    found, _ = await Scanner(registers).scan([set_id], span, 1, only_live=False)
     return bool(found)
 
 
-async def _fence_absent_row(table: Table, row: RowKey, seconds: float) -> Ballot | None:
+async def _fence_absent_row(
+    registers: RegisterClient, row: RowKey, seconds: float
+) -> Ballot | None:
     """Returns a ballot that all drives which could hold a row have promised without having it, or None."""
     for _ in range(_TRIES):
-        layout, ballot = table.layout(), table.clock.tick()
+        layout, ballot = registers.layout(), registers.clock.tick()
         # A drive with several sets promises a ballot only once, and that promise holds in all of them.
         requests: dict[DriveId, tuple[Drive, Prepare]] = {}
         for set_id in layout.by_set:
             partition = partition_of(layout.masks, set_id, row)
-            drives = table.members_of(partition).drives
+            drives = registers.members_of(partition).drives
             if not is_settled(layout, partition) or any(d.state not in ANSWERING for d in drives):
                 return None
             request = Prepare(
                 row=row, ballot=ballot, epoch=layout.epoch, bucket_epoch=ANY_EPOCH, set_id=set_id
             )
             requests |= {drive.drive_id: (drive, request) for drive in drives}
-        replies = await ask_each(list(requests.values()), table.timer, seconds)
+        replies = await ask_each(list(requests.values()), registers.timer, seconds)
         if all(isinstance(one, Promise) and one.register.ballot == BALLOT_ZERO for one in replies):
             return ballot
         lows = [one.low for one in replies if isinstance(one, Nack)]
         if not lows:
             break
-        table.clock.advance_past(max(lows))
+        registers.clock.advance_past(max(lows))
     return None

@@ -15,7 +15,7 @@ from cluster.drives.drive import ANSWERING
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.validation import system_sizes
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import (
     PositionRef,
@@ -35,7 +35,7 @@ from cluster.topology.layout_drives import LayoutDrives
 
 
 async def advance_moves(
-    node: NodeId, agreement: LayoutAgreement, table: Table, drives: LayoutDrives
+    node: NodeId, agreement: LayoutAgreement, registers: RegisterClient, drives: LayoutDrives
 ) -> None:
     """Takes the next step of each move to a node's drives. From feature level 2, the rebalancer does that instead."""
     layout = agreement.current
@@ -46,7 +46,7 @@ async def advance_moves(
             with suppress(ClusterError):  # it has to wait for another change, or for a quorum
                 if drives.drive(position.learner).state in ANSWERING:
                     step = partial(continue_move, target=target, down=drives.find_down())
-                    await agreement.propose(table, step)
+                    await agreement.propose(registers, step)
 
 
 def continue_move(layout: Layout, target: PositionRef, down: Collection[DriveId]) -> Layout:

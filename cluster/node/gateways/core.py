@@ -69,7 +69,8 @@ class GatewayCore(Coordinator):
         """Runs the services of all components until cancelled."""
         peers = partial(self.peers.run, self.agreement.wait_changed)
         await keep_all_running(
-            {"table": self.table.run, "peers": peers, "gossip": self.gossip.run}, self.runtime.emit
+            {"table": self.registers.run, "peers": peers, "gossip": self.gossip.run},
+            self.runtime.emit,
         )
 
     async def wait_for_peers(self, seconds: float) -> None:

@@ -147,7 +147,7 @@ class ClusterMember:
                 "cancel it: see `storectl cluster rotate`"
             )
         await check_maker(core, joining.token)
-        await use_token(core.table, joining.token, entry.fingerprint, self._runtime.wall_ms())
+        await use_token(core.registers, joining.token, entry.fingerprint, self._runtime.wall_ms())
 
         def add(layout: Layout) -> Layout:
             assert self.join_server is not None
@@ -155,7 +155,7 @@ class ClusterMember:
             self.join_server.check_token(joining.token, layout.token_salt)
             return add_node(layout, entry)
 
-        layout = await core.agreement.propose(core.table, add)
+        layout = await core.agreement.propose(core.registers, add)
         if self._secret is not None:
             advice = "if you did not expect this node, remove it and change the cluster secret"
             self._runtime.emit(NodeAdmitted(name_of(layout, entry.node), entry.address, advice))

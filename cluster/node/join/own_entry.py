@@ -39,4 +39,6 @@ def _level_2_fields(core: Core, **fields: object) -> dict[str, object]:
 async def _update(core: Core, fields: dict[str, object]) -> None:
     if any(now.node == core.me and replace(now, **fields) != now for now in core.layout.nodes):
         with suppress(ClusterError):  # without a quorum, the next poll tries again
-            await core.agreement.propose(core.table, partial(change_node, node=core.me, **fields))
+            await core.agreement.propose(
+                core.registers, partial(change_node, node=core.me, **fields)
+            )

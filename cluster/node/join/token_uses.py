@@ -7,7 +7,7 @@ import msgspec
 from cluster.access.session_tokens import open_session
 from cluster.base.errors import ConfigError
 from cluster.metadata.document import Document
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.node.coordinator import Coordinator
 from cluster.node.join.tokens import Token, TokenError, TokenUse, merge_uses, use_for
 
@@ -15,7 +15,7 @@ _USES = msgspec.msgpack.Decoder(tuple[TokenUse, ...])
 _MAX_MAKER_BYTES = 128 * 1024  # of all tokens together; one usually has 200
 
 
-async def bind_token(table: Table, token: Token, maker: str, now_ms: int) -> None:
+async def bind_token(registers: RegisterClient, token: Token, maker: str, now_ms: int) -> None:
     """Makes a new token end with the session whose token is `maker`. Raises ConfigError or UnavailableError."""
 
     def with_token(uses: tuple[TokenUse, ...]) -> tuple[TokenUse, ...]:
@@ -26,12 +26,12 @@ async def bind_token(table: Table, token: Token, maker: str, now_ms: int) -> Non
             )
         return merge_uses(kept, [TokenUse(token.token_id, token.expires_ms, (), maker)])
 
-    await _document(table).update(with_token)
+    await _document(registers).update(with_token)
 
 
 async def check_maker(core: Coordinator, token: Token) -> None:
     """Raises TokenError if the credential that has made a token was revoked, and UnavailableError."""
-    for use in await _document(core.table).read():
+    for use in await _document(core.registers).read():
         if use.token_id == token.token_id and use.maker:
             session = open_session(use.maker, core.vault.key)
             if session is None or await core.credentials.find(session) is None:
@@ -40,15 +40,15 @@ async def check_maker(core: Coordinator, token: Token) -> None:
                 )
 
 
-async def use_token(table: Table, token: Token, key: bytes, now_ms: int) -> None:
+async def use_token(registers: RegisterClient, token: Token, key: bytes, now_ms: int) -> None:
     """Records that the node with this key has used the token. Idempotent. Raises TokenError or UnavailableError."""
-    await _document(table).update(lambda uses: use_for(token, key, uses, now_ms))
+    await _document(registers).update(lambda uses: use_for(token, key, uses, now_ms))
 
 
-async def add_uses(table: Table, more: Sequence[TokenUse]) -> None:
+async def add_uses(registers: RegisterClient, more: Sequence[TokenUse]) -> None:
     """Adds the nodes that joined before the cluster was formed. Raises UnavailableError."""
-    await _document(table).update(lambda uses: merge_uses(uses, more))
+    await _document(registers).update(lambda uses: merge_uses(uses, more))
 
 
-def _document(table: Table) -> Document[tuple[TokenUse, ...]]:
-    return Document(table, b"join-tokens", _USES, ())
+def _document(registers: RegisterClient) -> Document[tuple[TokenUse, ...]]:
+    return Document(registers, b"join-tokens", _USES, ())

@@ -38,7 +38,7 @@ from cluster.base.ids import BucketId, PartitionId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_for_each, run_together
 from cluster.layout.document import Layout
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.buckets.deletion import Deletions
 from cluster.objects.buckets.fence import fence_set
 from cluster.objects.buckets.records import (
@@ -83,14 +83,14 @@ class Buckets:
 
     def __init__(
         self,
-        table: Table,
+        registers: RegisterClient,
         runtime: Runtime,
         layout: Callable[[], Layout],
         records: RecordCache | None = None,
     ) -> None:
-        self._table, self._runtime, self._layout = table, runtime, layout
-        self._records = records or RecordCache(table.read)
-        self._deletions = Deletions(table)
+        self._registers, self._runtime, self._layout = registers, runtime, layout
+        self._records = records or RecordCache(registers.read)
+        self._deletions = Deletions(registers)
         self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
         self._observers: list[Callable[[Bucket], None]] = []
         self._era = 0  # an era that began before any later read of a record
@@ -130,14 +130,16 @@ class Buckets:
         The bucket's placement sets are the used erasure sets that have space for records, or all of them if none has.
         """
         sets = self._layout().used_sets
-        with_space = tuple(s for s in sets if self._table.members_of(PartitionId(s)).takes_records)
+        with_space = tuple(
+            s for s in sets if self._registers.members_of(PartitionId(s)).takes_records
+        )
         record = BucketRecord(
             BucketId(self._runtime.rng.randbytes(16)), 1, False, with_space or sets,
             self._runtime.wall_ms(), owner, attributes, versioning, quota,
             creator,
         )  # fmt: skip
         try:
-            await write_bucket(self._table, name, record, Absent())
+            await write_bucket(self._registers, name, record, Absent())
         except PreconditionError:
             raise ExistsError(f"bucket {name} exists") from None
         return _bucket(name, record, self._era)
@@ -168,7 +170,7 @@ class Buckets:
             era = self._era
             record, version_ballot = await self._find(name)
             if not record.deleting:
-                bucket, ref = _bucket(name, record, era), record_ref(self._table, name)
+                bucket, ref = _bucket(name, record, era), record_ref(self._registers, name)
                 cached = replace(bucket, epoch=pack_bucket_epoch(era, record.epoch), is_cached=True)
                 known = _KnownBucket(
                     version_ballot,
@@ -193,7 +195,7 @@ class Buckets:
             record, version_ballot = await self._find(name)
             if version_ballot == known.version_ballot:
                 await write_bucket(
-                    self._table,
+                    self._registers,
                     name,
                     replace(record, changing=False),
                     HeadIs(version_ballot=version_ballot),
@@ -222,7 +224,7 @@ class Buckets:
 
     async def renew(self, bucket: Bucket) -> Bucket:
         """Looks a bucket up again after a drive refused its epoch or era. Raises NotFoundError("bucket")."""
-        self._era = max(self._era, await read_era(self._table))
+        self._era = max(self._era, await read_era(self._registers))
         if (known := self._known.get(bucket.name)) is not None:
             # It matches no record now. It is not discarded, because requests that end meanwhile need `find_known`.
             known.version_ballot, known.cached = BALLOT_ZERO, None
@@ -247,7 +249,7 @@ class Buckets:
                 found[name] = await self.get(name)
 
         while wanted := limit - len(found):  # some may have been deleted since the scan
-            names = await recorded_names(self._table, prefix=prefix, after=after, limit=wanted)
+            names = await recorded_names(self._registers, prefix=prefix, after=after, limit=wanted)
             await run_for_each(names, find, BUCKETS_AT_ONCE)
             if len(names) < wanted:
                 break
@@ -329,29 +331,32 @@ class Buckets:
             with contextlib.suppress(PreconditionError):  # another request has changed the record
                 if marked is not record:
                     version_ballot = await write_bucket(
-                        self._table, name, marked, HeadIs(version_ballot=version_ballot)
+                        self._registers, name, marked, HeadIs(version_ballot=version_ballot)
                     )
                 await self._fence(name, marked)
                 await write_bucket(
-                    self._table, name, changed, HeadIs(version_ballot=version_ballot)
+                    self._registers, name, changed, HeadIs(version_ballot=version_ballot)
                 )
                 return changed, era
         raise UnavailableError(f"bucket {name} is being changed")
 
     async def _fence(self, name: str, record: BucketRecord) -> None:
         """Fences all placement sets of a bucket at the epoch of its record. Raises QuorumError."""
-        table, fence = self._table, Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
+        registers, fence = (
+            self._registers,
+            Fence(bucket=record.bucket_id, bucket_epoch=record.epoch),
+        )
 
         async def fence_one(set_id: int) -> None:
             while True:
-                cover = table.directory.of_set(set_id)
+                cover = registers.directory.of_set(set_id)
                 try:
-                    await fence_set(cover, fence, table.timer)
+                    await fence_set(cover, fence, registers.timer)
                     break
                 except QuorumError:
                     # This fetches a newer layout, if there is one.
-                    await table.read(record_ref(table, name))
-                    if table.layout().epoch == cover.epoch:
+                    await registers.read(record_ref(registers, name))
+                    if registers.layout().epoch == cover.epoch:
                         raise
 
         await run_together(*(partial(fence_one, set_id) for set_id in record.placement_sets))
@@ -376,7 +381,7 @@ class Buckets:
             record = replace(record, deleting=True)
             try:
                 version_ballot = await write_bucket(
-                    self._table, bucket.name, record, HeadIs(version_ballot=version_ballot)
+                    self._registers, bucket.name, record, HeadIs(version_ballot=version_ballot)
                 )
             except PreconditionError:
                 continue  # another request is deleting or changing the bucket
@@ -392,7 +397,7 @@ class Buckets:
 
     async def _find(self, name: str) -> tuple[BucketRecord, Ballot]:
         try:
-            return await read_bucket(self._table, name)
+            return await read_bucket(self._registers, name)
         except NotFoundError:
             self._known.discard(name)
             raise

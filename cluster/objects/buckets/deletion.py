@@ -26,8 +26,8 @@ from cluster.base.ids import OpId, RowKey
 from cluster.base.supervision import run_together
 from cluster.feed.outboxes import flush_bucket
 from cluster.metadata.cover import Cover
+from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import Table
 from cluster.objects.buckets.fence import fence_set
 from cluster.objects.buckets.records import BucketRecord, record_ref, write_bucket
 from cluster.register.eras import ANY_EPOCH, next_bucket_epoch
@@ -50,8 +50,8 @@ class _Running:
 class Deletions:
     """The deletions in progress. One task finishes each of them, and concurrent requests share its result."""
 
-    def __init__(self, table: Table) -> None:
-        self._table = table
+    def __init__(self, registers: RegisterClient) -> None:
+        self._registers = registers
         self._running: dict[Ballot, _Running] = {}
 
     async def finish(self, name: str, record: BucketRecord, version_ballot: Ballot) -> bool | None:
@@ -90,7 +90,7 @@ class Deletions:
             again = msgspec.structs.replace(
                 record, deleting=False, epoch=next_bucket_epoch(record.epoch)
             )
-            await write_bucket(self._table, name, again, HeadIs(version_ballot=version_ballot))
+            await write_bucket(self._registers, name, again, HeadIs(version_ballot=version_ballot))
         except (PreconditionError, StaleBucketError):  # another node has finished it
             return await self._read_result(name, version_ballot)
         return False
@@ -98,38 +98,42 @@ class Deletions:
     async def _is_empty(self, name: str, record: BucketRecord) -> bool:
         """Fences and scans the bucket under one layout, and does so again if that has changed meanwhile."""
         while True:
-            epoch = self._table.layout().epoch
+            epoch = self._registers.layout().epoch
             try:
                 return await self._fence_and_scan(record)
             except CorruptRowError:
                 return False  # an unfinished deletion would block every request for the bucket
             except QuorumError:
-                await self._table.read(record_ref(self._table, name))  # it fetches a newer layout
-                if self._table.layout().epoch == epoch:
+                await self._registers.read(
+                    record_ref(self._registers, name)
+                )  # it fetches a newer layout
+                if self._registers.layout().epoch == epoch:
                     raise
 
     async def _fence_and_scan(self, record: BucketRecord) -> bool:
-        table = self._table
+        registers = self._registers
         fence = Fence(bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch))
         fenced: dict[int, Cover] = {}
 
         async def fence_one(set_id: int) -> None:
-            fenced[set_id] = await fence_set(table.directory.of_set(set_id), fence, table.timer)
+            fenced[set_id] = await fence_set(
+                registers.directory.of_set(set_id), fence, registers.timer
+            )
 
         await _in_all_sets(record, fence_one)
         # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
-        return await _is_empty(table.with_covers(fenced), record)
+        return await _is_empty(registers.with_covers(fenced), record)
 
     async def _flush_changes(self, record: BucketRecord) -> None:
         """Queues the changes that the bucket's tombstones still hold, because they are about to be dropped (I23)."""
         if record.subscriptions is not None:
             await _in_all_sets(
-                record, lambda set_id: flush_bucket(self._table, set_id, record.bucket_id)
+                record, lambda set_id: flush_bucket(self._registers, set_id, record.bucket_id)
             )
 
     async def _remove(self, name: str, record: BucketRecord, version_ballot: Ballot) -> None:
-        table, ref = self._table, record_ref(self._table, name)
-        await table.commit(
+        registers, ref = self._registers, record_ref(self._registers, name)
+        await registers.commit(
             ref,
             DeleteVersion(),
             expect=(HeadIs(version_ballot=version_ballot),),
@@ -141,7 +145,7 @@ class Deletions:
 
         async def mark_dead(set_id: int) -> None:
             with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
-                await fence_set(table.directory.of_set(set_id), dead, table.timer)
+                await fence_set(registers.directory.of_set(set_id), dead, registers.timer)
 
         await _in_all_sets(record, mark_dead)
 
@@ -150,7 +154,7 @@ class Deletions:
 
         If the ring still contains the write that began the deletion, it would also contain the removal.
         """
-        ring = (await self._table.read(record_ref(self._table, name))).state.ring
+        ring = (await self._registers.read(record_ref(self._registers, name))).state.ring
         if any(applied.op_id == _removal_of(version_ballot) for applied in ring):
             return True
         return False if any(applied.ballot == version_ballot for applied in ring) else None
@@ -165,12 +169,14 @@ def _removal_of(version_ballot: Ballot) -> OpId:
     return OpId(version_ballot.pack())
 
 
-async def _is_empty(table: Table, record: BucketRecord) -> bool:
+async def _is_empty(registers: RegisterClient, record: BucketRecord) -> bool:
     low = object_row(record.bucket_id, b"")
     cursor: RowKey | None = low
     while cursor is not None:
         span = Span(start=cursor, stop=end_of(low), bucket_epoch=ANY_EPOCH)
-        found, cursor = await Scanner(table).scan(record.placement_sets, span, 100, only_live=False)
+        found, cursor = await Scanner(registers).scan(
+            record.placement_sets, span, 100, only_live=False
+        )
         if any(decode_outline(item.encoded) for item in found):
             return False
     return True

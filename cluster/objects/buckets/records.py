@@ -9,8 +9,8 @@ from cluster.base.clock import Ballot
 from cluster.base.errors import NotFoundError, PreconditionError
 from cluster.base.ids import BucketId, RowKey
 from cluster.layout.partitions import SYSTEM
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.model import Quota, Sharing, Versioning
 from cluster.register.changes import Subscription
 from cluster.register.keys import end_of, system_row
@@ -39,9 +39,9 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     subscriptions: tuple[Subscription, ...] | None = None  # None if it has never had any
 
 
-def record_ref(table: Table, name: str) -> RegisterRef:
+def record_ref(registers: RegisterClient, name: str) -> RegisterRef:
     """Returns a reference to the register of a bucket."""
-    return table.system_ref(_PREFIX + name.encode())
+    return registers.system_ref(_PREFIX + name.encode())
 
 
 _decoder = msgspec.msgpack.Decoder(BucketRecord)
@@ -58,41 +58,41 @@ def bucket_name(row: RowKey) -> str:
     return row[len(prefix) :].decode() if row.startswith(prefix) else ""
 
 
-async def read_bucket(table: Table, name: str) -> tuple[BucketRecord, Ballot]:
+async def read_bucket(registers: RegisterClient, name: str) -> tuple[BucketRecord, Ballot]:
     """Reads a bucket's record, and the ballot at which it was written. Raises NotFoundError("bucket")."""
-    found = await table.read_document(_PREFIX + name.encode())
+    found = await registers.read_document(_PREFIX + name.encode())
     if found is None:
         raise NotFoundError("bucket", name)
     return decode_bucket(found[0]), found[1].version_ballot
 
 
 async def write_bucket(
-    table: Table, name: str, record: BucketRecord, expect: Absent | HeadIs
+    registers: RegisterClient, name: str, record: BucketRecord, expect: Absent | HeadIs
 ) -> Ballot:
     """Writes a bucket's record, and returns the ballot of the write. Raises PreconditionError."""
-    done = await table.write_document(
+    done = await registers.write_document(
         _PREFIX + name.encode(), msgspec.msgpack.encode(record), expect=(expect,)
     )
     assert done.version_ballot is not None
     return done.version_ballot
 
 
-async def recorded_buckets(table: Table) -> set[BucketId]:
+async def recorded_buckets(registers: RegisterClient) -> set[BucketId]:
     """Returns the ids of all buckets that have a record, including those being deleted. Raises QuorumError.
 
     A bucket that was fenced before this call and is not in the result has been deleted, because a bucket's record is
     written before its first fence and its id is never reused.
     """
     ids: set[BucketId] = set()
-    for name, _ in await recorded_names(table):
-        found = await table.read_document(_PREFIX + name.encode())
+    for name, _ in await recorded_names(registers):
+        found = await registers.read_document(_PREFIX + name.encode())
         if found is not None:
             ids.add(decode_bucket(found[0]).bucket_id)
     return ids
 
 
 async def recorded_names(
-    table: Table, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
+    registers: RegisterClient, *, prefix: str = "", after: str = "", limit: int = sys.maxsize
 ) -> list[tuple[str, Ballot]]:
     """Lists the names of buckets, each with its record's version ballot.
 
@@ -104,7 +104,7 @@ async def recorded_names(
     cursor: RowKey | None = RowKey(max(first, last + b"\0"))
     while cursor is not None and len(names) < limit:
         span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
-        found, cursor = await Scanner(table).scan([SYSTEM], span, min(limit - len(names), 1000))
+        found, cursor = await Scanner(registers).scan([SYSTEM], span, min(limit - len(names), 1000))
         names += [
             (item.row[len(low) :].decode(), decode_outline(item.encoded)[0].version_ballot)
             for item in found
@@ -112,20 +112,20 @@ async def recorded_names(
     return names
 
 
-async def read_era(table: Table) -> int:
+async def read_era(registers: RegisterClient) -> int:
     """Reads the current era."""
-    found = await table.read_document(_ERA)
+    found = await registers.read_document(_ERA)
     return int(found[0]) if found is not None else 0
 
 
-async def begin_era(table: Table) -> int:
+async def begin_era(registers: RegisterClient) -> int:
     """Begins a new era and returns it. If another node has just begun that era, the result is the same.
 
     Every request that carries the new era has looked up its bucket after this call began.
     """
-    found = await table.read_document(_ERA)
+    found = await registers.read_document(_ERA)
     era = 1 + (int(found[0]) if found is not None else 0)
     expect = HeadIs(version_ballot=found[1].version_ballot if found is not None else None)
     with suppress(PreconditionError):
-        await table.write_document(_ERA, b"%d" % era, expect=(expect,))
+        await registers.write_document(_ERA, b"%d" % era, expect=(expect,))
     return era

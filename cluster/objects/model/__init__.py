@@ -14,13 +14,13 @@ from cluster.objects.model.listings import (
 from cluster.objects.model.operations import Objects
 from cluster.objects.model.reads import NULL_VERSION, Object, Reader
 from cluster.objects.model.writes import (
+    BodySummary,
     Digest,
     Imported,
     PartChoice,
     PutRequest,
-    Seal,
-    SealParts,
     Source,
+    SummarizeParts,
 )
 from cluster.register.changes import Cause, Resubscribe, Subscription
 from cluster.register.mutations import (
@@ -51,6 +51,7 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "NULL_VERSION",
     "Absent",
     "AttributesAre",
+    "BodySummary",
     "Bucket",
     "Cause",
     "ChangeKind",
@@ -75,12 +76,11 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "Quota",
     "Reader",
     "Resubscribe",
-    "Seal",
-    "SealParts",
     "Sharing",
     "SizeIs",
     "Source",
     "Subscription",
+    "SummarizeParts",
     "Tiered",
     "Upload",
     "UploadInfo",

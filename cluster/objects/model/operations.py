@@ -15,7 +15,7 @@ from cluster.objects.model.listings import (
     VersionPosition,
 )
 from cluster.objects.model.reads import Object
-from cluster.objects.model.writes import Imported, PartChoice, PutRequest, SealParts
+from cluster.objects.model.writes import Imported, PartChoice, PutRequest, SummarizeParts
 from cluster.register.changes import NO_CAUSE, Cause, Resubscribe
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
@@ -256,7 +256,7 @@ class Objects(Protocol):
         key: bytes,
         upload: UploadId,
         choices: Sequence[PartChoice],
-        seal: SealParts,
+        summarize: SummarizeParts,
         expect: tuple[Precondition, ...] = (),
         *,
         cause: Cause = NO_CAUSE,

@@ -51,7 +51,7 @@ class Imported(msgspec.Struct, frozen=True, array_like=True):
     revives: bool = False  # it is stored even if it was deleted
 
 
-class Seal(msgspec.Struct, frozen=True, kw_only=True):
+class BodySummary(msgspec.Struct, frozen=True, kw_only=True):
     """The ETag and attributes that the S3 layer assigns to a body after it has hashed and verified the last byte."""
 
     etag: str  # the ETag, without quotes
@@ -59,14 +59,14 @@ class Seal(msgspec.Struct, frozen=True, kw_only=True):
     imported: Imported | None = None
 
 
-# Computes the Seal of a multipart object from the upload and its ordered parts, or raises to reject them.
-SealParts = Callable[[Upload, Sequence[Part]], Seal]
+# Computes the BodySummary of a multipart object from the upload and its ordered parts, or raises to reject them.
+SummarizeParts = Callable[[Upload, Sequence[Part]], BodySummary]
 
 
 class PutRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A body to store, with the digests to compute and the preconditions of the write.
 
-    `seal` is called with the body's size after the last byte. It can raise an error to reject the body.
+    `summarize` is called with the body's size after the last byte. It can raise an error to reject the body.
 
     Unless the request `is_repeatable`, a cached bucket record is validated before the first byte is read, and
     StaleBucketError is raised only then.
@@ -74,7 +74,7 @@ class PutRequest(msgspec.Struct, frozen=True, kw_only=True):
 
     source: Source
     digests: Sequence[Digest] = ()  # slowest first, because the first gets its own thread
-    seal: Callable[[int], Seal]
+    summarize: Callable[[int], BodySummary]
     expect: tuple[Precondition, ...] = ()
     is_repeatable: bool = False
     needs_all_drives: bool = False  # True if it is better to fail than to use fewer data shards

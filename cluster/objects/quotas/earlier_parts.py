@@ -10,7 +10,7 @@ from contextlib import suppress
 import trio
 
 from cluster.base.errors import NotFoundError
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.model import Bucket, Objects, UploadInfo
 from cluster.objects.quotas.enforcement import Quotas
 from cluster.register.counts import counted_bytes

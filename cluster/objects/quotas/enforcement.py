@@ -17,7 +17,7 @@ import trio
 from cluster.base.errors import QuotaExceededError, UnavailableError
 from cluster.base.ids import BucketId, UploadId
 from cluster.metadata.document import Document
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.usage import read_usage
 from cluster.objects.model import Bucket, Quota, Source
 from cluster.objects.quotas.ledger import Ledger, check_quota
@@ -139,8 +139,8 @@ class _MeteredSource:
 class Quotas:
     """The quota enforcement of one process. It adds no cost to buckets to which no quota applies."""
 
-    def __init__(self, table: Table) -> None:
-        self._table = table
+    def __init__(self, registers: RegisterClient) -> None:
+        self._registers = registers
         self._accounts: dict[str, _Account] = {}
         # By bucket, or by account and user.
         self._tallies: dict[BucketId | tuple[str, str | None], _Tally] = {}
@@ -170,10 +170,12 @@ class Quotas:
         """Adds bytes to an open upload in its key's register `ref`, and counts them. See CountPart.
 
         Raises NotFoundError("upload"), and counts nothing, if the upload has ended. Also raises the errors of
-        Table.commit.
+        RegisterClient.commit.
         """
         mutation = CountPart(upload_id=upload, added_bytes=added_bytes)
-        write = partial(self._table.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),))
+        write = partial(
+            self._registers.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),)
+        )
         await self.commit(bucket, object_key(ref.row), mutation, write, known=None)
 
     async def commit(
@@ -225,7 +227,7 @@ class Quotas:
             await self.change(owner, lambda ledger: ledger.without(buckets))
 
     def _document(self, owner: str) -> Document[Ledger]:
-        return Document(self._table, b"usage/" + owner.encode(), _decoder, Ledger())
+        return Document(self._registers, b"usage/" + owner.encode(), _decoder, Ledger())
 
     @asynccontextmanager
     async def _reserve(self, bucket: Bucket) -> AsyncIterator[_Reservation]:
@@ -282,7 +284,7 @@ class Quotas:
             ledger = await self.find_ledger(bucket.owner)
             placements |= ledger.placements(bucket.creator if kind == "user" else None)
         included = tally.written
-        tally.stored = stored_usage(add_counts(await read_usage(self._table, placements)))
+        tally.stored = stored_usage(add_counts(await read_usage(self._registers, placements)))
         tally.written -= included
 
     def _prune(self) -> None:

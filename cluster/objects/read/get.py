@@ -19,7 +19,7 @@ from cluster.base.errors import (
 from cluster.base.ids import DataId
 from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_WORK
 from cluster.erasure.geometry import Geometry
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Object, Reader
@@ -56,7 +56,7 @@ async def find_object(
     for _ in range(_MAX_READS):
         reading = await context.records.read_object(ref, shards=shards)
         ref = ref.validated()
-        holder, state = await find_register(context.table, ref, reading.state, version_id)
+        holder, state = await find_register(context.registers, ref, reading.state, version_id)
         version = choose_version(state, version_id)
         found = StoredObject(
             context, holder, version, reading.bodies, reading.shards if shards else None
@@ -186,8 +186,8 @@ class StoredObject:
     async def _require_current(self) -> Version:
         """Looks the version up again after a failed read. Raises SupersededError if it no longer exists."""
         try:
-            table, version_id = self._context.table, self.version.version_id
-            self._ref, state = await locate_version(table, self._ref, version_id)
+            registers, version_id = self._context.registers, self.version.version_id
+            self._ref, state = await locate_version(registers, self._ref, version_id)
         except StaleBucketError:
             # The bucket may still exist. The caller finds out when it retries the lookup.
             raise SupersededError("the bucket was fenced while the version was read") from None
@@ -201,7 +201,7 @@ class StoredObject:
         while body is not None and (self._ref, body) != tried:
             data = self._bodies.get(body.id)
             if data is None:
-                data = await self._context.table.read_body(self._ref, body)
+                data = await self._context.registers.read_body(self._ref, body)
             if data is not None:
                 return data
             # The version may have moved to another register, or have a new part list because it was recoded.

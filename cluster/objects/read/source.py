@@ -2,7 +2,7 @@
 
 import msgspec
 
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Object, Reader
 from cluster.objects.read.get import ReadyBytes, cut_piece, open_pieces

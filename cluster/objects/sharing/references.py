@@ -8,9 +8,9 @@ import trio
 from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.supervision import run_for_each
 from cluster.layout.partitions import Code
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Seal
+from cluster.objects.model import BodySummary
 from cluster.objects.sharing.referrers import (
     add_referrer,
     body_ref,
@@ -28,10 +28,10 @@ _INDEXING_SECONDS = 0.1  # a drive lists a new shard with its next commit (ADR 3
 
 
 def draw_reference(
-    context: StoreContext, body: SharedBody, number: int, size: int, seal: Seal
+    context: StoreContext, body: SharedBody, number: int, size: int, summary: BodySummary
 ) -> Part:
     """Returns a reference with a new id. It has no referrer yet."""
-    data_id, etag, attributes = context.draw_data_id(), seal.etag, seal.attributes
+    data_id, etag, attributes = context.draw_data_id(), summary.etag, summary.attributes
     return make_reference(body, data_id, number=number, size=size, etag=etag, attributes=attributes)
 
 
@@ -40,11 +40,11 @@ async def claim_body(context: StoreContext, reference: Part, holder: RegisterRef
 
     Returns False if the body is gone, or is less safe than a new body would be (I4).
     """
-    table, body = context.table, reference.shared
+    registers, body = context.registers, reference.shared
     assert body is not None
-    table.members_for(body_ref(body)).require_free_space()
-    await add_referrer(table, reference, holder)
-    stored = await hold_open(table, body)
+    registers.members_for(body_ref(body)).require_free_space()
+    await add_referrer(registers, reference, holder)
+    stored = await hold_open(registers, body)
     if stored is not None and stored.size == reference.size:
         if await _has_enough_shards(context, body, stored):
             return True
@@ -59,9 +59,9 @@ async def abandon_reference(context: StoreContext, reference: Part) -> None:
     """Gives up a reference that was never proposed. If that fails, a reference check does it later."""
     assert reference.shared is not None
     with suppress(ClusterError):
-        await remove_referrer(context.table, reference.shared, reference.data_id)
+        await remove_referrer(context.registers, reference.shared, reference.data_id)
         if not context.layout().is_gc_paused:  # other referrers may have been lost
-            await delete_if_unused(context.table, reference.shared)
+            await delete_if_unused(context.registers, reference.shared)
 
 
 async def _has_enough_shards(context: StoreContext, body: SharedBody, part: Part) -> bool:

@@ -22,8 +22,8 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import PreconditionError, UnavailableError
 from cluster.base.ids import DataId, RowKey
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import RegisterRef, Table
 from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import end_of, object_key, owner_row
 from cluster.register.mutations import (
@@ -67,7 +67,7 @@ def put_in_space(
     )
 
 
-async def add_referrer(table: Table, reference: Part, holder: RegisterRef) -> None:
+async def add_referrer(registers: RegisterClient, reference: Part, holder: RegisterRef) -> None:
     """Records that the key of the register `holder` may hold a reference. Raises UnavailableError.
 
     This alone does not keep the body, unless the body has not been committed yet. See `hold_open`.
@@ -75,86 +75,88 @@ async def add_referrer(table: Table, reference: Part, holder: RegisterRef) -> No
     assert reference.shared is not None
     referrer = Referrer(owner_row(holder.row), holder.set_id)
     ref = _referrer_ref(reference.shared, reference.data_id)
-    await table.commit(ref, put_in_space(referrer, size=reference.size))
+    await registers.commit(ref, put_in_space(referrer, size=reference.size))
 
 
-async def hold_open(table: Table, body: SharedBody) -> Part | None:
+async def hold_open(registers: RegisterClient, body: SharedBody) -> Part | None:
     """Cancels any attempt to close a body, and returns its shards, or None if it is too late. Raises UnavailableError.
 
     If the caller has added a referrer before, a body that is returned stays until that referrer is removed.
     """
     for _ in range(_MAX_STEPS):
-        version = (await table.read(body_ref(body))).state.live
+        version = (await registers.read(body_ref(body))).state.live
         if version is None or (status := decode_body_status(version.attributes)).is_closed:
             return None
         if not status.closing:
             return version.parts[0]
-        await _change_status(table, body, version, replace(status, closing=b""))
+        await _change_status(registers, body, version, replace(status, closing=b""))
     raise UnavailableError("a shared body is being deleted")
 
 
-async def remove_referrer(table: Table, body: SharedBody, reference: DataId) -> None:
+async def remove_referrer(registers: RegisterClient, body: SharedBody, reference: DataId) -> None:
     """Removes the referrer of a reference that is garbage (I7). Idempotent. Raises UnavailableError."""
-    await table.commit(_referrer_ref(body, reference), DeleteVersion())
+    await registers.commit(_referrer_ref(body, reference), DeleteVersion())
 
 
-async def delete_if_unused(table: Table, body: SharedBody, near: bytes = b"") -> bool:
+async def delete_if_unused(registers: RegisterClient, body: SharedBody, near: bytes = b"") -> bool:
     """Deletes a body if it has no referrers, and returns whether it is gone. Raises UnavailableError.
 
     `near` is a reference that was just removed. The search begins there, because references are often removed in the
     order of their ids, and the tombstones before it would have to be skipped.
     """
     for _ in range(_MAX_STEPS):
-        version = (await table.read(body_ref(body))).state.live
+        version = (await registers.read(body_ref(body))).state.live
         if version is None:
             return True
         status = decode_body_status(version.attributes)
         if status.is_closed:
-            await _delete_closed(table, body, status)
+            await _delete_closed(registers, body, status)
             return True
-        if await _has_referrers(table, body, near):
+        if await _has_referrers(registers, body, near):
             return False
         if status.closing:
             status = replace(status, is_closed=True)
         else:
-            status = replace(status, closing=table.rng.randbytes(16))
-        await _change_status(table, body, version, status)
+            status = replace(status, closing=registers.rng.randbytes(16))
+        await _change_status(registers, body, version, status)
     raise UnavailableError("a shared body changes faster than it can be deleted")
 
 
 async def list_referrers(
-    table: Table, body: SharedBody, limit: int, start: bytes = b""
+    registers: RegisterClient, body: SharedBody, limit: int, start: bytes = b""
 ) -> Sequence[Referrer]:
     """Returns up to `limit` referrers of a body, from the reference id `start` on. Raises QuorumError."""
     stop = end_of(referrer_row(body.row, b""))
     span = Span(
         start=referrer_row(body.row, start), stop=stop, bucket_epoch=ANY_EPOCH, owner=body.row
     )
-    rows, _ = await Scanner(table).scan([body.set_id], span, limit)
+    rows, _ = await Scanner(registers).scan([body.set_id], span, limit)
     states = (row.state for row in rows)
     return [decode_referrer(v.attributes) for state in states if state for v in state.versions]
 
 
-async def _has_referrers(table: Table, body: SharedBody, near: bytes) -> bool:
-    if near and await list_referrers(table, body, 1, near):
+async def _has_referrers(registers: RegisterClient, body: SharedBody, near: bytes) -> bool:
+    if near and await list_referrers(registers, body, 1, near):
         return True
-    return bool(await list_referrers(table, body, 1))
+    return bool(await list_referrers(registers, body, 1))
 
 
-async def _change_status(table: Table, body: SharedBody, read: Version, new: BodyStatus) -> None:
+async def _change_status(
+    registers: RegisterClient, body: SharedBody, read: Version, new: BodyStatus
+) -> None:
     """Replaces the status of a body, unless it has changed since it was read. The caller must read it again."""
     ballot = read.version_ballot
     change = SetAttributes(version_ballot=ballot, attributes=msgspec.msgpack.encode(new))
     unchanged = AttributesAre(version_ballot=ballot, attributes=read.attributes)
     with suppress(PreconditionError):
-        await table.commit(body_ref(body), change, expect=(unchanged,))
+        await registers.commit(body_ref(body), change, expect=(unchanged,))
 
 
-async def _delete_closed(table: Table, body: SharedBody, status: BodyStatus) -> None:
+async def _delete_closed(registers: RegisterClient, body: SharedBody, status: BodyStatus) -> None:
     entry = space_ref(index_row(space_of(body.row), status.sha256), status.index_set)
     with suppress(PreconditionError):  # the entry is gone, or names another body
-        await table.commit(entry, DeleteVersion(), expect=(ETagIn(etags=(entry_etag(body),)),))
-    await table.commit(body_ref(body), DeleteVersion())
+        await registers.commit(entry, DeleteVersion(), expect=(ETagIn(etags=(entry_etag(body),)),))
+    await registers.commit(body_ref(body), DeleteVersion())
 
 
 def entry_etag(body: SharedBody) -> str:

@@ -45,5 +45,5 @@ async def read_savings(context: StoreContext, buckets: Iterable[Bucket]) -> dict
     sets = context.layout().used_sets
     parts = SpacePart.REFERRERS, SpacePart.BODIES
     wanted = {part.bucket(space): sets for space in spaces for part in parts}
-    counts = dict(zip(wanted, await read_usage(context.table, wanted), strict=True))
+    counts = dict(zip(wanted, await read_usage(context.registers, wanted), strict=True))
     return {space: Savings(*(counts[p.bucket(space)].bytes for p in parts)) for space in spaces}

@@ -6,8 +6,8 @@ import msgspec
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import UnavailableError
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import ScannedRow, Scanner, Span
-from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.model import NULL_VERSION
 from cluster.register.keys import spill_oldest, spills_from
 from cluster.register.records import KeyState, Version
@@ -25,7 +25,7 @@ class _Spills(msgspec.Struct, frozen=True):
 
 
 async def read_versions(
-    table: Table, ref: RegisterRef, state: KeyState, behind: bytes | None, count: int
+    registers: RegisterClient, ref: RegisterRef, state: KeyState, behind: bytes | None, count: int
 ) -> tuple[Ballot, Sequence[Version]]:
     """Returns the current version's ballot, and the versions of a key that follow the position `behind`.
 
@@ -44,17 +44,17 @@ async def read_versions(
         if len(recent) >= count:
             return current, recent
         position = _order_behind(state.versions, behind)
-        spills = await _read_spills(table, ref, below, position, count)
+        spills = await _read_spills(registers, ref, below, position, count)
         if spills == before:
             return current, _merge(own, spills)
-        again = (await table.read(ref)).state
+        again = (await registers.read(ref)).state
         before = spills if again.spilled == state.spilled else None
         state = again
     raise UnavailableError("the versions of the key change faster than they can be listed")
 
 
 async def _read_spills(
-    table: Table, ref: RegisterRef, below: bytes, position: bytes | None, count: int
+    registers: RegisterClient, ref: RegisterRef, below: bytes, position: bytes | None, count: int
 ) -> _Spills:
     newest = below if position is None else min(below, position)
     cursor, stop = spills_from(ref.row, newest)
@@ -63,7 +63,7 @@ async def _read_spills(
     while len(versions) < count:
         span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
         limit = 1 + (count - len(versions)) // KEPT_VERSIONS
-        page, following = await Scanner(table).scan([ref.set_id], span, limit, only_live=False)
+        page, following = await Scanner(registers).scan([ref.set_id], span, limit, only_live=False)
         for row in page:
             # While a spill register is being filled or emptied, the key's record holds its versions.
             if spill_oldest(row.row) < below and (state := row.state) is not None:

@@ -10,8 +10,8 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import ClusterError, MovedError, UnavailableError
 from cluster.base.ids import RowKey
 from cluster.metadata.commit import Revise, refusal_error
+from cluster.metadata.register_client import Reading, RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
-from cluster.metadata.table import Reading, RegisterRef, Table
 from cluster.objects.context import StoreContext
 from cluster.register.changes import Announcement
 from cluster.register.keys import owner_row, spill_ballot, spill_oldest, spill_row, spills_from
@@ -44,7 +44,7 @@ _MAX_STEPS = 32  # of a move, in which a register with thousands of versions may
 
 
 async def find_register(
-    table: Table, ref: RegisterRef, state: KeyState, version_id: bytes | None
+    registers: RegisterClient, ref: RegisterRef, state: KeyState, version_id: bytes | None
 ) -> tuple[RegisterRef, KeyState]:
     """Returns the register that holds a version, and its state. Raises UnavailableError.
 
@@ -54,7 +54,7 @@ async def find_register(
     for _ in range(_MAX_TRIES):
         if version_id is None or state.spilled is None or not is_spilled(version_id, state):
             return ref, state
-        found = await find_spill(table, ref, version_id)
+        found = await find_spill(registers, ref, version_id)
         # A move into a spill register that is newer than `state` may be unfinished. Until it finishes, that register
         # holds only a copy, and readers would not see a change to it.
         if (
@@ -63,7 +63,7 @@ async def find_register(
             and find_version(found[1], version_id) is not None
         ):
             return found
-        again = (await table.read(ref)).state
+        again = (await registers.read(ref)).state
         if again.spilled == state.spilled:
             return ref, again  # nothing moved during the search, so no spill register has it
         state = again
@@ -71,26 +71,26 @@ async def find_register(
 
 
 async def locate_version(
-    table: Table, ref: RegisterRef, version_id: bytes | None
+    registers: RegisterClient, ref: RegisterRef, version_id: bytes | None
 ) -> tuple[RegisterRef, KeyState]:
     """Like find_register, but reads the key's record first. `ref` may also be one of the key's spill registers."""
     own = replace(ref, row=owner_row(ref.row))
-    return await find_register(table, own, (await table.read(own)).state, version_id)
+    return await find_register(registers, own, (await registers.read(own)).state, version_id)
 
 
 async def find_spill(
-    table: Table, ref: RegisterRef, order: bytes
+    registers: RegisterClient, ref: RegisterRef, order: bytes
 ) -> tuple[RegisterRef, KeyState] | None:
     """Returns the newest non-empty spill register among those that begin at or below the order key `order`."""
     start, stop = spills_from(ref.row, order)
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-    found, _ = await Scanner(table).scan([ref.set_id], span, 1, only_live=False)
+    found, _ = await Scanner(registers).scan([ref.set_id], span, 1, only_live=False)
     state = found[0].state if found else None
     return None if state is None else (replace(ref, row=found[0].row), state)
 
 
 async def change_version(
-    table: Table,
+    registers: RegisterClient,
     ref: RegisterRef,
     version_id: bytes | None,
     mutation: DeleteVersion | SetAttributes | SetTiered | ReplacePart | ReplacePartList,
@@ -103,36 +103,36 @@ async def change_version(
     """Applies a mutation to a version, in whichever register holds it. `ref` is the key's own register.
 
     AttributesAre conditions in `expect` are checked against the version, and all others against the key's own register.
-    If the result reports no write, the version does not exist. Raises the errors of Table.commit.
+    If the result reports no write, the version does not exist. Raises the errors of RegisterClient.commit.
     """
     commit = partial(
-        table.commit, mutation=mutation, bodies=bodies, revise=revise, announce=announce
+        registers.commit, mutation=mutation, bodies=bodies, revise=revise, announce=announce
     )
     with suppress(MovedError):
         return await commit(ref, expect=expect)
     of_version = tuple(condition for condition in expect if isinstance(condition, AttributesAre))
     of_key = tuple(condition for condition in expect if condition not in of_version)
     for _ in range(_MAX_TRIES):
-        state = await finish_move(table, ref)
+        state = await finish_move(registers, ref)
         with suppress(MovedError):
             if check_not_moved(mutation, state) is None:
                 return await commit(ref, expect=expect)
             if not is_spilled(version_id, state):
                 if not isinstance(mutation, DeleteVersion):  # the null version no longer exists
                     return _no_such_version(state)
-                await _begin_return(table, ref, state)
+                await _begin_return(registers, ref, state)
                 continue
             refused = check_preconditions(of_key, state)
             if refused is not None:
                 raise refusal_error(refused)
-            spill, state = await find_register(table, ref, state, version_id)
+            spill, state = await find_register(registers, ref, state, version_id)
             version = find_version(state, version_id)
             if version is None:
                 return _no_such_version(state)
             if spill == ref:
                 continue  # it has just moved back into the record, where all of `expect` applies
             if isinstance(mutation, DeleteVersion) and version.is_replica:
-                await table.commit(ref, NoteDeletion(order=version.order))
+                await registers.commit(ref, NoteDeletion(order=version.order))
             done = await commit(spill, expect=of_version)
             if done.wrote:
                 return done  # otherwise the version has just been deleted there, or has moved
@@ -155,79 +155,85 @@ def start_move(context: StoreContext, ref: RegisterRef, done: Committed) -> None
     if spilled is not None and spilled.move is not Move.NONE:
         is_own, versions = spilled.changed == done.version_ballot, len(done.state.versions)
         if is_own or versions % MOST_VERSIONS == 0:
-            context.nursery.start_soon(_try_to_finish, context.table, ref)
+            context.nursery.start_soon(_try_to_finish, context.registers, ref)
 
 
-async def _try_to_finish(table: Table, ref: RegisterRef) -> None:
+async def _try_to_finish(registers: RegisterClient, ref: RegisterRef) -> None:
     with suppress(ClusterError):  # a later request finishes it
-        await finish_move(table, ref)
+        await finish_move(registers, ref)
 
 
-async def finish_move(table: Table, ref: RegisterRef) -> KeyState:
+async def finish_move(registers: RegisterClient, ref: RegisterRef) -> KeyState:
     """Finishes the move of versions that is in progress, if any, and returns the key's record.
 
     Concurrent calls are safe. Raises ClusterError.
     """
-    reading = await table.read(ref)
+    reading = await registers.read(ref)
     for _ in range(_MAX_STEPS):
         spilled = reading.state.spilled
         if spilled is None or spilled.move is Move.NONE:
             return reading.state
         if spilled.move is Move.OUT:
-            done = await _move_out(table, ref, reading, spilled)
+            done = await _move_out(registers, ref, reading, spilled)
         else:
-            done = await _move_back(table, ref, spilled)
-        reading = await table.read(ref) if done is None else Reading(done.ballot, done.state, {})
+            done = await _move_back(registers, ref, spilled)
+        reading = (
+            await registers.read(ref) if done is None else Reading(done.ballot, done.state, {})
+        )
     raise UnavailableError("the versions of the key keep moving between registers")
 
 
 async def _move_out(
-    table: Table, ref: RegisterRef, reading: Reading, spilled: Spilled
+    registers: RegisterClient, ref: RegisterRef, reading: Reading, spilled: Spilled
 ) -> Committed | None:
     """Copies the outgoing versions to their spill register, then drops them from the record.
 
     Returns None if the caller must read the record again.
     """
-    if table.clock.tick().hlc > reading.ballot.hlc + table.op_ttl_ms // 2:
+    if registers.clock.tick().hlc > reading.ballot.hlc + registers.op_ttl_ms // 2:
         # The spill register must be filled within the op TTL of the record's ballot, so renew that ballot.
-        await table.confirm(ref, rewrite=True)
+        await registers.confirm(ref, rewrite=True)
         return None
     leaving = leaving_versions(reading.state)
-    bodies = await table.read_bodies(ref, KeyState(versions=leaving), {})
+    bodies = await registers.read_bodies(ref, KeyState(versions=leaving), {})
     if bodies is None:
         return None
     spill = replace(ref, row=spill_row(ref.row, leaving[-1].order, spilled.changed))
-    fill = FillSpill(versions=leaving, until_ms=reading.ballot.hlc + table.op_ttl_ms)
-    filled = (await table.commit(spill, fill, bodies=bodies)).state
+    fill = FillSpill(versions=leaving, until_ms=reading.ballot.hlc + registers.op_ttl_ms)
+    filled = (await registers.commit(spill, fill, bodies=bodies)).state
     if not filled.ring:
         return None  # the fill arrived after `until_ms`
     after = Spilled(below=spilled.edge, edge=spilled.edge, changed=BALLOT_ZERO)
     # Another node may have filled the register, so the record drops what is really there.
     drops = frozenset(version.order for version in filled.versions)
-    return await table.commit(ref, MoveVersions(since=spilled.changed, spilled=after, drops=drops))
+    return await registers.commit(
+        ref, MoveVersions(since=spilled.changed, spilled=after, drops=drops)
+    )
 
 
-async def _begin_return(table: Table, ref: RegisterRef, state: KeyState) -> None:
+async def _begin_return(registers: RegisterClient, ref: RegisterRef, state: KeyState) -> None:
     """Begins to move the versions of the newest spill register back into the record."""
     spilled = state.spilled
     assert spilled is not None
-    found = await find_spill(table, ref, spilled.below)
+    found = await find_spill(registers, ref, spilled.below)
     after = None if found is None else replace(spilled, move=Move.BACK, row=found[0].row)
-    await table.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
+    await registers.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
 
 
-async def _move_back(table: Table, ref: RegisterRef, spilled: Spilled) -> Committed | None:
+async def _move_back(
+    registers: RegisterClient, ref: RegisterRef, spilled: Spilled
+) -> Committed | None:
     """Performs the next step of a move back into the record. Returns None if the record must be read again."""
     spill = replace(ref, row=spilled.row)
     if spilled.move is Move.DROP:
-        await table.commit(spill, CloseSpill(empty=True))
+        await registers.commit(spill, CloseSpill(empty=True))
         after = replace(spilled, move=Move.NONE, row=RowKey(b""))
-        return await table.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
-    closed = (await table.commit(spill, CloseSpill())).state
-    bodies = await table.read_bodies(spill, closed, {})
+        return await registers.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
+    closed = (await registers.commit(spill, CloseSpill())).state
+    bodies = await registers.read_bodies(spill, closed, {})
     if bodies is None:
         return None
     below = spill_oldest(spilled.row) if spilled.move is Move.BACK else spilled.below
     after = replace(spilled, below=below, edge=below, move=Move.DROP)
     step = MoveVersions(since=spilled.changed, spilled=after, brings=closed.versions)
-    return await table.commit(ref, step, bodies=bodies)
+    return await registers.commit(ref, step, bodies=bodies)

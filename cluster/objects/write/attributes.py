@@ -39,7 +39,7 @@ async def change_attributes(
     """See Objects.change_attributes. `choose` finds the version that `version_id`, or an order key, names."""
     ref, announce = context.key_ref(bucket, key), context.announce(bucket, key, cause)
     for _ in range(_MAX_TRIES):
-        _, state = await locate_version(context.table, ref, version_id)
+        _, state = await locate_version(context.registers, ref, version_id)
         version = choose(state, version_id)
         is_fixed = version.delete_marker and not changes_markers
         attributes = version.attributes if is_fixed else change(version.attributes)
@@ -52,7 +52,7 @@ async def change_attributes(
         mutation = SetAttributes(version_ballot=version.version_ballot, attributes=attributes)
         expect = (unchanged, *is_current)
         write = partial(
-            change_version, context.table, ref, version.version_id, mutation, expect, announce
+            change_version, context.registers, ref, version.version_id, mutation, expect, announce
         )
         try:
             done = await context.quotas.commit(bucket, key, mutation, write, known=state)

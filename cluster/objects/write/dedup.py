@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from cluster.base.errors import ClusterError, NotShareableError, PreconditionError
 from cluster.base.meters import CounterMeter
 from cluster.layout.version_1_0 import home_set
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket, Digest, PutRequest, Seal
+from cluster.objects.model import BodySummary, Bucket, Digest, PutRequest
 from cluster.objects.sharing.references import abandon_reference, claim_body, draw_reference
 from cluster.objects.sharing.referrers import (
     add_referrer,
@@ -51,8 +51,8 @@ class _Sha256(Digest, Protocol):
 class _DuplicateError(Exception):
     """Ends the writing of shards, because an existing body has the same content."""
 
-    def __init__(self, reference: Part, seal: Seal) -> None:
-        self.reference, self.seal = reference, seal
+    def __init__(self, reference: Part, summary: BodySummary) -> None:
+        self.reference, self.summary = reference, summary
 
 
 def can_share(bucket: Bucket, part: Part) -> bool:
@@ -65,18 +65,18 @@ def can_share(bucket: Bucket, part: Part) -> bool:
 
 async def share_part(
     context: StoreContext, bucket: Bucket, holder: RegisterRef, request: PutRequest, number: int
-) -> tuple[Part, Seal]:
+) -> tuple[Part, BodySummary]:
     """Returns a new reference to the body of `request.same_as`. Raises NotShareableError, ClusterError."""
     original = request.same_as
     assert original is not None
     if original.shared is None or not can_share(bucket, original):
         raise NotShareableError("the bucket cannot share this data")
-    seal = request.seal(original.size)
-    reference = draw_reference(context, original.shared, number, original.size, seal)
+    summary = request.summarize(original.size)
+    reference = draw_reference(context, original.shared, number, original.size, summary)
     if not await claim_body(context, reference, holder):
         raise NotShareableError("the shared data is gone, or lacks shards")
     _BYTES.add(original.size, ("copy",))
-    return reference, seal
+    return reference, summary
 
 
 @attrs.define
@@ -89,19 +89,19 @@ class DeduplicatedBody:
     _number: int
     _rejected: Version | None = None  # an index entry whose body cannot be used
 
-    async def store(self, request: PutRequest, head: bytearray) -> tuple[Part, Seal]:
+    async def store(self, request: PutRequest, head: bytearray) -> tuple[Part, BodySummary]:
         """Stores the body, unless its content exists. See store_shards."""
         context, sharing = self._context, self._bucket.sharing
         assert sharing is not None
         request, sha256 = _with_sha256(request)
         body = SharedBody(body_row(sharing.space, context.draw_data_id()), self._holder.set_id)
 
-        async def refuse_duplicate(size: int, seal: Seal) -> None:
-            if (existing := await self._claim_indexed(sha256.digest(), size, seal)) is not None:
-                raise _DuplicateError(existing, seal)
+        async def refuse_duplicate(size: int, summary: BodySummary) -> None:
+            if (existing := await self._claim_indexed(sha256.digest(), size, summary)) is not None:
+                raise _DuplicateError(existing, summary)
 
         try:
-            part, seal = await store_shards(
+            part, summary = await store_shards(
                 context,
                 body_ref(body),
                 request,
@@ -111,53 +111,55 @@ class DeduplicatedBody:
             )
         except _DuplicateError as found:
             _BYTES.add(found.reference.size, ("duplicate",))
-            return found.reference, found.seal
-        reference = await self._commit(body, part, seal, sha256.digest())
+            return found.reference, found.summary
+        reference = await self._commit(body, part, summary, sha256.digest())
         _BYTES.add(part.size, ("new" if reference.shared == body else "duplicate",))
-        return reference, seal
+        return reference, summary
 
-    async def _commit(self, body: SharedBody, part: Part, seal: Seal, sha256: bytes) -> Part:
+    async def _commit(
+        self, body: SharedBody, part: Part, summary: BodySummary, sha256: bytes
+    ) -> Part:
         """Makes durable shards a shared body. Returns a reference to it, or to an equal body that was indexed first."""
-        context, table, entry = self._context, self._context.table, self._entry_ref(sha256)
+        context, registers, entry = self._context, self._context.registers, self._entry_ref(sha256)
         reference, begun = (
-            draw_reference(context, body, self._number, part.size, seal),
+            draw_reference(context, body, self._number, part.size, summary),
             context.layout(),
         )
-        await add_referrer(table, reference, self._holder)  # first, so that no scan can miss it
+        await add_referrer(registers, reference, self._holder)  # first, so that no scan can miss it
         shards = (replace(part, etag="", attributes=b""),)  # these belong to each reference
         mutation = put_in_space(BodyStatus(sha256, entry.set_id), size=part.size, parts=shards)
         revise = partial(revise_parts, context, body.row, mutation, begun)
-        await table.commit(body_ref(body), mutation, revise=revise)
+        await registers.commit(body_ref(body), mutation, revise=revise)
         for _ in range(_INDEX_TRIES):
             if await self._index(entry, body):
                 break
-            if (existing := await self._claim_indexed(sha256, part.size, seal)) is not None:
+            if (existing := await self._claim_indexed(sha256, part.size, summary)) is not None:
                 await abandon_reference(context, reference)
                 return existing
         return reference
 
     async def _index(self, entry: RegisterRef, body: SharedBody) -> bool:
         """Enters a body into the index if possible. Returns False if the entry has changed since it was read."""
-        table, rejected = self._context.table, self._rejected
+        registers, rejected = self._context.registers, self._rejected
         unchanged = HeadIs(version_ballot=None if rejected is None else rejected.version_ballot)
         with suppress(ClusterError):
-            table.members_for(entry).require_free_space()
+            registers.members_for(entry).require_free_space()
             try:
-                await table.commit(
+                await registers.commit(
                     entry, put_in_space(body, etag=entry_etag(body)), expect=(unchanged,)
                 )
             except PreconditionError:
                 return False
         return True
 
-    async def _claim_indexed(self, sha256: bytes, size: int, seal: Seal) -> Part | None:
+    async def _claim_indexed(self, sha256: bytes, size: int, summary: BodySummary) -> Part | None:
         """Returns a valid reference to the body that the index names, or None if there is none that can be used."""
         context, self._rejected = self._context, None
         with suppress(ClusterError):
-            entry = (await context.table.read(self._entry_ref(sha256))).state.live
+            entry = (await context.registers.read(self._entry_ref(sha256))).state.live
             if entry is not None:
                 body = _entries.decode(entry.attributes)
-                reference = draw_reference(context, body, self._number, size, seal)
+                reference = draw_reference(context, body, self._number, size, summary)
                 self._rejected = entry
                 if await claim_body(context, reference, self._holder):
                     return reference

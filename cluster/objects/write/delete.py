@@ -42,14 +42,14 @@ async def delete_key(
             return await _insert_marker(context, bucket, key, expect, imported, cause)
         announce = context.announce(bucket, key, cause)
         write = partial(
-            change_version, context.table, ref, mutation.version_id, mutation, expect, announce
+            change_version, context.registers, ref, mutation.version_id, mutation, expect, announce
         )
         done = await context.quotas.commit(bucket, key, mutation, write)
     except PreconditionError as error:
         if not error.absent:
             raise
         if version_id is not None:
-            _, state = await locate_version(context.table, ref, mutation.version_id)
+            _, state = await locate_version(context.registers, ref, mutation.version_id)
             if find_version(state, mutation.version_id) is not None:
                 raise PreconditionError("the current version is a delete marker") from None
         return None
@@ -77,7 +77,7 @@ async def _insert_marker(
     conditions = (*expect, BelowVersionLimit()) if named else expect
     announce = context.announce(bucket, key, cause)
     write = partial(
-        commit_version, context.table, ref, mutation, expect=conditions, announce=announce
+        commit_version, context.registers, ref, mutation, expect=conditions, announce=announce
     )
     try:
         done = await context.quotas.commit(bucket, key, mutation, write)

@@ -10,7 +10,7 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import MovedError, ReplicaDeletedError, UnavailableError
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Revise
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.model import Imported
 from cluster.objects.spill.registers import find_spill, finish_move
 from cluster.register.changes import Announcement
@@ -40,7 +40,7 @@ def insertion_of(imported: Imported | None) -> Insertion | None:
 
 
 async def commit_version(
-    table: Table,
+    registers: RegisterClient,
     ref: RegisterRef,
     mutation: PutVersion | CompleteUpload,
     *,
@@ -50,12 +50,12 @@ async def commit_version(
     revise: Revise | None = None,
     announce: Announcement | None = None,
 ) -> Committed:
-    """Commits a mutation that adds a version, like Table.commit.
+    """Commits a mutation that adds a version, like RegisterClient.commit.
 
     If the key already has the version of an insertion, the result reports no write, and describes that version.
     Raises ReplicaDeletedError if the version must stay deleted.
     """
-    commit = partial(table.commit, expect=expect, bodies=bodies, announce=announce)
+    commit = partial(registers.commit, expect=expect, bodies=bodies, announce=announce)
     insertion = mutation.insertion
     if insertion is None:
         return await commit(ref, mutation, early=early, revise=revise)
@@ -69,12 +69,12 @@ async def commit_version(
             placed = replace(mutation, insertion=insertion)
             return await commit(ref, placed, early=early, revise=revise_insertion)
         early, ref = None, ref.validated()
-        holder = state = await finish_move(table, ref)
+        holder = state = await finish_move(registers, ref)
         order = insertion.order
         if state.spilled and is_spilled(order, state) and find_by_order(state, order) is None:
             # Until `changed` advances, the spill registers can only lose versions.
             insertion = replace(insertion, searched=state.spilled.changed, joins=b"")
-            if (found := await find_spill(table, ref, order)) is not None:
+            if (found := await find_spill(registers, ref, order)) is not None:
                 spill, holder = found
                 if must_join(replace(mutation.version, version_id=order), holder):
                     insertion = replace(insertion, joins=spill.row)

@@ -14,7 +14,7 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import Layout
 from cluster.layout.partitions import Code, Partition, Position
 from cluster.layout.quorum import needed_shards
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.write.refused import give_up_body
 from cluster.objects.write.target_choice import Target

@@ -14,9 +14,9 @@ from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.layout.document import Layout
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import refusal_error
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket, Imported, PutRequest, Seal, Source
+from cluster.objects.model import BodySummary, Bucket, Imported, PutRequest, Source
 from cluster.objects.quotas.usage import Usage, version_usage
 from cluster.objects.spill.registers import start_move
 from cluster.objects.write.dedup import DeduplicatedBody, share_part
@@ -65,7 +65,7 @@ async def put_body(
         ref = replace(ref, row=part_row(bucket.bucket_id, upload_id, number, key))
     early = None
     if bucket.is_cached and not request.is_repeatable:
-        early = await context.table.validate(ref)
+        early = await context.registers.validate(ref)
         bucket = replace(bucket, is_cached=False)
     receive = partial(_receive, context, bucket, ref, early, number=number, upload_id=upload_id)
     if bucket.quota is None:
@@ -85,7 +85,7 @@ async def put_body(
         current_ref = RegisterRef(ref.row, ref.set_id, current.epoch)
         propose = partial(
             commit_version,
-            context.table,
+            context.registers,
             current_ref,
             mutation,
             expect=(*request.expect, BelowVersionLimit()) if named else request.expect,
@@ -159,30 +159,30 @@ async def _receive(
     bodies: dict[BodyId, bytes] = {}
     body: BodyRef | None = None
     parts: tuple[Part, ...] = ()
-    home = context.table.members_for(ref)
+    home = context.registers.members_for(ref)
     home.require_free_space()
     # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
     is_inline = filled <= INLINE_LIMIT and (not filled or home.takes_bodies)
     if upload_id is not None or not is_inline or is_copy:
         staged = _StagedBody(context, ref, bucket, early)
-        part, seal = await staged.store(request, first[:filled], number)
+        part, summary = await staged.store(request, first[:filled], number)
         size, parts, early = part.size, (part,), staged.early
     else:
         early = _if_fresh(early)
         data = bytes(memoryview(first)[:filled])
         for digest in request.digests:
             digest.update(data)
-        seal, size = request.seal(filled), filled
+        summary, size = request.summarize(filled), filled
         if data:
             body_id = BodyId(context.draw_data_id())
             bodies[body_id] = data
             body = BodyRef(id=body_id, size=size, digest=xxhash.xxh3_128_digest(data))
     version = Version(
         version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
-        etag=seal.etag, attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(),
+        etag=summary.etag, attributes=summary.attributes, mtime_ms=context.runtime.wall_ms(),
         body=body, parts=parts, upload_id=upload_id,
     )  # fmt: skip
-    return imported_as(version, seal.imported), seal.imported, bodies, context.layout(), early
+    return imported_as(version, summary.imported), summary.imported, bodies, context.layout(), early
 
 
 async def _fill(source: Source, buffer: memoryview) -> int:
@@ -205,7 +205,9 @@ class _StagedBody:
     _bucket: Bucket
     early: EarlyPrepare | None = None
 
-    async def store(self, request: PutRequest, head: bytearray, number: int) -> tuple[Part, Seal]:
+    async def store(
+        self, request: PutRequest, head: bytearray, number: int
+    ) -> tuple[Part, BodySummary]:
         """See store_shards. In a bucket that deduplicates, the result is a reference to a shared body."""
         context, bucket = self._context, self._bucket
         if request.same_as is not None or (bucket.deduplicates and request.is_shareable):
@@ -231,7 +233,7 @@ class _StagedBody:
             raise
 
     def _prepare(self) -> None:
-        self.early = _if_fresh(self.early) or self._context.table.prepare(self._ref)
+        self.early = _if_fresh(self.early) or self._context.registers.prepare(self._ref)
 
 
 def _if_fresh(early: EarlyPrepare | None) -> EarlyPrepare | None:
@@ -246,7 +248,7 @@ async def require_preconditions(
     context: StoreContext, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]
 ) -> None:
     """Checks preconditions against the key's current state. Raises PreconditionError."""
-    state = (await context.table.read(context.key_ref(bucket, key))).state
+    state = (await context.registers.read(context.key_ref(bucket, key))).state
     refused = check_preconditions(expect, state)
     if refused is not None:
         raise refusal_error(refused)

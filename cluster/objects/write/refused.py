@@ -19,7 +19,7 @@ from cluster.base.errors import (
     TooManyVersionsError,
 )
 from cluster.drives.drive import Drive, DriveError
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.register.keys import owner_row
 from cluster.register.proposer import Committed

@@ -25,10 +25,10 @@ from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
 from cluster.layout.document import Layout
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.partitions import Code
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.objects.buffers import ClientWindow, Lease
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Digest, PutRequest, Seal
+from cluster.objects.model import BodySummary, Digest, PutRequest
 from cluster.objects.read.source import body_source
 from cluster.objects.write.intake import Intake, Received
 from cluster.objects.write.moved_shards import follow_moves
@@ -38,7 +38,7 @@ from cluster.objects.write.target_choice import Target, TargetChoice
 from cluster.register.keys import object_key, owner_row
 from cluster.register.records import Part
 
-_OnReceived = Callable[[int, Seal], Awaitable[None]] | None
+_OnReceived = Callable[[int, BodySummary], Awaitable[None]] | None
 
 
 async def store_shards(
@@ -50,7 +50,7 @@ async def store_shards(
     *,
     on_closing: Callable[[], None] = lambda: None,
     on_received: _OnReceived = None,
-) -> tuple[Part, Seal]:
+) -> tuple[Part, BodySummary]:
     """Stores a body as durable shards, in the layout that is current when it returns. Raises as Objects.put does.
 
     Args:
@@ -60,15 +60,15 @@ async def store_shards(
         head: The bytes that were already read from the request's source.
         number: The part number.
         on_closing: Called when all blocks are queued, but not yet durable.
-        on_received: Called just before that, with the size and the seal. If it raises, the shards are dropped.
+        on_received: Called just before that, with the size and the summary. If it raises, the shards are dropped.
     """
     ticket, lacks_shards = context.stop_notices.begin_upload(), False
     try:
-        part, seal = await _store(context, ref, request, head, number, on_closing, on_received)
+        part, summary = await _store(context, ref, request, head, number, on_closing, on_received)
         while not _is_admitted(context, ref, part):
             part = await _store_again(context, ref, part, on_closing)
         lacks_shards = part.staged.bit_count() < part.k + part.m
-        return part, seal
+        return part, summary
     finally:
         context.stop_notices.end_upload(ticket, trio.current_time(), lacks_shards=lacks_shards)
 
@@ -83,10 +83,10 @@ async def _store_again(
     context: StoreContext, ref: RegisterRef, part: Part, on_closing: Callable[[], None]
 ) -> Part:
     """Recodes a body whose upload has outlasted a change of the code, so that its client need not send it again."""
-    seal = Seal(etag=part.etag, attributes=part.attributes)
+    summary = BodySummary(etag=part.etag, attributes=part.attributes)
     try:
         async with aclosing(await body_source(context, ref, part)) as source:
-            request = PutRequest(source=source, seal=lambda _: seal)
+            request = PutRequest(source=source, summarize=lambda _: summary)
             copy, _ = await _store(
                 context, ref, request, bytearray(), part.number, on_closing, None
             )
@@ -103,7 +103,7 @@ async def _store(
     number: int,
     on_closing: Callable[[], None],
     on_received: _OnReceived,
-) -> tuple[Part, Seal]:
+) -> tuple[Part, BodySummary]:
     layout = context.layout()
     partition, size = context.partition_for(ref.set_id, ref.row), request.source.size_hint
     choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
@@ -204,7 +204,7 @@ class _Body:
         """See Staging.failed."""
         return self._staging.failed
 
-    async def store_whole(self, lease: Lease, filled: int, number: int) -> tuple[Part, Seal]:
+    async def store_whole(self, lease: Lease, filled: int, number: int) -> tuple[Part, BodySummary]:
         """Stores a body that is entirely in one buffer."""
         try:
             self._staging.open(filled // self._header.k + 1)
@@ -227,7 +227,7 @@ class _Body:
             raise
         return bytes(lease.buffer[whole:filled])
 
-    async def store_rest(self, intake: Intake, number: int) -> tuple[Part, Seal]:
+    async def store_rest(self, intake: Intake, number: int) -> tuple[Part, BodySummary]:
         """Stores everything after the first stripes."""
         try:
             send, receive = trio.open_memory_channel[Received](0)
@@ -239,17 +239,17 @@ class _Body:
             self._staging.abort()
             raise
 
-    async def _finish(self, number: int, *, is_last_attempt: bool) -> tuple[Part, Seal]:
+    async def _finish(self, number: int, *, is_last_attempt: bool) -> tuple[Part, BodySummary]:
         settings, header = self._context.settings, self._header
-        seal = self._request.seal(self._size)
+        summary = self._request.summarize(self._size)
         digests = b"".join(self._digests)
         timeout = settings.stage_seconds if is_last_attempt else settings.retry_seconds
         if self._on_received is not None:
-            await self._on_received(self._size, seal)
+            await self._on_received(self._size, summary)
         self._on_closing()
         part = Part(
-            number=number, size=self._size, etag=seal.etag,
-            attributes=seal.attributes, data_id=header.data_id, intro=BALLOT_ZERO,
+            number=number, size=self._size, etag=summary.etag,
+            attributes=summary.attributes, data_id=header.data_id, intro=BALLOT_ZERO,
             codec=header.codec, set_id=self._set_id, k=header.k, m=header.m,
             block=header.block, staged=0, digest_root=digest_root(digests),
         )  # fmt: skip
@@ -259,7 +259,7 @@ class _Body:
             # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
             give_up_body(self._context, self._ref, part)
             raise
-        return await follow_moves(self._context, self._ref, part, self._target), seal
+        return await follow_moves(self._context, self._ref, part, self._target), summary
 
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
         """Receives each chunk while the chunk before it is stored."""

@@ -54,7 +54,7 @@ class LdapUsers:
 
     async def all(self) -> Sequence[User]:
         """Lists them by name."""
-        return await list_records(self._node.core.table, USERS + LDAP_USER.encode(), User)
+        return await list_records(self._node.core.registers, USERS + LDAP_USER.encode(), User)
 
     async def grants(self) -> LdapGrants:
         """Returns the cached policies of groups. Raises ConfigError if the store has no directory."""

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import trio
 import trio.testing
 
-from cli.serve.machine import BufferedRandom, use_batch_scheduling, waiting_tasks
+from cli.serve.runtime import BufferedRandom, use_batch_scheduling, waiting_tasks
 
 
 async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():

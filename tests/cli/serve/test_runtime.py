@@ -6,12 +6,12 @@ import time
 
 import pytest
 
-from cli.serve.machine import deadline
+from cli.serve.runtime import deadline
 
 
 def test_a_stop_that_hangs_is_ended():
     program = (
-        "import threading, sys; from cli.serve.machine import deadline\n"
+        "import threading, sys; from cli.serve.runtime import deadline\n"
         "with deadline(0.2, lambda: sys.stderr.write('giving up\\n')):\n"
         "    threading.Event().wait()"
     )

@@ -188,7 +188,7 @@ async def test_a_change_without_a_quorum_fails_and_takes_no_effect(world, make):
 async def test_a_read_that_a_change_overtook_is_not_kept(world, make):
     node = make()
     pair = await with_key(node)
-    read = node.credentials._table.read
+    read = node.credentials._registers.read
     wait = trio.Event()
 
     async def slow(ref, **kwargs):
@@ -196,7 +196,7 @@ async def test_a_read_that_a_change_overtook_is_not_kept(world, make):
         await wait.wait()
         return reading
 
-    node.credentials._table.read = slow
+    node.credentials._registers.read = slow
     async with trio.open_nursery() as nursery:
         found = []
 
@@ -205,7 +205,7 @@ async def test_a_read_that_a_change_overtook_is_not_kept(world, make):
 
         nursery.start_soon(look)
         await trio.sleep(0.1)
-        node.credentials._table.read = read
+        node.credentials._registers.read = read
         await make().directory.access_keys.set_disabled(pair.access_key, disabled=True)
         node.credentials.invalidate([key_name(pair.access_key)])
         wait.set()
@@ -285,7 +285,7 @@ async def test_peers_that_do_not_listen_delay_the_removal_of_a_user_once_and_not
 async def test_the_secret_is_stored_encrypted(world, make):
     node = make()
     pair = await with_key(node)
-    record, _ = await read_record(node.table, key_name(pair.access_key), AccessKey)
+    record, _ = await read_record(node.registers, key_name(pair.access_key), AccessKey)
     assert pair.secret_key.encode() not in record.sealed
 
 
@@ -316,16 +316,16 @@ async def test_a_key_whose_secret_cannot_be_opened_is_unavailable_and_brings_not
     two.vault.open(b"z" * 32)
     with pytest.raises(UnavailableError, match="different master key"):
         await two.credentials.find(pair.access_key)
-    record, version_ballot = await read_record(one.table, key_name(pair.access_key), AccessKey)
+    record, version_ballot = await read_record(one.registers, key_name(pair.access_key), AccessKey)
     for sealed in (b"", b"[]", b"{}", b'{"access_key": 1, "nonce": "", "sealed": ""}', b"\xff"):
-        await write_record(one.table, replace(record, sealed=sealed), version_ballot)
-        _, version_ballot = await read_record(one.table, key_name(pair.access_key), AccessKey)
+        await write_record(one.registers, replace(record, sealed=sealed), version_ballot)
+        _, version_ballot = await read_record(one.registers, key_name(pair.access_key), AccessKey)
         one.credentials.invalidate([key_name(pair.access_key)])
         with pytest.raises(UnavailableError, match="no encrypted secret"):
             await one.credentials.find(pair.access_key)
     other = await one.directory.access_keys.create("ann")
-    theirs, _ = await read_record(one.table, key_name(other.access_key), AccessKey)
-    await write_record(one.table, replace(record, sealed=theirs.sealed), version_ballot)
+    theirs, _ = await read_record(one.registers, key_name(other.access_key), AccessKey)
+    await write_record(one.registers, replace(record, sealed=theirs.sealed), version_ballot)
     with pytest.raises(UnavailableError, match="secret of another"):
         await one.credentials.find(pair.access_key)
 
@@ -336,8 +336,8 @@ async def test_a_record_of_a_newer_version_is_no_outage_that_the_old_one_could_b
     pair = await with_key(node)
     assert await node.credentials.find(pair.access_key) is not None
     name = key_name(pair.access_key)
-    data, _ = await node.table.read_document(name)
-    await node.table.write_document(name, data[:4] + b"\x02" + data[5:])
+    data, _ = await node.registers.read_document(name)
+    await node.registers.write_document(name, data[:4] + b"\x02" + data[5:])
     await trio.sleep(2.1)
     for _ in range(2):
         with pytest.raises(UnavailableError, match="format 02"):

@@ -10,7 +10,7 @@ from tests.support.access.world import over_drives
 
 
 def key_encryption_keys(node, vault=None) -> KeyEncryptionKeys:
-    return KeyEncryptionKeys(node.table, vault or node.vault, node.runtime)
+    return KeyEncryptionKeys(node.registers, vault or node.vault, node.runtime)
 
 
 @over_drives()

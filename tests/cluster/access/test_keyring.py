@@ -28,7 +28,7 @@ def with_keyrings(test):
                 directory.path.mkdir(exist_ok=True)
                 node.vault._keys = None
                 return ClusterKeys(
-                    directory, given, node.table, node.vault, node.credentials, node.directory, node.runtime,
+                    directory, given, node.registers, node.vault, node.credentials, node.directory, node.runtime,
                     members_secret=lambda: secret,
                 )  # fmt: skip
 

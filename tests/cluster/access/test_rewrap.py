@@ -15,10 +15,10 @@ async def test_an_unreadable_record_is_named_after_the_others_have_been_rewrappe
     node = make()
     await node.directory.add_user("ann")
     await node.directory.access_keys.create("ann")
-    (name,) = await list_names(node.table, KEYS)
-    before, _ = await read_record(node.table, name, AccessKey)
-    await node.table.write_document(USERS + b"bad", b"?")
+    (name,) = await list_names(node.registers, KEYS)
+    before, _ = await read_record(node.registers, name, AccessKey)
+    await node.registers.write_document(USERS + b"bad", b"?")
     node.vault.hold(MasterKeys(b"n" * 32, previous=MASTER_KEY))
     with pytest.raises(UnavailableError, match="user/bad"):
         await rewrap_records(node.directory)
-    assert (await read_record(node.table, name, AccessKey))[0] != before
+    assert (await read_record(node.registers, name, AccessKey))[0] != before

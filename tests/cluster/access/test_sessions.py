@@ -32,7 +32,7 @@ def with_sessions(node):
         directory=node.directory,
         vault=node.vault,
         runtime=node.runtime,
-        table=node.table,
+        registers=node.registers,
         passwords=Passwords(editor),
         sessions=Sessions(editor, str),
     )
@@ -142,7 +142,7 @@ async def test_what_has_expired_is_refused_and_its_sign_out_is_purged(world, mak
     node.runtime.jumped_ms = (SIGN_IN_SECONDS + 86400) * 1000
     second = await node.auth.sign_in_with_key("ann", "minioadmin")
     await node.auth.sign_out(second)
-    assert await list_names(node.table, SIGN_OUTS) == [
+    assert await list_names(node.registers, SIGN_OUTS) == [
         SIGN_OUTS + second.identity.access_key.encode()
     ]
 
@@ -292,13 +292,13 @@ async def test_a_given_key_is_unique_and_gets_through_a_flood(world, make):
             except OverloadedError:
                 await trio.sleep(0.05)
 
-    read = two.table.read
+    read = two.registers.read
 
     async def slow_for_strangers(ref, **options):
         await trio.sleep(30 if b"stranger" in ref.row else 0)
         return await read(ref, **options)
 
-    two.table.read = slow_for_strangers
+    two.registers.read = slow_for_strangers
     async with trio.open_nursery() as nursery:
         for number in range(MAX_UNKNOWN + 1):
             nursery.start_soon(flood, number)

@@ -10,8 +10,8 @@ from cluster.base.ids import NodeId
 from cluster.healing.rebalance.layout_changes import LayoutChanger
 from cluster.healing.settings import HealingSettings
 from cluster.layout.encoding import encode_layout
-from cluster.metadata.commit import TableSettings
-from cluster.metadata.table import Table
+from cluster.metadata.commit import RegisterSettings
+from cluster.metadata.register_client import RegisterClient
 from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement
 from cluster.topology.layout_drives import LayoutDrives
 from tests.support.drives.memory.drive import MemoryDrive
@@ -37,18 +37,18 @@ class World:
         self.layout_drives = LayoutDrives(
             ME, lambda: self.layout, lambda: self.drives, lambda _: None
         )
-        self.table = Table(
+        self.registers = RegisterClient(
             drives_of=self.layout_drives.drives_of, layout=lambda: self.layout, clock=clock, runtime=runtime,
-            settings=TableSettings(round_seconds=0.5),
+            settings=RegisterSettings(round_seconds=0.5),
         )  # fmt: skip
-        nursery.start_soon(self.table.run)
+        nursery.start_soon(self.registers.run)
         self.layout_changer = self.make_changer()
 
     def make_changer(self, **settings):
         return LayoutChanger(
             ME,
             self.agreement,
-            self.table,
+            self.registers,
             self.layout_drives,
             ME.__eq__,
             lambda: self.drives,
@@ -60,7 +60,7 @@ class World:
         return self.agreement.current
 
     async def change(self, change):
-        await self.agreement.propose(self.table, change)
+        await self.agreement.propose(self.registers, change)
 
     def control(self, one):
         return self.drives[one.drive].disk.index.control()
@@ -70,6 +70,6 @@ class World:
 async def world():
     async with trio.open_nursery() as nursery:
         made = World(nursery)
-        await made.table.write_document(LAYOUT_DOCUMENT, encode_layout(made.layout))
+        await made.registers.write_document(LAYOUT_DOCUMENT, encode_layout(made.layout))
         yield made
         nursery.cancel_scope.cancel()

@@ -25,7 +25,7 @@ class Nodes:
     def __init__(self, make, nursery, count=2, *, is_heard=True):
         self.is_heard = is_heard
         self.controls = [
-            BackgroundControl(make().table, BackgroundSwitch(), self.notify, 10.0)
+            BackgroundControl(make().registers, BackgroundSwitch(), self.notify, 10.0)
             for _ in range(count)
         ]
         for control in self.controls:
@@ -81,7 +81,9 @@ async def test_changes_of_two_nodes_at_once_both_count(world, make):
 
 @over_drives()
 async def test_a_pause_outlives_all_nodes(world, make):
-    await BackgroundControl(make().table, BackgroundSwitch(), notify_no_peers, 10.0).change(pause)
+    await BackgroundControl(make().registers, BackgroundSwitch(), notify_no_peers, 10.0).change(
+        pause
+    )
     async with trio.open_nursery() as nursery:
         (later,) = Nodes(make, nursery, 1).controls
         with trio.fail_after(8):
@@ -108,15 +110,17 @@ async def test_without_a_quorum_nothing_changes(world, make):
 
 @over_drives()
 async def test_the_document_has_this_form_and_no_other(world, make):
-    table = make().table
-    control = BackgroundControl(table, BackgroundSwitch(), notify_no_peers, 10.0)
+    registers = make().registers
+    control = BackgroundControl(registers, BackgroundSwitch(), notify_no_peers, 10.0)
     await control.change(lambda _: BackgroundSettings(True, mib_per_second=2.5, scrub_request=7))
-    data, _ = await table.read_document(BACKGROUND_DOCUMENT)
+    data, _ = await registers.read_document(BACKGROUND_DOCUMENT)
     fields = b"\xc3\xcb@\x04\x00\x00\x00\x00\x00\x00\x07"
     assert data == b"SCUP\x01\x94" + fields + b"\xc0"
-    await table.write_document(BACKGROUND_DOCUMENT, b"SCUP\x01\x93" + fields)  # from version 1.1
+    await registers.write_document(
+        BACKGROUND_DOCUMENT, b"SCUP\x01\x93" + fields
+    )  # from version 1.1
     assert await control.change(pause) == BackgroundSettings(True, 2.5, 7)
     for other in (data.replace(b"\x01", b"\x02"), data[:-1], data[5:], b"SCUP\x01\x91\xa1\xff"):
-        await table.write_document(BACKGROUND_DOCUMENT, other)
+        await registers.write_document(BACKGROUND_DOCUMENT, other)
         with pytest.raises(ConfigError, match="does not know"):
             await control.change(pause)

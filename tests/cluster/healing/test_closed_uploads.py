@@ -8,7 +8,7 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import UploadId
 from cluster.healing.anti_entropy.closed_parts import drop_closed_parts
 from cluster.healing.anti_entropy.pages import ScannedPage
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.register.keys import part_row
 from cluster.register.messages import Accepted, Learn, Query
 from cluster.register.mutations import AbortUpload, PutVersion
@@ -26,13 +26,13 @@ async def put_part(w, number=1, key=b"key", parts=()):
         version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=1, etag="v",
         attributes=b"", mtime_ms=0, parts=parts,
     )  # fmt: skip
-    await w.table.commit(RegisterRef(row, 0, 1), PutVersion(version=version))
+    await w.registers.commit(RegisterRef(row, 0, 1), PutVersion(version=version))
     await trio.sleep(1)  # a majority has it at first
     return row
 
 
 async def abort(w, key=b"key"):
-    await w.table.commit(w.ref(key), AbortUpload(upload_id=UPLOAD))
+    await w.registers.commit(w.ref(key), AbortUpload(upload_id=UPLOAD))
 
 
 async def holders(w, row):

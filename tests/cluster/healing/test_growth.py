@@ -18,10 +18,10 @@ from tests.support.topology.layouts import drive_ref
 async def growing():
     async with trio.open_nursery() as nursery:
         world = World(nursery)
-        await world.table.write_document(b"layout", encode_layout(world.layout))
+        await world.registers.write_document(b"layout", encode_layout(world.layout))
         settings = HealingSettings(round_seconds=0.5)
         driver = ClusterGrowth(
-            ME, world.agreement, world.table, world.layout_drives, ME.__eq__, settings
+            ME, world.agreement, world.registers, world.layout_drives, ME.__eq__, settings
         )
         yield world, driver, nursery
         nursery.cancel_scope.cancel()

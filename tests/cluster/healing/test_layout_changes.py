@@ -6,7 +6,7 @@ from cluster.drives.drive import DriveState
 from cluster.engine.rows.sync_checkpoints import SyncCheckpoint
 from cluster.healing.rebalance.layout_changes import PAGES
 from cluster.layout.encoding import encode_layout
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.register.keys import object_row
 from cluster.topology.agreement import LAYOUT_DOCUMENT
 from cluster.topology.changes.positions import (
@@ -47,7 +47,7 @@ async def begin_rebuild(w, count):
     """Writes rows, and gives the last position to the spare. Returns the rows and that drive."""
     rows = [object_row(BUCKET, b"%02d" % number) for number in range(count)]
     for row in rows:
-        await w.table.write_value(RegisterRef(row, 0, 1), b"value", size=5)
+        await w.registers.write_value(RegisterRef(row, 0, 1), b"value", size=5)
     await w.change(lambda layout: begin_replacement(layout, PositionRef(0, 3), drive_ref(1, 9)))
     return rows, w.drives[drive_ref(1, 9).drive]
 
@@ -84,7 +84,7 @@ async def test_a_system_set_grows_to_its_end_and_forgets_no_promise(autojump_clo
         assert w.layout.system_previous == ()
         for one in w.layout.system:
             assert one == old or w.control(one).gc_floor.hlc >= promised
-        assert (await w.table.read_document(LAYOUT_DOCUMENT))[0] == encode_layout(w.layout)
+        assert (await w.registers.read_document(LAYOUT_DOCUMENT))[0] == encode_layout(w.layout)
 
 
 async def test_a_dead_drive_with_system_registers_is_replaced_by_one_change(autojump_clock):

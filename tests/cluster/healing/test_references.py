@@ -7,7 +7,7 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import OutcomeUnknownError
 from cluster.engine.index.rows import CheckKind
 from cluster.healing.version_1_0.homeless_bodies import find_garbage
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.register.messages import Accept, Nack, Prepare
 from cluster.register.records import encode_parts
 from tests.cluster.healing.reference_checks import DAY, places_of, run
@@ -30,7 +30,7 @@ async def test_a_body_that_was_staged_and_never_committed_goes_after_a_day(autoj
         assert places_of(w, part) == []
         assert len(places_of(w, kept)) == 4
         # The owner was fenced: no proposal from before can introduce the body any more.
-        assert (await w.table.read(w.ref())).ballot > before
+        assert (await w.registers.read(w.ref())).ballot > before
 
 
 async def test_a_body_whose_commit_is_open_is_kept_or_fenced_out(autojump_clock):
@@ -42,7 +42,7 @@ async def test_a_body_whose_commit_is_open_is_kept_or_fenced_out(autojump_clock)
                 await w.put(parts=(part,))
         await trio.sleep(DAY)
         await run(w)
-        is_there = bool((await w.table.read(w.ref())).state.versions)
+        is_there = bool((await w.registers.read(w.ref())).state.versions)
         assert len(places_of(w, part)) == (4 if is_there else 0)
 
 
@@ -70,7 +70,7 @@ async def test_without_a_quorum_nothing_goes(autojump_clock):
 
 
 async def test_a_register_is_read_once_for_all_of_its_bodies(autojump_clock, monkeypatch):
-    reads, read = [], Table.read
+    reads, read = [], RegisterClient.read
 
     async def count(self, ref, **options):
         reads.append(ref.row)
@@ -81,14 +81,14 @@ async def test_a_register_is_read_once_for_all_of_its_bodies(autojump_clock, mon
         for _ in range(20):
             await w.stage()
         await trio.sleep(DAY)
-        monkeypatch.setattr(Table, "read", count)
+        monkeypatch.setattr(RegisterClient, "read", count)
         await run(w)
         assert reads == [w.ref().row]
         assert not await w.drives[0].reference_checks.due(CheckKind.OWN)
 
 
 async def is_homeless_garbage(w, part):
-    return bool(await find_garbage(w.table, w.ref().row, [part.data_id], w.copier.settings))
+    return bool(await find_garbage(w.registers, w.ref().row, [part.data_id], w.copier.settings))
 
 
 async def test_a_homeless_body_is_garbage_once_all_drives_refuse_its_commit(autojump_clock):

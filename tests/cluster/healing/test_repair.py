@@ -20,7 +20,7 @@ from cluster.healing.repair.giving_up import GivingUp
 from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
-from cluster.objects.model import Bucket, PartChoice, Seal
+from cluster.objects.model import BodySummary, Bucket, PartChoice
 from cluster.objects.settings import ObjectSettings
 from cluster.register.anti_entropy import DropMissingShards, MissingShard
 from tests.support.drives.benches import header
@@ -185,7 +185,7 @@ async def test_parts_of_open_and_of_completed_uploads_are_repaired(tmp_path):
         w.set("fine")
         await store.complete_upload(
             w.bucket, b"many", upload, [PartChoice(number=p.number, etag=p.etag) for p in parts],
-            lambda *_: Seal(etag="v", attributes=b""),
+            lambda *_: BodySummary(etag="v", attributes=b""),
         )  # fmt: skip
         await w.repair_all()
         assert await w.missing_shards() == 0
@@ -250,7 +250,7 @@ async def test_unrepairable_objects_that_were_deleted_do_not_silence_later_alarm
         await w.repair_all()
         assert sum(isinstance(event, BeyondRepair) for event in w.local.runtime.events) == 1
         # Another node of the set may be the first to find that the entry is obsolete.
-        copier = Copier(w.local.store.context.table, 0, HealingSettings())
+        copier = Copier(w.local.store.context.registers, 0, HealingSettings())
         request = DropMissingShards(data=list(w.repair.count.lost), epoch=copier.epoch)
         await copier.ask_each([(drive, request) for drive in w.drives])
         await w.repair_all()

@@ -12,7 +12,7 @@ from cluster.healing.row_repair import for_each
 from cluster.healing.scheduler import Healing
 from cluster.healing.settings import HealingSettings
 from cluster.layout.encoding import encode_layout
-from cluster.metadata.table import RegisterRef
+from cluster.metadata.register_client import RegisterRef
 from cluster.register.keys import object_row
 from cluster.register.mutations import AbortUpload, OpenUpload
 from cluster.register.records import Upload
@@ -32,7 +32,7 @@ async def healing_world():
     async with world() as w, trio.open_nursery() as nursery:
         events = []
         healing = Healing(
-            ME, w.agreement, w.table, w.layout_drives, ME.__eq__, lambda: w.drives, events.append,
+            ME, w.agreement, w.registers, w.layout_drives, ME.__eq__, lambda: w.drives, events.append,
             settings, BackgroundSwitch().throttle(),
         )  # fmt: skip
         nursery.start_soon(healing.run)
@@ -46,7 +46,8 @@ async def test_a_layout_takes_effect_although_its_coordinator_has_died(
     async with healing_world() as (w, events):
         died = LayoutAgreement(w.layout, list)  # of a node none of whose drives is there any more
         chosen = await died.propose(
-            w.table, lambda layout: begin_replacement(layout, PositionRef(0, 3), drive_ref(1, 9))
+            w.registers,
+            lambda layout: begin_replacement(layout, PositionRef(0, 3), drive_ref(1, 9)),
         )
         await trio.sleep(6)
         assert w.layout.epoch == chosen.epoch - 1
@@ -60,7 +61,7 @@ async def test_a_register_that_contradicts_the_drives_is_reported_and_not_follow
     async with healing_world() as (w, events):
         before = w.layout
         other = replace(before, chunk=2 * before.chunk)
-        await w.table.write_document(LAYOUT_DOCUMENT, encode_layout(other))
+        await w.registers.write_document(LAYOUT_DOCUMENT, encode_layout(other))
         await trio.sleep(8)
         assert w.layout == before
         assert "two layouts" in events[0].reason
@@ -72,8 +73,8 @@ async def test_tombstones_go_as_fast_as_there_are_many(autojump_clock):
         refs = [RegisterRef(object_row(BUCKET, b"%d" % number), 0) for number in range(2000)]
 
         async def bury(ref):
-            await w.table.commit(ref, OpenUpload(upload=Upload(UPLOAD, BALLOT_ZERO, b"", 0)))
-            await w.table.commit(ref, AbortUpload(upload_id=UPLOAD))
+            await w.registers.commit(ref, OpenUpload(upload=Upload(UPLOAD, BALLOT_ZERO, b"", 0)))
+            await w.registers.commit(ref, AbortUpload(upload_id=UPLOAD))
             return True
 
         await for_each(refs, 64, bury)

@@ -7,7 +7,7 @@ import xxhash
 from cluster.base.clock import BALLOT_ZERO
 from cluster.engine.index.rows import CheckKind
 from cluster.engine.rows.superseded import SupersededData
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.spill.registers import change_version, finish_move
 from cluster.objects.write.imported import commit_version, committed_version
 from cluster.register import spill
@@ -41,7 +41,7 @@ async def put(w, *, listed, insertion=None):
         mtime_ms=0, body=body, parts=() if listed else (part,),
     )  # fmt: skip
     mutation = PutVersion(version=version, named=True, insertion=insertion)
-    done = await commit_version(w.table, w.ref(), mutation, expect=(), bodies=bodies)
+    done = await commit_version(w.registers, w.ref(), mutation, expect=(), bodies=bodies)
     return committed_version(done, mutation).version_id, part
 
 
@@ -50,12 +50,12 @@ async def put_spilled(w, count, *, listed=False):
     made = []
     for number in range(count):
         made.append(await put(w, listed=listed and number % 2 == 0))
-        await finish_move(w.table, w.ref())
+        await finish_move(w.registers, w.ref())
     return made
 
 
 async def delete(w, version_id):
-    await change_version(w.table, w.ref(), version_id, DeleteVersion(version_id=version_id), ())
+    await change_version(w.registers, w.ref(), version_id, DeleteVersion(version_id=version_id), ())
 
 
 async def ask_about(w, parts):
@@ -86,7 +86,7 @@ async def test_a_drive_finds_old_versions_in_their_registers_by_itself(autojump_
 async def test_bodies_stay_at_each_step_of_a_move_until_their_version_is_deleted(
     autojump_clock, monkeypatch
 ):
-    commit, left, moves = Table.commit, {}, set()
+    commit, left, moves = RegisterClient.commit, {}, set()
 
     async def watched(self, ref, mutation, **options):
         """After each commit all bodies are asked about."""
@@ -101,13 +101,13 @@ async def test_bodies_stay_at_each_step_of_a_move_until_their_version_is_deleted
     async with world() as w:
         made = await put_spilled(w, 4, listed=True)
         await trio.sleep(DAY)
-        monkeypatch.setattr(Table, "commit", watched)
+        monkeypatch.setattr(RegisterClient, "commit", watched)
         left.update(made)
         made += await put_spilled(w, 1)
         late = Insertion(order=made[0][0][:-1] + b"\xff")  # between the two oldest versions
         made.insert(1, await put(w, listed=True, insertion=late))
         left.update(made)
-        await finish_move(w.table, w.ref())
+        await finish_move(w.registers, w.ref())
         for version_id, part in reversed(made):  # so the older ones come back
             del left[version_id]
             await delete(w, version_id)
@@ -121,7 +121,7 @@ async def test_a_body_stays_when_its_version_moves_while_it_is_searched(
     autojump_clock, monkeypatch
 ):
     """The record was read before the version came back to it, and the spill registers after it had left them."""
-    read, moving = Table.read, []
+    read, moving = RegisterClient.read, []
 
     async def late(self, ref, **options):
         reading = await read(self, ref, **options)
@@ -133,12 +133,12 @@ async def test_a_body_stays_when_its_version_moves_while_it_is_searched(
         *old, (newest, _) = await put_spilled(w, 3)
         parts = [part for _, part in old]
         await trio.sleep(DAY)
-        await w.table.confirm(w.ref(), rewrite=True)
-        monkeypatch.setattr(Table, "read", late)
+        await w.registers.confirm(w.ref(), rewrite=True)
+        monkeypatch.setattr(RegisterClient, "read", late)
         moving.append(newest)
         await ask_about(w, parts)
         assert not moving
-        assert len((await w.table.read(w.ref())).state.versions) == 2  # they are back
+        assert len((await w.registers.read(w.ref())).state.versions) == 2  # they are back
         assert [places_of(w, part) for part in parts] == [ALL] * 2
 
 

@@ -284,4 +284,6 @@ async def test_a_voting_drive_that_was_away_gets_what_is_chosen_and_nothing_else
         assert (await w.held(3, b"1")).register.ballot == done.ballot
         # Whether the open one was completed or not: what the drive took is chosen.
         assert (await w.held(3, b"2")).register.chosen
-        assert (await w.table.read(w.ref(b"2"))).ballot == (await w.held(3, b"2")).register.ballot
+        assert (await w.registers.read(w.ref(b"2"))).ballot == (
+            await w.held(3, b"2")
+        ).register.ballot

@@ -32,7 +32,7 @@ async def test_an_old_tombstone_is_forgotten_everywhere(autojump_clock):
             assert (await w.held(position, b"other")).register.state.live
         assert await run(w) == 0
         await w.put()
-        assert (await w.table.read(w.ref())).state.live
+        assert (await w.registers.read(w.ref())).state.live
 
 
 async def test_a_young_tombstone_stays(autojump_clock):
@@ -46,7 +46,7 @@ async def test_a_young_tombstone_stays(autojump_clock):
 
 async def test_a_tombstone_that_remembers_a_replica_stays_for_a_week(autojump_clock):
     async with world() as w:
-        await w.table.commit(w.ref(), NoteDeletion(order=bytes(16)))
+        await w.registers.commit(w.ref(), NoteDeletion(order=bytes(16)))
         await trio.sleep(OLD_SECONDS)
         assert await run(w) == 0
         w.runtime.offset_ms += DELETIONS_KEPT_MS

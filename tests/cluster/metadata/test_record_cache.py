@@ -5,7 +5,7 @@ import trio
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
-from cluster.metadata.table import Reading, RegisterRef
+from cluster.metadata.register_client import Reading, RegisterRef
 from cluster.objects.record_cache import RecordCache
 from cluster.register.records import BOTTOM, BodyId
 from tests.support.objects.counting import Counting

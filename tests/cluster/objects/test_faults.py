@@ -365,9 +365,9 @@ async def test_a_document_whose_content_no_drive_has_is_an_error(tmp_path: Path)
                 super().submit(request, reply)
 
     async with open_store(tmp_path, wrap=lambda _, drive: WithoutBodies(drive)) as local:
-        await local.table.write_document(b"name", b"content")
+        await local.registers.write_document(b"name", b"content")
         with pytest.raises(UnavailableError, match="content of the document name"):
-            await local.table.read_document(b"name")
+            await local.registers.read_document(b"name")
 
 
 async def test_a_reader_does_not_list_all_chunks_in_advance(tmp_path: Path) -> None:

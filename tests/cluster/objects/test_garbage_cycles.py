@@ -24,7 +24,7 @@ async def test_what_a_request_used_is_freed_at_its_end(tmp_path, size):
                 await store.put(bucket, key, put_request(data))
                 assert await read_all(store, bucket, key) == data
                 await store.delete(bucket, key)
-            late = local.table.timer._calls  # which wait a second for slow drives
+            late = local.registers.timer._calls  # which wait a second for slow drives
             with trio.fail_after(60):
                 while late:  # noqa: ASYNC110
                     await trio.sleep(0.05)

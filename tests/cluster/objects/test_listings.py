@@ -19,7 +19,7 @@ def whole(delimiter=b""):
 
 
 async def keys(w, limit=100, *, only_live=True, delimiter=b""):
-    found, _ = await Scanner(w.table).scan([0], whole(delimiter), limit, only_live=only_live)
+    found, _ = await Scanner(w.registers).scan([0], whole(delimiter), limit, only_live=only_live)
     return [object_key(item.row) for item in found]
 
 
@@ -71,7 +71,7 @@ async def test_only_the_first_reader_after_a_crash_waits(autojump_clock):
         seconds = []
         for _ in range(2):
             began = trio.current_time()
-            assert (await w.table.read(w.ref(b"key"))).state.live
+            assert (await w.registers.read(w.ref(b"key"))).state.live
             seconds.append(trio.current_time() - began)
         assert seconds[1] < 0.01 < seconds[0]
 

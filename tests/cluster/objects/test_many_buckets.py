@@ -18,7 +18,7 @@ class Reads:
 
     def __init__(self, store):
         self.rows, self.most, self._running = [], 0, 0
-        self._read, store.context.table.read = store.context.table.read, self._count
+        self._read, store.context.registers.read = store.context.registers.read, self._count
 
     async def _count(self, ref, **options):
         self.rows.append(ref.row)

@@ -8,7 +8,7 @@ import trio
 
 from cluster.base.errors import NotFoundError
 from cluster.drives.drive import Drive
-from cluster.objects.model import PutRequest, Seal
+from cluster.objects.model import BodySummary, PutRequest
 from cluster.objects.settings import ObjectSettings
 from tests.support.objects.faulty_drive import FaultyDrive
 from tests.support.objects.local_store import Bytes, noise, open_store, put_request, read_all
@@ -47,7 +47,7 @@ class Paced:
 
 
 def request_of(source: Paced) -> PutRequest:
-    return PutRequest(source=source, seal=lambda _: Seal(etag="v", attributes=b""))
+    return PutRequest(source=source, summarize=lambda _: BodySummary(etag="v", attributes=b""))
 
 
 async def test_a_slow_client_has_one_stripe_to_fill(tmp_path: Path) -> None:

@@ -168,8 +168,8 @@ async def test_versions_and_uploads_count(one, two):
     assert await used(one) == Usage(840 + 2 * BARE, 3)
     await one.review_quota(bucket)
     assert await used(one) == Usage(840 + 2 * BARE, 3)
-    choices, seal = [PartChoice(number=1, etag=part.etag)], put_request(b"").seal
-    await one.complete_upload(bucket, b"u", upload, choices, lambda *_: seal(0))
+    choices, summarize = [PartChoice(number=1, etag=part.etag)], put_request(b"").summarize
+    await one.complete_upload(bucket, b"u", upload, choices, lambda *_: summarize(0))
     await trio.sleep(2)
     assert await used(one) == Usage(490 + BARE, 3)
 
@@ -258,8 +258,10 @@ async def limited(store, quota, versioning=Versioning.UNVERSIONED):
 
 
 def with_attributes(attributes):
-    seal = put_request(b"").seal
-    return replace(put_request(b""), seal=lambda size: replace(seal(size), attributes=attributes))
+    summarize = put_request(b"").summarize
+    return replace(
+        put_request(b""), summarize=lambda size: replace(summarize(size), attributes=attributes)
+    )
 
 
 async def add_part(store, bucket, number):
@@ -345,12 +347,14 @@ def test_the_usage_equals_a_listing_after_races_on_one_key(seed):
     async def race(stores, bucket, key):
         upload = await stores[0].create_upload(bucket, key, b"")
         part = await stores[0].put_part(bucket, key, upload, 1, put_request(bytes(900)))
-        choices, seal = [PartChoice(number=1, etag=part.etag)], put_request(b"").seal
+        choices, summarize = [PartChoice(number=1, etag=part.etag)], put_request(b"").summarize
         requests = [
             lambda store: store.put_part(bucket, key, upload, 1, put_request(b"x")),
             lambda store: store.put_part(bucket, key, upload, 2, put_request(bytes(500))),
             lambda store: store.put_part(bucket, key, upload, 2, put_request(bytes(300))),
-            lambda store: store.complete_upload(bucket, key, upload, choices, lambda *_: seal(0)),
+            lambda store: store.complete_upload(
+                bucket, key, upload, choices, lambda *_: summarize(0)
+            ),
             lambda store: store.abort_upload(bucket, key, upload),
             lambda store: store.put(bucket, key, put_request(bytes(200))),
             lambda store: store.change_attributes(bucket, key, None, lambda old: old + bytes(400)),

@@ -16,7 +16,7 @@ from cluster.base.errors import (
     QuorumError,
 )
 from cluster.objects.buckets import catalog as buckets, deletion as bucket_deletion
-from cluster.objects.model import Bucket, PartChoice, Seal
+from cluster.objects.model import BodySummary, Bucket, PartChoice
 from cluster.register.mutations import Absent, ETagIn
 from cluster.register.proposer import Committed
 from cluster.register.records import Part, Upload
@@ -74,7 +74,7 @@ async def test_requests_with_an_old_bucket_record_survive_a_refused_deletion(
         assert len((await store.list_uploads(bucket, prefix=b"", start=b"", limit=9))[0]) == 1
         await store.complete_upload(
             bucket, b"up", upload, [PartChoice(number=1, etag=part.etag)],
-            lambda _, __: Seal(etag="v", attributes=b""),
+            lambda _, __: BodySummary(etag="v", attributes=b""),
         )  # fmt: skip
         await store.abort_upload(bucket, b"x", await store.create_upload(bucket, b"x", b""))
         await store.delete(bucket, b"key")
@@ -126,8 +126,8 @@ async def test_conditional_deletes_of_a_vanishing_key_succeed(tmp_path: Path) ->
             await store.get(bucket, b"key")
 
 
-def _judge(_: Upload, parts: Sequence[Part]) -> Seal:
-    return Seal(etag=f"multi-{len(parts)}", attributes=b"")
+def _judge(_: Upload, parts: Sequence[Part]) -> BodySummary:
+    return BodySummary(etag=f"multi-{len(parts)}", attributes=b"")
 
 
 async def test_an_upload_is_either_completed_or_aborted(tmp_path: Path) -> None:
@@ -227,7 +227,7 @@ async def test_a_part_that_lands_before_a_fence_is_answered_for(
 ) -> None:
     """The final check of the upload hits the fence of a refused deletion, and must not fail."""
     async with open_store(tmp_path) as local:
-        store, commit = local.store, local.table.commit
+        store, commit = local.store, local.registers.commit
         bucket = await store.create_bucket("bucket", "me", b"")
         await store.put(bucket, b"key", put_request(b"kept"))
         upload = await store.create_upload(bucket, b"up", b"")
@@ -239,7 +239,7 @@ async def test_a_part_that_lands_before_a_fence_is_answered_for(
                 await store.delete_bucket(bucket)
             return done
 
-        monkeypatch.setattr(local.table, "commit", commit_before_a_fence)
+        monkeypatch.setattr(local.registers, "commit", commit_before_a_fence)
         part = await store.put_part(bucket, b"up", upload, 1, put_request(noise(70_000)))
         listed, _ = await store.list_parts(bucket, b"up", upload, after=0, limit=9)
         assert [info.part for info in listed] == [part]
@@ -264,13 +264,13 @@ async def test_a_bucket_whose_deletion_is_refused_again_and_again_is_there(tmp_p
                 return found
 
         async def read(current: Bucket) -> int:
-            reading = await local.table.read(store.context.key_ref(current, b"key"))
+            reading = await local.registers.read(store.context.key_ref(current, b"key"))
             assert reading.state.live is not None
             return reading.state.live.size
 
         with pytest.raises(NotEmptyError):
             await store.delete_bucket(bucket)
-        contested = Contested(local.table, local.runtime, store.context.layout)
+        contested = Contested(local.registers, local.runtime, store.context.layout)
         assert await contested.retry_after_fence(bucket, read) == len(b"kept")
         assert refused == 3
 
@@ -281,7 +281,7 @@ async def test_who_finishes_a_deletion_that_others_have_finished_and_begun_anew_
     async with open_store(tmp_path) as local:
         store, fence_set = local.store, bucket_deletion.fence_set
         elsewhere = buckets.Buckets(
-            local.table, local.runtime, store.context.layout
+            local.registers, local.runtime, store.context.layout
         )  # another node's
         bucket = await store.create_bucket("bucket", "me", b"")
         await store.put(bucket, b"key", put_request(b"kept"))
@@ -310,7 +310,7 @@ async def test_a_bucket_deletion_succeeds_even_if_a_reader_finishes_it(
     async with open_store(tmp_path) as local:
         store, fence_set = local.store, bucket_deletion.fence_set
         elsewhere = buckets.Buckets(
-            local.table, local.runtime, store.context.layout
+            local.registers, local.runtime, store.context.layout
         )  # another node's
         for moment in range(
             2
@@ -336,7 +336,7 @@ async def test_a_bucket_deletion_succeeds_even_if_a_reader_finishes_it(
 async def test_one_of_many_concurrent_deletions_of_a_bucket_succeeds(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         store = local.store
-        elsewhere = buckets.Buckets(local.table, local.runtime, store.context.layout)
+        elsewhere = buckets.Buckets(local.registers, local.runtime, store.context.layout)
         for number in range(8):
             bucket = await store.create_bucket(f"bucket-{number}", "me", b"")
             told: list[bool] = []
@@ -363,7 +363,7 @@ async def test_a_deletion_that_a_reader_refuses_was_refused(
     """
     async with open_store(tmp_path) as local:
         store, fence_set = local.store, bucket_deletion.fence_set
-        elsewhere = buckets.Buckets(local.table, local.runtime, store.context.layout)
+        elsewhere = buckets.Buckets(local.registers, local.runtime, store.context.layout)
         bucket = await store.create_bucket("bucket", "me", b"")
         await store.put(bucket, b"key", put_request(b"data"))
 

@@ -19,7 +19,7 @@ async def put(cached, size):
     store = cached.local.store
     await store.put(cached.bucket, b"key", put_request(noise(size)))
     ref = store.context.key_ref(cached.bucket, b"key")
-    (part,) = (await cached.local.table.read(ref)).state.live.parts
+    (part,) = (await cached.local.registers.read(ref)).state.live.parts
     return (
         ref,
         part,

@@ -28,7 +28,7 @@ async def put(cached, key, data):
     store = cached.local.store
     await store.put(cached.bucket, key, put_request(data))
     ref = store.context.key_ref(cached.bucket, key)
-    (part,) = (await cached.local.table.read(ref)).state.live.parts
+    (part,) = (await cached.local.registers.read(ref)).state.live.parts
     return (
         ref,
         part,

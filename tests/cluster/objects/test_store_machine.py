@@ -16,7 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 from cluster.base.errors import NotEmptyError, NotFoundError, PreconditionError
 from cluster.base.ids import UploadId
 from cluster.drives.drive import Drive
-from cluster.objects.model import Bucket, PartChoice, Seal
+from cluster.objects.model import BodySummary, Bucket, PartChoice
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.register.mutations import Absent, ETagIn, Precondition
@@ -79,8 +79,8 @@ class Host:
             raise self._failure
 
 
-def _judge(_: Upload, parts: Sequence[Part]) -> Seal:
-    return Seal(etag=f"multi-{len(parts)}", attributes=b"")
+def _judge(_: Upload, parts: Sequence[Part]) -> BodySummary:
+    return BodySummary(etag=f"multi-{len(parts)}", attributes=b"")
 
 
 class StoreMachine(RuleBasedStateMachine):

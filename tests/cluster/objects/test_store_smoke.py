@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.base.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
-from cluster.objects.model import Bucket, PartChoice, Seal
+from cluster.objects.model import BodySummary, Bucket, PartChoice
 from cluster.objects.read.source import object_source
 from cluster.objects.store import ObjectStore
 from cluster.register.mutations import Absent, ETagIn
@@ -96,8 +96,8 @@ async def _pages(
     return seen
 
 
-def _judge(_: Upload, parts: Sequence[Part]) -> Seal:
-    return Seal(etag=f"multi-{len(parts)}", attributes=b"")
+def _judge(_: Upload, parts: Sequence[Part]) -> BodySummary:
+    return BodySummary(etag=f"multi-{len(parts)}", attributes=b"")
 
 
 @pytest.mark.parametrize("count", [3, 20])
@@ -167,7 +167,7 @@ async def test_copy(tmp_path: Path) -> None:
             request = put_request(noise(size))
             copied = await store.put(
                 bucket, b"to",
-                type(request)(source=await object_source(source), digests=request.digests, seal=request.seal),
+                type(request)(source=await object_source(source), digests=request.digests, summarize=request.summarize),
             )  # fmt: skip
             assert copied.etag == source.version.etag
             assert await read_all(store, bucket, b"to") == noise(size)

@@ -21,10 +21,10 @@ from cluster.base.errors import (
 from cluster.objects.model import (
     NULL_VERSION,
     AttributesAre,
+    BodySummary,
     Bucket,
     Objects,
     PartChoice,
-    Seal,
     Versioning,
     VersionPosition,
 )
@@ -224,8 +224,10 @@ async def test_an_upload_makes_a_version_and_a_repetition_names_the_same(opening
             choices.append(PartChoice(number=number, etag=part.etag))
 
         async def complete():
-            seal = Seal(etag="whole", attributes=b"")
-            return await store.complete_upload(bucket, b"key", upload, choices, lambda _, __: seal)
+            summary = BodySummary(etag="whole", attributes=b"")
+            return await store.complete_upload(
+                bucket, b"key", upload, choices, lambda _, __: summary
+            )
 
         made = await complete()
         assert made.version_id

@@ -30,18 +30,18 @@ async def changing(*, adopting=(1, 2, 3)):
 
 async def test_a_read_waits_for_a_quorum_to_adopt_the_layout(autojump_clock):
     async with changing() as w:
-        assert (await w.table.read(w.ref())).state.live.size == 1
+        assert (await w.registers.read(w.ref())).state.live.size == 1
 
 
 async def test_a_write_waits_for_a_quorum_to_adopt_the_layout(autojump_clock):
     async with changing() as w:
         await w.delete()
-        assert (await w.table.read(w.ref())).state.live is None
+        assert (await w.registers.read(w.ref())).state.live is None
 
 
 async def test_drives_that_never_adopt_it_are_not_waited_for_long(autojump_clock):
     async with changing(adopting=()) as w:
-        for ask in (lambda: w.table.read(w.ref()), w.delete):
+        for ask in (lambda: w.registers.read(w.ref()), w.delete):
             begun = trio.current_time()
             with pytest.raises(QuorumError):
                 await ask()

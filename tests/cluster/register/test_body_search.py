@@ -12,9 +12,9 @@ HEDGE = 0.1  # and some ticks
 
 
 async def read(w):
-    body = (await w.table.read(w.ref())).state.live.body
+    body = (await w.registers.read(w.ref())).state.live.body
     started = trio.current_time()
-    data = await w.table.read_body(w.ref(), body)
+    data = await w.registers.read_body(w.ref(), body)
     return data, trio.current_time() - started
 
 
@@ -81,9 +81,9 @@ async def test_the_search_ends_at_once_where_no_drive_has_the_body(autojump_cloc
 async def test_the_search_ends_in_time_where_no_drive_answers(autojump_clock):
     async with world() as w:
         await w.put(listed=LIST)
-        body = (await w.table.read(w.ref())).state.live.body
+        body = (await w.registers.read(w.ref())).state.live.body
         with w.hung(0, 1, 2, 3), trio.fail_after(3):
-            assert await w.table.read_body(w.ref(), body) is None
+            assert await w.registers.read_body(w.ref(), body) is None
 
 
 async def test_wrong_bytes_are_not_taken(autojump_clock):
@@ -114,9 +114,9 @@ async def test_the_nearest_drive_sends_a_small_object_along_with_its_record(auto
                 submit(request, reply)
 
             drive.submit = submit
-        reading = await w.table.read(w.ref(), bodies=True)
+        reading = await w.registers.read(w.ref(), bodies=True)
         assert list(reading.bodies.values()) == [b"small"]
         assert askings == [True, False]
         with w.hung(0):
-            reading = await w.table.read(w.ref(), bodies=True)
+            reading = await w.registers.read(w.ref(), bodies=True)
         assert list(reading.bodies.values()) == [b"small"]

@@ -13,8 +13,8 @@ from cluster.base.ids import ClusterId, NodeId
 from cluster.layout.encoding import encode_layout
 from cluster.layout.members import NodeEntry
 from cluster.layout.validation import LayoutError
-from cluster.metadata.commit import TableSettings
-from cluster.metadata.table import Table
+from cluster.metadata.commit import RegisterSettings
+from cluster.metadata.register_client import RegisterClient
 from cluster.topology.agreement import (
     LAYOUT_DOCUMENT,
     LayoutAgreement,
@@ -33,7 +33,7 @@ FOURTH, FIFTH = NodeEntry(NodeId(4), "n4:1"), NodeEntry(NodeId(5), "n5:1")
 
 
 class World:
-    """Three drives on three nodes; each node has its agreement and its table."""
+    """Three drives on three nodes; each node has its agreement and its register client."""
 
     def __init__(self, nursery):
         self.runtime = SimRuntime(Random(1))
@@ -46,15 +46,15 @@ class World:
     def node(self, nursery, drive):
         agreement = LayoutAgreement(LAYOUT, lambda: [drive.layout])
         clock = HybridClock(self.runtime.wall_ms, self.runtime.rng.getrandbits(64))
-        table = Table(
+        registers = RegisterClient(
             drives_of=lambda _: self.drives,
             layout=lambda: agreement.current,
             clock=clock,
             runtime=self.runtime,
-            settings=TableSettings(round_seconds=0.5),
+            settings=RegisterSettings(round_seconds=0.5),
         )
-        nursery.start_soon(table.run)
-        return agreement, table
+        nursery.start_soon(registers.run)
+        return agreement, registers
 
     async def tell_all(self, source):
         for agreement, _ in self.nodes:
@@ -65,16 +65,16 @@ class World:
 async def world():
     async with trio.open_nursery() as nursery:
         made = World(nursery)
-        _, table = made.nodes[0]
-        await table.write_document(LAYOUT_DOCUMENT, encode_layout(LAYOUT))
+        _, registers = made.nodes[0]
+        await registers.write_document(LAYOUT_DOCUMENT, encode_layout(LAYOUT))
         yield made
         nursery.cancel_scope.cancel()
 
 
 async def test_a_change_is_chosen_then_durable_then_in_force(autojump_clock):
     async with world() as w:
-        (one, table), (two, other_table), (three, third_table) = w.nodes
-        changed = await one.propose(table, lambda layout: add_node(layout, FOURTH))
+        (one, registers), (two, other_table), (three, third_table) = w.nodes
+        changed = await one.propose(registers, lambda layout: add_node(layout, FOURTH))
         assert (one.current, one.current.epoch) == (changed, 2)
         assert w.drives[0].layout.data == one.encoded == encode_layout(changed)
         assert two.current == LAYOUT
@@ -94,15 +94,15 @@ async def test_two_changes_at_once_never_get_the_same_epoch(autojump_clock):
     async with world() as w:
         outcomes = []
 
-        async def propose(agreement, table, node):
+        async def propose(agreement, registers, node):
             try:
-                outcomes.append(await agreement.propose(table, lambda x: add_node(x, node)))
+                outcomes.append(await agreement.propose(registers, lambda x: add_node(x, node)))
             except (LayoutRacedError, UnavailableError) as error:
                 outcomes.append(error)
 
         async with trio.open_nursery() as nursery:
-            for (agreement, table), node in zip(w.nodes[:2], (FOURTH, FIFTH), strict=True):
-                nursery.start_soon(propose, agreement, table, node)
+            for (agreement, registers), node in zip(w.nodes[:2], (FOURTH, FIFTH), strict=True):
+                nursery.start_soon(propose, agreement, registers, node)
         made = [o for o in outcomes if not isinstance(o, Exception)]
         # The loser tries again, and has a quorum if the winner's drive holds the new layout by then.
         assert [layout.epoch for layout in made] in ([2], [2, 3])
@@ -113,19 +113,19 @@ async def test_two_changes_at_once_never_get_the_same_epoch(autojump_clock):
 
 
 class Overtaken:
-    """A table on which a fifth node joins just before the first write, or just after it."""
+    """A register client on which a fifth node joins just before the first write, or just after it."""
 
     def __init__(self, made, *, is_before, loses_answer):
         self._world, self._is_before, self._loses_answer = made, is_before, loses_answer
-        self._table, self._is_first = made.nodes[0][1], True
-        self.wall_ms, self.read_document = self._table.wall_ms, self._table.read_document
+        self._registers, self._is_first = made.nodes[0][1], True
+        self.wall_ms, self.read_document = self._registers.wall_ms, self._registers.read_document
 
     async def write_document(self, name, data, *, expect):
         is_first, self._is_first = self._is_first, False
         if is_first and self._is_before:
             await self._overtake()
         try:
-            await self._table.write_document(name, data, expect=expect)
+            await self._registers.write_document(name, data, expect=expect)
             if is_first:
                 await self._overtake()
         finally:
@@ -133,10 +133,10 @@ class Overtaken:
                 raise OutcomeUnknownError("the answers were lost")
 
     async def _overtake(self):
-        other, table = self._world.nodes[1]
-        await other.refresh(table)
+        other, registers = self._world.nodes[1]
+        await other.refresh(registers)
         await self._world.tell_all(other)
-        await other.propose(table, lambda layout: add_node(layout, FIFTH))
+        await other.propose(registers, lambda layout: add_node(layout, FIFTH))
         await self._world.tell_all(other)
 
 
@@ -146,25 +146,25 @@ async def test_a_change_that_meets_another_is_made_once(
     autojump_clock, is_before, order, loses_answer
 ):
     async with world() as w:
-        agreement, table = (
+        agreement, registers = (
             w.nodes[0][0],
             Overtaken(w, is_before=is_before, loses_answer=loses_answer),
         )
-        await agreement.propose(table, lambda layout: add_node(layout, FOURTH))
+        await agreement.propose(registers, lambda layout: add_node(layout, FOURTH))
         assert [one.text for one in agreement.current.history] == [
             f"node {n} joined" for n in order
         ]
 
 
 class CutOff:
-    """A table whose drives fail between a write and its answers."""
+    """A register client whose drives fail between a write and its answers."""
 
     def __init__(self, made):
-        self._drives, self._table = made.drives, made.nodes[0][1]
-        self.wall_ms, self.read_document = self._table.wall_ms, self._table.read_document
+        self._drives, self._registers = made.drives, made.nodes[0][1]
+        self.wall_ms, self.read_document = self._registers.wall_ms, self._registers.read_document
 
     async def write_document(self, name, data, *, expect):
-        await self._table.write_document(name, data, expect=expect)
+        await self._registers.write_document(name, data, expect=expect)
         for drive in self._drives:
             drive.fail("a test")
         raise OutcomeUnknownError("the answers were lost")
@@ -178,12 +178,13 @@ async def test_a_change_that_may_be_chosen_is_not_called_refused(autojump_clock)
 
 async def test_a_refused_change_changes_nothing(autojump_clock):
     async with world() as w:
-        agreement, table = w.nodes[0]
+        agreement, registers = w.nodes[0]
         with pytest.raises(DriveInUseError):
             await agreement.propose(
-                table, lambda layout: begin_replacement(layout, PositionRef(0, 0), drive_ref(2, 0))
+                registers,
+                lambda layout: begin_replacement(layout, PositionRef(0, 0), drive_ref(2, 0)),
             )
-        assert (await agreement.refresh(table), w.drives[0].layout.data) == (LAYOUT, b"")
+        assert (await agreement.refresh(registers), w.drives[0].layout.data) == (LAYOUT, b"")
 
 
 async def test_a_layout_that_peers_tell_of_while_the_register_is_read_is_no_conflict(
@@ -191,12 +192,12 @@ async def test_a_layout_that_peers_tell_of_while_the_register_is_read_is_no_conf
 ):
     """The answer was sent before the change: this does not mean that the register went back."""
     async with world() as w:
-        (one, table), (two, other_table), _ = w.nodes
+        (one, registers), (two, other_table), _ = w.nodes
 
         class Slow:
             async def read_document(self, name):
                 found = await other_table.read_document(name)
-                await one.propose(table, lambda layout: add_node(layout, FOURTH))
+                await one.propose(registers, lambda layout: add_node(layout, FOURTH))
                 await two.adopt(one.encoded)
                 return found
 
@@ -205,9 +206,9 @@ async def test_a_layout_that_peers_tell_of_while_the_register_is_read_is_no_conf
 
 async def test_a_layout_that_was_chosen_but_never_announced_is_found(autojump_clock):
     async with world() as w:
-        _, table = w.nodes[0]
+        _, registers = w.nodes[0]
         orphan = add_node(LAYOUT, FOURTH)  # its proposer died before it told anyone
-        await table.write_document(LAYOUT_DOCUMENT, encode_layout(orphan))
+        await registers.write_document(LAYOUT_DOCUMENT, encode_layout(orphan))
         agreement, other = w.nodes[1]
         with pytest.raises(
             UnavailableError
@@ -221,8 +222,8 @@ async def test_a_layout_that_was_chosen_but_never_announced_is_found(autojump_cl
 
 async def test_lower_epochs_are_left_alone_and_two_of_one_are_refused(autojump_clock):
     async with world() as w:
-        agreement, table = w.nodes[0]
-        await agreement.propose(table, lambda layout: add_node(layout, FOURTH))
+        agreement, registers = w.nodes[0]
+        await agreement.propose(registers, lambda layout: add_node(layout, FOURTH))
         assert not await agreement.adopt(encode_layout(LAYOUT))
         assert agreement.current.epoch == 2
         for bad in (

@@ -6,7 +6,7 @@ from functools import partial
 import msgspec
 import pytest
 
-from cli.serve.machine import Machine
+from cli.serve.runtime import SystemRuntime
 from cluster.admin.api.base import AdminCaller
 from cluster.admin.api.traffic import MAX_GROWTH_DAYS, GetGrowth
 from cluster.admin.service import AdminContext
@@ -35,10 +35,10 @@ def test_a_clock_that_is_far_ahead_costs_one_day_at_most():
 @contextlib.asynccontextmanager
 async def node_on_day(root, day):
     (root / "drive").mkdir(exist_ok=True)
-    machine = Machine(lambda _: None)
-    machine.clock_error_ms = day * DAY_MS + DAY_MS // 2 - machine.wall_ms() % DAY_MS  # at noon
+    runtime = SystemRuntime(lambda _: None)
+    runtime.clock_error_ms = day * DAY_MS + DAY_MS // 2 - runtime.wall_ms() % DAY_MS  # at noon
     config = load_config(None, NO_RESERVE | {"STORECTL_NODE_DRIVES": str(root / "drive")}, {})
-    async with open_node(config, machine, {}) as node:
+    async with open_node(config, runtime, {}) as node:
         yield node
 
 
@@ -57,11 +57,11 @@ async def test_the_growth_is_kept_in_the_store(tmp_path):
         await record_growth(node)
     async with node_on_day(tmp_path, 2) as node:
         document = b"growth/" + deleted.bucket_id.hex().encode()
-        assert await node.table.read_document(document) is not None
+        assert await node.registers.read_document(document) is not None
         await node.store.delete_bucket(deleted)
         await node.store.put(kept, b"b", put_request(bytes(5)))
         await record_growth(node)
-        assert await node.table.read_document(document) is None
+        assert await node.registers.read_document(document) is None
     async with node_on_day(tmp_path, 3) as node:
         await node.store.put(kept, b"c", put_request(bytes(1)))
         assert await sizes(node, GetGrowth()) == [(1, 10), (2, 15), (3, 16)]
@@ -75,10 +75,10 @@ async def test_outside_the_scrub_window_only_changes_of_the_objects_are_recorded
     async with node_on_day(tmp_path, 1) as node:
         night = parse_scrub_window("01:00-02:00")
         await node.core.background.change(partial(msgspec.structs.replace, scrub_window=night))
-        before = await node.table.read_document(b"growth")
+        before = await node.registers.read_document(b"growth")
         await record_growth(node)
-        assert await node.table.read_document(b"growth") == before
+        assert await node.registers.read_document(b"growth") == before
         bucket = await node.store.create_bucket("bucket", "root", b"")
         await node.store.put(bucket, b"a", put_request(bytes(10)))
         await record_growth(node)
-        assert await node.table.read_document(b"growth") != before
+        assert await node.registers.read_document(b"growth") != before

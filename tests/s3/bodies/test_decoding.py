@@ -47,9 +47,9 @@ PUBLISHED = b"".join(
 async def test_the_published_chunked_upload_is_accepted(piece):
     head = head_with(x_amz_decoded_content_length="66560")
     body = SignedBody(head, Raw(PUBLISHED, piece), verified("STREAMING-AWS4-HMAC-SHA256-PAYLOAD"))
-    data, sealed = await drain(body)
+    data, verified_body = await drain(body)
     assert data == b"a" * 66560
-    assert sealed.md5 == hashlib.md5(data).digest()
+    assert verified_body.md5 == hashlib.md5(data).digest()
 
 
 class Impatient(Raw):
@@ -75,7 +75,7 @@ class Impatient(Raw):
                 data += bytes(buffer[:count])
         for digest in body.digests:
             digest.update(data)
-        return data, body.seal(len(data))
+        return data, body.verify(len(data))
 
 
 @pytest.mark.parametrize("piece", [1 << 20, 1000, 7])
@@ -117,13 +117,13 @@ TRAILED = {"x_amz_decoded_content_length": "5", "x_amz_trailer": "x-amz-checksum
 @pytest.mark.parametrize("end", ["\r\n\r\n", "\r\n", "\n\r\n\r\n"])  # the last is minio-go's
 async def test_an_unsigned_trailer_is_checked(end):
     raw = f"5\r\nhello\r\n0\r\nx-amz-checksum-crc32:{CRC}{end}".encode()
-    data, sealed = await drain(
+    data, verified_body = await drain(
         SignedBody(
             head_with(**TRAILED), Raw(raw, 3), verified("STREAMING-UNSIGNED-PAYLOAD-TRAILER")
         )
     )
     assert data == b"hello"
-    assert sealed.checksum[0].name == "CRC32"
+    assert verified_body.checksum[0].name == "CRC32"
 
 
 @pytest.mark.parametrize(

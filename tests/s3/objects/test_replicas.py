@@ -120,7 +120,7 @@ async def test_the_feed_reports_each_replica_once_and_as_a_replica(tmp_path):
             await client("DELETE", "/bkt/k", headers=replica(FUTURE))
             await merge(client, "1,0,0", {"x-amz-tagging": "a=1"})
         await put(client, THEN)
-        record = await store.context.table.read(store.context.key_ref(bucket, b"k"))
+        record = await store.context.registers.read(store.context.key_ref(bucket, b"k"))
         assert [change.cause for change in record.state.changes] == ["replica"] * 4 + ["put"]
         assert not (await client("GET", "/bkt", "uploads")).texts("Upload/Key")
 

@@ -96,10 +96,10 @@ def _crc32c(data: bytes) -> int:
 @pytest.mark.parametrize("piece", [1 << 20, 1000, 7])
 @pytest.mark.parametrize("trailer", [TRAILER, TRAILER[:-2], TRAILER_OF_GO])
 async def test_the_published_upload_with_a_trailer_is_accepted(trailer: str, piece: int) -> None:
-    data, sealed = await drain(body(trailer.encode(), piece))
+    data, verified_body = await drain(body(trailer.encode(), piece))
     assert data == b"a" * 66560
-    assert sealed.checksum[0].name == "CRC32C"
-    assert base64.b64encode(sealed.checksum[1]).decode() == CHECKSUM
+    assert verified_body.checksum[0].name == "CRC32C"
+    assert base64.b64encode(verified_body.checksum[1]).decode() == CHECKSUM
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from cluster.access.editor import notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.base.supervision import Background
 from cluster.layout.levels import SUPPORTED_LEVEL
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.state.secrets import Vault
 from tests.support.sim.run import simulate
 from tests.support.sim.single_node import SingleNode
@@ -21,7 +21,7 @@ MASTER_KEY = b"k" * 32
 class AccessNode:
     """The access components of one node. `reads` lists the rows of its quorum reads."""
 
-    table: Table
+    registers: RegisterClient
     runtime: object
     vault: Vault
     credentials: AccessKeyLookup
@@ -31,28 +31,30 @@ class AccessNode:
 
 
 def open_access(
-    table, runtime, nursery, *, notify=notify_no_peers, settings=None, level=SUPPORTED_LEVEL
+    registers, runtime, nursery, *, notify=notify_no_peers, settings=None, level=SUPPORTED_LEVEL
 ) -> AccessNode:
     vault, reads = Vault(), []
     vault.open(MASTER_KEY)
-    read = table.read
+    read = registers.read
 
     async def counted(ref, **kwargs):
         reads.append(ref.row)
         return await read(ref, **kwargs)
 
-    table.read = counted
+    registers.read = counted
     background = Background(nursery, runtime.emit)
-    credentials = AccessKeyLookup(table=table, vault=vault, nursery=background, settings=settings)
+    credentials = AccessKeyLookup(
+        registers=registers, vault=vault, nursery=background, settings=settings
+    )
     directory = Directory(
-        table=table,
+        registers=registers,
         runtime=runtime,
         vault=vault,
         credentials=credentials,
         notify=notify,
         feature_level=lambda: level,
     )
-    return AccessNode(table, runtime, vault, credentials, directory, reads)
+    return AccessNode(registers, runtime, vault, credentials, directory, reads)
 
 
 def over_drives(*, settings=None):
@@ -66,9 +68,9 @@ def over_drives(*, settings=None):
 
                     def make(notify=notify_no_peers, settings=settings):
                         store = world.coordinator(nursery)
-                        table, runtime = store.context.table, store.context.runtime
+                        registers, runtime = store.context.registers, store.context.runtime
                         node = open_access(
-                            table, runtime, nursery, notify=notify, settings=settings
+                            registers, runtime, nursery, notify=notify, settings=settings
                         )
                         return attrs.evolve(node, store=store)
 

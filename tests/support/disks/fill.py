@@ -15,7 +15,7 @@ import trio
 import xxhash
 from msgspec.structs import replace
 
-from cli.serve.machine import Machine
+from cli.serve.runtime import SystemRuntime
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import OpId, new_data_id
 from cluster.base.path_sizes import INLINE_LIMIT
@@ -61,7 +61,7 @@ class Loader:
         roots = {drive.drive_id: drive.root for drive in node.drives}
         self._roots = [roots[position.drive] for position in partition.positions]
         self._layout, self._set_id = node.layout, partition.set_id
-        self._clock, self._node_id = node.table.clock, node.plan.node
+        self._clock, self._node_id = node.registers.clock, node.plan.node
         self._bucket_id, self._attributes = bucket.bucket_id, encode(ObjectMeta())
         self._rng, self._rowid = random.Random(1), 0
 
@@ -142,9 +142,9 @@ class Loader:
 
 
 async def _make_loader(drives, state, bucket):
-    machine = Machine(lambda event: print(event, file=sys.stderr))
+    runtime = SystemRuntime(lambda event: print(event, file=sys.stderr))
     config = Config(drives=tuple(drives), state=state, min_free_mib=0, min_free_ratio=0.0)
-    async with open_node(config, machine, {}) as node:
+    async with open_node(config, runtime, {}) as node:
         return Loader(node, await node.store.get_bucket(bucket))
 
 

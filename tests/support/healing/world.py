@@ -1,4 +1,4 @@
-"""A set of MemoryDrives with a table, in virtual time, and methods to write, break and inspect them."""
+"""A set of MemoryDrives with a register client, in virtual time, and methods to write, break and inspect them."""
 
 import contextlib
 from random import Random
@@ -14,8 +14,8 @@ from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
-from cluster.metadata.commit import TableSettings
-from cluster.metadata.table import RegisterRef, Table
+from cluster.metadata.commit import RegisterSettings
+from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.keys import object_row
 from cluster.register.messages import Learn, Query
 from cluster.register.mutations import DeleteVersion, OpenUpload, PutVersion
@@ -30,7 +30,7 @@ K, M = 2, 2
 
 
 class World:
-    """Four drives. The table uses `layout`; each drive serves the epoch that it adopted."""
+    """Four drives. The register client uses `layout`; each drive serves the epoch that it adopted."""
 
     def __init__(self, nursery, **settings):
         self.nursery = nursery
@@ -40,12 +40,12 @@ class World:
             self.make(p.drive, i) for i, p in enumerate(self.layout.partitions[0].positions)
         ]
         self.clock = HybridClock(self.runtime.wall_ms, 7)
-        self.table = Table(
+        self.registers = RegisterClient(
             drives_of=lambda _: self.drives, layout=lambda: self.layout, clock=self.clock,
-            runtime=self.runtime, settings=TableSettings(round_seconds=0.5, straggler_seconds=0.1),
+            runtime=self.runtime, settings=RegisterSettings(round_seconds=0.5, straggler_seconds=0.1),
         )  # fmt: skip
-        nursery.start_soon(self.table.run)
-        self.copier = Copier(self.table, 0, HealingSettings(round_seconds=0.5, **settings))
+        nursery.start_soon(self.registers.run)
+        self.copier = Copier(self.registers, 0, HealingSettings(round_seconds=0.5, **settings))
 
     def make(self, drive_id, position):
         return MemoryDrive(drive_id, self.runtime, self.nursery, position=position, grace_ms=1000)
@@ -67,14 +67,16 @@ class World:
             version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=1, etag="v",
             attributes=b"", mtime_ms=0, body=body, parts=parts,
         )  # fmt: skip
-        return await self.table.commit(self.ref(key), PutVersion(version=version), bodies=bodies)
+        return await self.registers.commit(
+            self.ref(key), PutVersion(version=version), bodies=bodies
+        )
 
     async def delete(self, key=b"key"):
-        return await self.table.commit(self.ref(key), DeleteVersion())
+        return await self.registers.commit(self.ref(key), DeleteVersion())
 
     async def open_upload(self, key=b"key"):
         upload = Upload(UploadId(b"u" * 16), BALLOT_ZERO, b"", 0)
-        return await self.table.commit(self.ref(key), OpenUpload(upload=upload))
+        return await self.registers.commit(self.ref(key), OpenUpload(upload=upload))
 
     async def stage(self, key=b"key", drives=range(K + M)):
         """Stages a body on these drives, and returns the part that names it."""
@@ -114,7 +116,7 @@ class World:
             self.drives[position].faults.hung = False
 
     async def adopt(self, layout, positions=range(K + M)):
-        """Lets the table and these drives adopt a new layout."""
+        """Lets the register client and these drives adopt a new layout."""
         self.layout = layout
         for position in positions:
             await self.drives[position].layout.keep(layout.epoch, encode_layout(layout))

@@ -73,7 +73,7 @@ class Machine:
         core = self.node.core
         free = core.layout_drives.free_drives()
         change = partial(add_pool, name="second", drives_of=free, profile=profile)
-        await core.agreement.propose(core.table, change)
+        await core.agreement.propose(core.registers, change)
 
     async def wait_for_shards(self, bucket, key):
         """Waits until an object has all its shards, because a PUT does not wait for a late drive."""

@@ -27,8 +27,8 @@ from cluster.layout.document import Layout
 from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
-from cluster.metadata.table import Table
-from cluster.objects.model import Bucket, Object, PutRequest, Seal
+from cluster.metadata.register_client import RegisterClient
+from cluster.objects.model import BodySummary, Bucket, Object, PutRequest
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
@@ -70,7 +70,7 @@ class LocalStore:
     drives: Sequence[LocalDrive]
     paths: Sequence[Path]
     runtime: ThreadRuntime
-    table: Table
+    registers: RegisterClient
     open_another: Callable[[], ObjectStore]  # as another process has it, over the same drives
 
     async def wait_for_commits(self) -> None:
@@ -132,18 +132,20 @@ async def open_store(
         for drive in drives:
             await drive.layout.keep(layout.epoch, encode_layout(layout))
         clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
-        table = Table(drives_of=lambda _: seen, layout=lambda: layout, clock=clock, runtime=runtime)
+        registers = RegisterClient(
+            drives_of=lambda _: seen, layout=lambda: layout, clock=clock, runtime=runtime
+        )
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(table.run)
+            nursery.start_soon(registers.run)
 
             def open_another() -> ObjectStore:
                 return ObjectStore(
-                    table=table, drives_of=lambda _: seen, layout=lambda: layout, clock=clock,
+                    registers=registers, drives_of=lambda _: seen, layout=lambda: layout, clock=clock,
                     runtime=runtime, node_id=NodeId(1), nursery=Background(nursery, runtime.emit), settings=settings,
                     writes=writes,
                 )  # fmt: skip
 
-            local = LocalStore(open_another(), drives, paths, runtime, table, open_another)
+            local = LocalStore(open_another(), drives, paths, runtime, registers, open_another)
             yield local
             with trio.move_on_after(local.store.context.settings.straggler_feed_seconds + 1):
                 while local.used:  # noqa: ASYNC110 - stragglers tell nobody when they are done
@@ -178,11 +180,11 @@ def put_request(
     """Returns a PUT request whose ETag is the MD5 of its bytes, as in S3."""
     md5 = hashlib.md5(usedforsecurity=False)
 
-    def seal(size: int) -> Seal:
+    def summarize(size: int) -> BodySummary:
         assert size == len(data)
-        return Seal(etag=md5.hexdigest(), attributes=b"attributes")
+        return BodySummary(etag=md5.hexdigest(), attributes=b"attributes")
 
-    return PutRequest(source=Bytes(data, step), digests=[md5], seal=seal, expect=expect)
+    return PutRequest(source=Bytes(data, step), digests=[md5], summarize=summarize, expect=expect)
 
 
 async def read_range(found: Object, start: int, stop: int) -> bytes:

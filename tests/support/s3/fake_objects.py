@@ -22,6 +22,7 @@ from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.metadata.commit import refusal_error
 from cluster.objects.listing import position_after
 from cluster.objects.model import (
+    BodySummary,
     Bucket,
     Entry,
     Imported,
@@ -30,9 +31,8 @@ from cluster.objects.model import (
     PartInfo,
     PutRequest,
     Quota,
-    Seal,
-    SealParts,
     Source,
+    SummarizeParts,
     Upload,
     UploadInfo,
     VersionEntry,
@@ -232,10 +232,10 @@ class FakeObjects:
         bucket: Bucket,
         key: bytes,
         mutation: PutVersion | CompleteUpload,
-        seal: Seal,
+        summary: BodySummary,
         expect: tuple[Precondition, ...],
     ) -> Version:
-        base, insertion = self._state(bucket, key), insertion_of(seal.imported)
+        base, insertion = self._state(bucket, key), insertion_of(summary.imported)
         if insertion is not None:
             if (present := find_by_order(base, insertion.order)) is not None:
                 if isinstance(mutation, CompleteUpload):
@@ -246,29 +246,29 @@ class FakeObjects:
         state = self._commit(bucket, key, replace(mutation, insertion=insertion), expect)
         return max(state.versions, key=lambda version: version.version_ballot)
 
-    async def _drain(self, request: PutRequest) -> tuple[bytes, Seal]:
+    async def _drain(self, request: PutRequest) -> tuple[bytes, BodySummary]:
         data = bytearray()
         buffer = memoryview(bytearray(100_000))
         while count := await _read_after_cancellation(request.source, buffer):
             for digest in request.digests:
                 digest.update(buffer[:count])
             data += buffer[:count]
-        return bytes(data), request.seal(len(data))
+        return bytes(data), request.summarize(len(data))
 
-    def _version(self, seal: Seal, size: int, parts: tuple[Part, ...] = ()) -> Version:
+    def _version(self, summary: BodySummary, size: int, parts: tuple[Part, ...] = ()) -> Version:
         version = Version(
             version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
-            etag=seal.etag, attributes=seal.attributes,
+            etag=summary.etag, attributes=summary.attributes,
             mtime_ms=START_MS + 1000 * (self.ticks + 1) + 123, parts=parts,
         )  # fmt: skip
-        return imported_as(version, seal.imported)
+        return imported_as(version, summary.imported)
 
     async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:
-        data, seal = await self._drain(request)
-        part = () if len(data) <= INLINE_LIMIT else (_part(1, seal, len(data)),)
-        template = self._version(seal, len(data), part)
+        data, summary = await self._drain(request)
+        part = () if len(data) <= INLINE_LIMIT else (_part(1, summary, len(data)),)
+        template = self._version(summary, len(data), part)
         put = PutVersion(version=template, named=self._now(bucket).names_versions)
-        live = self._add(bucket, key, put, seal, request.expect)
+        live = self._add(bucket, key, put, summary, request.expect)
         self.bodies[live.version_ballot] = data
         return live
 
@@ -306,10 +306,10 @@ class FakeObjects:
                 raise PreconditionError
             return None
         if version_id is None and now.versioning is not Versioning.UNVERSIONED:
-            seal = Seal(etag="", attributes=b"", imported=imported)
-            marker = replace(self._version(seal, 0), delete_marker=True)
+            summary = BodySummary(etag="", attributes=b"", imported=imported)
+            marker = replace(self._version(summary, 0), delete_marker=True)
             put = PutVersion(version=marker, named=now.names_versions)
-            return self._add(bucket, key, put, seal, expect)
+            return self._add(bucket, key, put, summary, expect)
         self._commit(bucket, key, DeleteVersion(version_id=version_id or None), expect)
         return find_version(base, version_id or None)
 
@@ -421,9 +421,9 @@ class FakeObjects:
         self, bucket: Bucket, key: bytes, upload: UploadId, number: int, request: PutRequest
     ) -> Part:
         await self.get_upload(bucket, key, upload)
-        data, seal = await self._drain(request)
+        data, summary = await self._drain(request)
         await self.get_upload(bucket, key, upload)
-        part = _part(number, seal, len(data))
+        part = _part(number, summary, len(data))
         self.parts[upload, number] = part, data, self._tick().hlc
         return part
 
@@ -440,7 +440,7 @@ class FakeObjects:
 
     async def complete_upload(
         self, bucket: Bucket, key: bytes, upload: UploadId, choices: Sequence[PartChoice],
-        seal: SealParts, expect: tuple[Precondition, ...] = (), *, cause: Cause = NO_CAUSE,
+        summarize: SummarizeParts, expect: tuple[Precondition, ...] = (), *, cause: Cause = NO_CAUSE,
     ) -> Version:  # fmt: skip
         state = self._state(bucket, key)
         for done in state.done:
@@ -457,9 +457,9 @@ class FakeObjects:
                 raise NotFoundError("part", str(choice.number))
             rows.append(row)
         parts = tuple(row[0] for row in rows)
-        sealed = seal(opened, parts)
+        summary = summarize(opened, parts)
         template = replace(
-            self._version(sealed, sum(p.size for p in parts), parts), upload_id=upload
+            self._version(summary, sum(p.size for p in parts), parts), upload_id=upload
         )
         live = self._add(
             bucket,
@@ -467,14 +467,14 @@ class FakeObjects:
             CompleteUpload(
                 upload_id=upload, version=template, named=self._now(bucket).names_versions
             ),
-            sealed,
+            summary,
             (UploadOpen(upload_id=upload), *expect),
         )
         self.bodies[live.version_ballot] = b"".join(row[1] for row in rows)
         return live
 
     def _overwritten(self, done: CompletedUpload) -> Version:
-        version = self._version(Seal(etag=done.etag, attributes=b""), 0)
+        version = self._version(BodySummary(etag=done.etag, attributes=b""), 0)
         return replace(
             version,
             version_id=done.version_id,
@@ -507,9 +507,9 @@ class FakeObjects:
         return infos, False
 
 
-def _part(number: int, seal: Seal, size: int) -> Part:
+def _part(number: int, summary: BodySummary, size: int) -> Part:
     return Part(
-        number=number, size=size, etag=seal.etag, attributes=seal.attributes,
+        number=number, size=size, etag=summary.etag, attributes=summary.attributes,
         data_id=DataId(bytes(16)), intro=BALLOT_ZERO, codec="none/1", set_id=0, k=1, m=0, block=1 << 20,
         staged=1, digest_root=b"",
     )  # fmt: skip

@@ -22,4 +22,4 @@ async def drain(body):
         data += bytes(buffer[:count])
     for digest in body.digests:
         digest.update(data)
-    return data, body.seal(len(data))
+    return data, body.verify(len(data))

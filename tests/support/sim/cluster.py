@@ -78,7 +78,7 @@ class Process:
         self.died.set()
         self.scope.cancel()
         # Keep the timers running, so that the pending requests of this process time out.
-        self.world._nursery.start_soon(self.core.table.run)
+        self.world._nursery.start_soon(self.core.registers.run)
         self.world.network.crash(self.node)
         for drive in self.world.hosted:
             if self.world.node_of(drive) == self.node:

@@ -8,7 +8,7 @@ from functools import lru_cache
 
 import trio
 
-from cluster.objects.model import PutRequest, Seal
+from cluster.objects.model import BodySummary, PutRequest
 
 
 class Bytes:
@@ -50,7 +50,7 @@ def put_request(value, rng, expect=(), source=None):
     return PutRequest(
         source=Bytes(content(value), rng) if source is None else source,
         digests=[md5],
-        seal=lambda size: Seal(etag=tag_of(value), attributes=b""),
+        summarize=lambda size: BodySummary(etag=tag_of(value), attributes=b""),
         expect=expect,
     )
 
@@ -58,7 +58,9 @@ def put_request(value, rng, expect=(), source=None):
 def part_request(data, rng):
     """Returns a request that stores a part, with the hash of its bytes as the ETag."""
     etag = hashlib.sha256(data).hexdigest()
-    return PutRequest(source=Bytes(data, rng), seal=lambda _: Seal(etag=etag, attributes=b""))
+    return PutRequest(
+        source=Bytes(data, rng), summarize=lambda _: BodySummary(etag=etag, attributes=b"")
+    )
 
 
 def border_sizes(k, block, chunk):

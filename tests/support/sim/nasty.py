@@ -14,7 +14,7 @@ from cluster.engine.rows import common_prefixes, deleted_buckets
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
 from cluster.metadata import scan
-from cluster.metadata.commit import TableSettings
+from cluster.metadata.commit import RegisterSettings
 from cluster.node.coordinator import CoreSettings
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import MAX_PUT_MS, OP_TTL_MS, Limits
@@ -99,7 +99,7 @@ class Nasty:
         )
         core = CoreSettings(
             healing=healing,
-            table=TableSettings(
+            registers=RegisterSettings(
                 round_seconds=(round_limit := turn("round", round_seconds, 0.1)),
                 slow_seconds=2 * round_limit,
                 lock_seconds=round_limit,

@@ -13,7 +13,7 @@ from cluster.erasure.profile import Profile
 from cluster.layout.encoding import encode_layout
 from cluster.layout.quorum import Quorum
 from cluster.layout.votes import voters_of
-from cluster.metadata.table import Table
+from cluster.metadata.register_client import RegisterClient
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
 from tests.support.drives.memory.drive import MemoryDrive
@@ -92,16 +92,16 @@ class SingleNode(World):
         )
         self.clocks.append(runtime)
         clock = HybridClock(runtime.wall_ms, rng.getrandbits(64))
-        table = Table(
+        registers = RegisterClient(
             drives_of=self.drives_of,
             layout=lambda: self.layout,
             clock=clock,
             runtime=runtime,
-            settings=self.nasty.core.table,
+            settings=self.nasty.core.registers,
         )
-        nursery.start_soon(table.run)
+        nursery.start_soon(registers.run)
         return ObjectStore(
-            table=table, drives_of=self.drives_of, layout=lambda: self.layout, clock=clock, runtime=runtime,
+            registers=registers, drives_of=self.drives_of, layout=lambda: self.layout, clock=clock, runtime=runtime,
             node_id=NodeId(1), nursery=Background(nursery, runtime.emit),
             settings=self.nasty.core.objects, writes=self.writes,
         )  # fmt: skip

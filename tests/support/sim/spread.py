@@ -16,7 +16,7 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import FIRST_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.partitions import Code, Partition, Position
-from cluster.metadata.commit import TableSettings
+from cluster.metadata.commit import RegisterSettings
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
 from cluster.objects.settings import ObjectSettings
@@ -46,7 +46,7 @@ class Plan:
     new_drives: int = 0  # further drives of a store with one set, which the layout does not name
     links: LinkSettings = attrs.field(factory=LinkSettings)
     objects: ObjectSettings = attrs.field(factory=ObjectSettings)
-    table: TableSettings = attrs.field(factory=TableSettings)
+    registers: RegisterSettings = attrs.field(factory=RegisterSettings)
     healing: HealingSettings = attrs.field(factory=HealingSettings)
     limits: Limits = attrs.field(factory=Limits)
     grace_ms: int = 5_000
@@ -173,9 +173,9 @@ class Life:
             node, world.layout, own=lambda: own, transport=self, runtime=self.runtime,
             nursery=world.nursery,
             settings=CoreSettings(
-                table=plan.table, objects=plan.objects, healing=healing,
+                registers=plan.registers, objects=plan.objects, healing=healing,
                 peers=PeerSettings(
-                    call_seconds=max(5.0, plan.table.slow_seconds), ping_seconds=0.5, ping_timeout_seconds=1.0
+                    call_seconds=max(5.0, plan.registers.slow_seconds), ping_seconds=0.5, ping_timeout_seconds=1.0
                 ),
             ),
         )  # fmt: skip

@@ -8,7 +8,7 @@ import attrs
 import trio
 
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
-from cluster.objects.model import PartChoice, Seal
+from cluster.objects.model import BodySummary, PartChoice
 from cluster.register.keys import object_row
 from tests.support.sim.checkers import FOREVER, Op, ViolationError
 from tests.support.sim.content import content, part_request, tag_of
@@ -139,7 +139,7 @@ class Multipart:
                         )
                     )
 
-            op.value = request.seal(0).etag
+            op.value = request.summarize(0).etag
             answered = await self.attempt(op, who, work, "part", number)
             if op.outcome == "failed":
                 op.outcome = (
@@ -161,13 +161,13 @@ class Multipart:
         All Complete requests of an upload count as one operation in the history of the key.
         """
         choices = [
-            PartChoice(number=n, etag=part_request(upload.body(n), self.rng).seal(0).etag)
+            PartChoice(number=n, etag=part_request(upload.body(n), self.rng).summarize(0).etag)
             for n in range(1, len(upload.cuts) + 1)
         ]
         if upload.lacking and self.rng.random() < 0.8:
             await self.send_part(store, upload, who)
             return True, None
-        seal = Seal(etag=tag_of(upload.op.value), attributes=b"")
+        summary = BodySummary(etag=tag_of(upload.op.value), attributes=b"")
         whole, begun = upload.op, trio.current_time()
         whole.start = min(whole.start, begun)
         upload.closing = min(upload.closing, begun)
@@ -176,7 +176,7 @@ class Multipart:
         op = Op(kind="complete", key=whole.key, value=whole.value)
         call = partial(
             store.complete_upload, upload.bucket, upload.key, upload.upload_id, choices,
-            lambda _, __: seal,
+            lambda _, __: summary,
         )  # fmt: skip
         errors = []
 

@@ -8,7 +8,7 @@ from random import SystemRandom
 
 import trio
 
-from cli.serve.machine import tune_malloc
+from cli.serve.runtime import tune_malloc
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.supervision import TaskFailed
 from cluster.transport.base import PeerDownError

@@ -33,7 +33,7 @@ async def test_a_removed_node_gets_in_neither_as_itself_nor_as_another_nor_by_a_
         async with start(tmp_path, "removed", first, token) as removed:
             gone = removed.core.me
             await until(lambda: core.is_up(gone) and stays.core.is_up(gone))
-            await core.agreement.propose(core.table, partial(remove_node, node=gone))
+            await core.agreement.propose(core.registers, partial(remove_node, node=gone))
             await until(lambda: removed.is_removed and not removed.member.transport.statuses())
         assert removed.layout.token_salt != first.layout.token_salt
 

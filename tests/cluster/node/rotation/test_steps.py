@@ -135,7 +135,7 @@ async def test_a_rotation_goes_on_after_a_stop_at_each_step(tmp_path, left):
         await store.check(node)
         assert await node.core.passwords.verify("ann", PASSWORD) is not None
         assert node.core.vault.keys.all == (backup.next_key,)
-        assert not is_sealed_with((await node.table.read_document(ROOT))[0], old)
+        assert not is_sealed_with((await node.registers.read_document(ROOT))[0], old)
         for name, used in store.used.items():
             assert await node.core.key_encryption_keys.current(name) != used
     assert [path.name for path in store.state.path.glob("cluster.key*")] == ["cluster.key"]
@@ -186,7 +186,7 @@ async def test_sessions_last_until_the_old_key_is_dropped(tmp_path):
                 await issuer.create_token(parent, label="late", seconds=3600)
         assert (await issuer.find_bearer(before.bearer)).secret == before.secret
         await node.directory.access_keys.write_root(late)  # a slow request with the old key
-        assert is_sealed_with((await node.table.read_document(ROOT))[0], node.core.vault.key)
+        assert is_sealed_with((await node.registers.read_document(ROOT))[0], node.core.vault.key)
         await node.rotation.confirm()
         await until_step(node, None)
         assert await issuer.find_bearer(before.bearer) is None

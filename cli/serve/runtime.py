@@ -142,7 +142,7 @@ def trio_clock_offset() -> float:
     return time.monotonic() - trio.current_time()
 
 
-class Machine:
+class SystemRuntime:
     """The Runtime with the real clocks, randomness and threads."""
 
     def __init__(self, listener: Callable[[object], None], boot_ns: int | None = None) -> None:

@@ -34,7 +34,13 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.attempt import EarlyPrepare
-from cluster.metadata.commit import Committer, Revise, TableSettings, UnreleasedError, date_version
+from cluster.metadata.commit import (
+    Committer,
+    RegisterSettings,
+    Revise,
+    UnreleasedError,
+    date_version,
+)
 from cluster.metadata.cover import AskCover, Cover, CoverQuery
 from cluster.metadata.directory import CurrentMembers, FixedMembers, MemberDirectory
 from cluster.metadata.members import DrivesOf, Members
@@ -97,11 +103,11 @@ class _Newest(msgspec.Struct, frozen=True):
 
 
 async def _fetch_nothing(_: int) -> None:
-    """Does nothing. It is the `fetch_layout` of a table that cannot fetch newer layouts."""
+    """Does nothing. It is the `fetch_layout` of a client that cannot fetch newer layouts."""
     await trio.lowlevel.checkpoint()
 
 
-class Table:
+class RegisterClient:
     """The quorum interface to all registers. `run` must be running, because it enforces the deadlines."""
 
     def __init__(
@@ -111,11 +117,11 @@ class Table:
         layout: Callable[[], Layout],
         clock: HybridClock,
         runtime: Runtime,
-        settings: TableSettings | None = None,
+        settings: RegisterSettings | None = None,
         fetch_layout: Callable[[int], Awaitable[None]] = _fetch_nothing,
         locks: ProcessLocks | None = None,
     ) -> None:
-        """Creates a table.
+        """Creates a client.
 
         `fetch_layout` must wait until the layout of the given epoch is in force here, or give up after a timeout.
         `locks` are the per-key write locks that the processes of this node share.
@@ -127,7 +133,7 @@ class Table:
         self.wall_ms = runtime.wall_ms  # for user-visible dates only
         self.rng = runtime.rng
         self._runtime = runtime
-        self._settings = settings if settings is not None else TableSettings()
+        self._settings = settings if settings is not None else RegisterSettings()
         self._fetch_layout = fetch_layout
         self.timer = RoundTimer(self._settings.slow_seconds)
         # Cold lookups overtake each other all the time, while a listing should stay on the drives that it has warmed.
@@ -142,8 +148,8 @@ class Table:
             fetch_layout=fetch_layout,
         )
 
-    def with_covers(self, covers: Mapping[int, Cover]) -> "Table":
-        """Returns a table that uses only these drives of each set. It shares the timer, and needs no `run` of its own."""
+    def with_covers(self, covers: Mapping[int, Cover]) -> "RegisterClient":
+        """Returns a client that uses only these drives of each set. It shares the timer, and needs no `run`."""
         other = copy(self)
         other.directory = FixedMembers(covers)
         other._fetch_layout = _fetch_nothing  # noqa: SLF001 - the same class
