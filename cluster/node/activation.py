@@ -7,6 +7,7 @@ from cluster.base.errors import ConfigError, QuorumError, UnavailableError
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.engine.local.file_ops import FileOps
+from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import EXCLUDED
 from cluster.node.initial_layout import agree_on_layout
 from cluster.node.join.admission import Admission, forget_admission
@@ -18,6 +19,7 @@ from cluster.state.directory import StateDirectory
 
 _FIRST_RETRY_SECONDS = 0.05
 _PEERS_SECONDS = 3.0  # how long to wait for peers before the first attempt
+_REGISTER_SECONDS, _REGISTER_POLL_SECONDS = 10.0, 0.01
 
 
 class Activation(msgspec.Struct, frozen=True):
@@ -86,3 +88,29 @@ class Activation(msgspec.Struct, frozen=True):
                 await self._finish()
             except (UnavailableError, ConfigError, OSError) as error:
                 self.node.set_waiting(error)
+        await self.wait_registered()
+
+    async def wait_registered(self) -> None:
+        """Holds back readiness until the node's services have put its entry and its drives into the layout.
+
+        A script can then rely on both. The wait ends early without a quorum, and after a time limit, because a node can
+        serve clients even if the layout cannot be changed. Drives that hold no position yet are not awaited: the
+        rebalancer lists them later on purpose.
+        """
+        node, core = self.node, self.node.core
+        node.is_registering = True
+        with trio.move_on_after(_REGISTER_SECONDS):
+            while not (
+                self._is_registered or node.describe_absence() or core.describe_lost_quorum()
+            ):
+                # The rebalancer would have to guess the sizes of the drives that do not answer yet.
+                if not core.layout.drives and not core.layout_drives.find_down():
+                    core.rebalancer.wake()
+                await trio.sleep(_REGISTER_POLL_SECONDS)
+        node.is_registering = False
+
+    @property
+    def _is_registered(self) -> bool:
+        layout = self.node.layout  # all drives with positions are listed in one change
+        has_drives = bool(layout.drives) or layout.feature_level < SECOND_LEVEL
+        return has_drives and self.node.entry_recorded.is_set()

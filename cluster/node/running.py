@@ -78,6 +78,8 @@ class Node:
         self.recent_writes = RecentWrites(core)
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
+        self.entry_recorded = trio.Event()  # the layout has this start's address and version
+        self.is_registering = False  # see Activation.wait_registered
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
         self.import_status = ""  # the progress of an import, until whose end clients must wait
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
@@ -246,6 +248,8 @@ class Node:
     async def ready(self) -> tuple[bool, str]:
         """Returns whether the node is ready for requests, and a one-line explanation, which is public."""
         lost = self.describe_absence() or self.core.describe_lost_quorum()
+        if self.is_registering and not lost:
+            lost = "recording its address and drives in the layout"
         if not (lost or self.core.gateways.are_ready):
             lost = "a gateway of this node does not reach a quorum of drives yet"
         if self.core.maintenance.is_on and not lost:

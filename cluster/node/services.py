@@ -14,7 +14,7 @@ def list_services(
     node: Node, config: Config, peer_watermarks: PeerWatermarks
 ) -> dict[str, Callable[[], Awaitable[object]]]:
     """Returns the services by the names under which their failures are logged."""
-    core, member = node.core, node.member
+    core, member, recorded = node.core, node.member, node.entry_recorded
     services: dict[str, Callable[[], Awaitable[object]]] = {
         "root credentials": node.keyring.follow,
         "file of the root credentials": node.keyring.finish_saving,
@@ -34,13 +34,13 @@ def list_services(
         services |= {
             "joining": member.serve_joining,
             "key shares": partial(member.with_each_identity, node.keep_key_shares),
-            "own entry": partial(member.with_each_identity, member.keep_entry),
+            "own entry": partial(member.with_each_identity, partial(member.keep_entry, recorded)),
             "certificate": partial(member.with_each_identity, member.renew),
             "watermarks of peers": partial(peer_watermarks.keep, core),
             "refusal as a copy": node.stop_while_refused,
         }
     else:
         services["own entry"] = partial(
-            keep_own_entry, core, name=config.node_name, zone=config.zone
+            keep_own_entry, core, recorded, name=config.node_name, zone=config.zone
         )
     return services

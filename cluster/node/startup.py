@@ -150,6 +150,8 @@ async def open_node(
         if not await activation.attempt():
             services["start"] = activation.retry
         nursery.start_soon(keep_all_running, services, runtime.emit)
+        if node.waits is None:
+            await activation.wait_registered()
         yield node
 
 

@@ -95,6 +95,7 @@ class Rebalancer:
         self._is_routable, self._in_maintenance = is_routable, in_maintenance
         self._runtime, self._settings, self._switch = runtime, settings, switch
         self._absences = Absences()
+        self._idle = trio.CancelScope()
         self._new: tuple[set[DriveRef], float] = set(), 0.0  # unlisted drives, and since when
         # The new drives that wait for an operator, with the drives that were listed then.
         self._held: tuple[set[DriveRef], tuple[DriveEntry, ...]] = set(), ()
@@ -112,11 +113,15 @@ class Rebalancer:
                 # Without a quorum, or after another change, the next check tries again.
                 with suppress(ClusterError):
                     await self._step(layout)
-            with trio.move_on_after(_CHECK_SECONDS):
+            with trio.move_on_after(_CHECK_SECONDS) as self._idle:
                 if self._agreement.current is layout:
                     await self._agreement.wait_changed()
             # The requests that an epoch has interrupted can finish meanwhile.
             await trio.sleep(_CHECK_SECONDS / 10)
+
+    def wake(self) -> None:
+        """Ends the wait for the next check, if there is one."""
+        self._idle.cancel()
 
     @property
     def is_acting(self) -> bool:

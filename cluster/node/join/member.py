@@ -161,11 +161,12 @@ class ClusterMember:
             self._runtime.emit(NodeAdmitted(name_of(layout, entry.node), entry.address, advice))
         return layout
 
-    async def keep_entry(self) -> None:
+    async def keep_entry(self, recorded: trio.Event) -> None:
         """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""
         await self._opened.wait()
         await keep_own_entry(
             self._core,
+            recorded,
             name=self._config.node_name,
             address=self._core.addresses.own,
             machine=self._config.machine,

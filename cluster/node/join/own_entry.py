@@ -1,6 +1,5 @@
 """Keeps a node's entry in the layout equal to the version and the settings that the node was started with."""
 
-from contextlib import suppress
 from functools import partial
 
 import trio
@@ -12,16 +11,23 @@ from cluster.node.core import Core
 from cluster.topology.changes.members import change_node
 from storectl import __version__
 
-_POLL_SECONDS = 5.0
+_FIRST_RETRY_SECONDS, _POLL_SECONDS = 0.2, 5.0
 _RECORD_SECONDS = 3.0
 
 
-async def keep_own_entry(core: Core, *, zone: str, **fields: object) -> None:
-    """Changes the layout whenever this node's NodeEntry differs from these fields or its version, until cancelled."""
+async def keep_own_entry(core: Core, recorded: trio.Event, *, zone: str, **fields: object) -> None:
+    """Changes the layout whenever this node's NodeEntry differs from these fields or its version, until cancelled.
+
+    Sets `recorded` when the entry is first up to date.
+    """
     fields |= {"version": __version__, "supported_level": SUPPORTED_LEVEL}
+    pause = _FIRST_RETRY_SECONDS
     while True:
-        await _update(core, fields | _level_2_fields(core, zone=zone))
-        await trio.sleep(_POLL_SECONDS)
+        if await _update(core, fields | _level_2_fields(core, zone=zone)):
+            recorded.set()
+            pause = _POLL_SECONDS
+        await trio.sleep(pause)
+        pause = min(2 * pause, _POLL_SECONDS)
 
 
 async def record_maintenance(core: Core) -> None:
@@ -36,9 +42,13 @@ def _level_2_fields(core: Core, **fields: object) -> dict[str, object]:
     return fields | {"in_maintenance": core.maintenance.is_on}
 
 
-async def _update(core: Core, fields: dict[str, object]) -> None:
+async def _update(core: Core, fields: dict[str, object]) -> bool:
+    """Returns whether the entry is up to date afterwards."""
     if any(now.node == core.me and replace(now, **fields) != now for now in core.layout.nodes):
-        with suppress(ClusterError):  # without a quorum, the next poll tries again
+        try:
             await core.agreement.propose(
                 core.registers, partial(change_node, node=core.me, **fields)
             )
+        except ClusterError:  # without a quorum, the next poll tries again
+            return False
+    return True

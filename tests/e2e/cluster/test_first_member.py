@@ -10,7 +10,6 @@ from cli import exits
 from tests.support.e2e.client import Client
 from tests.support.e2e.forking import run_forked
 from tests.support.e2e.short_start import running_in
-from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 ROOT = {
@@ -59,7 +58,6 @@ def test_one_directory_becomes_a_cluster_and_a_later_member_is_left_alone(tmp_pa
     with ExitStack() as stack:
         first = stack.enter_context(start(tmp_path, "first", WITH_PEERS, command=command))
         token.write_text(succeed(first, "node", "token"))
-        block_until(lambda: read_peer_address(first))  # the layout is updated just after the start
         join = "--seed", read_peer_address(first), "--token-file", str(token)
         with start(tmp_path, "second", WITH_PEERS, *join) as second:
             assert ask(second, "GET", "/bucket/key")[-1] == CONTENT

@@ -83,7 +83,6 @@ def test_a_change_of_the_code_is_planned_paused_resumed_after_a_crash_and_unseen
             for key, (headers, _) in OBJECTS.items():
                 assert client.ask("PUT", f"/kept/{key}", body(200_000), headers=headers)[0] == 200
         before = describe(node)
-        block_until(lambda: node.status()["code_advice"])  # once the new node has listed its drives
         assert node.status()["code_advice"]["code"] == "2+1"
         assert "needs 3 more drives" in refusal(node, "4+2")
         assert "has the code 3+0 already" in refusal(node, "3+0")
@@ -127,7 +126,6 @@ def test_the_advice_does_not_count_a_new_drive_that_has_failed(tmp_path):
         for number in 2, 3:
             node.drive(number).mkdir()
             said(node, "drive", "add", str(node.drive(number)), "--yes", "--force")
-        block_until(lambda: node.status()["code_advice"])
         assert node.status()["code_advice"]["code"] == "2+1"
         node.drive(3).rename(tmp_path / "away")
         block_until(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))

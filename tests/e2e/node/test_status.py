@@ -14,7 +14,6 @@ pytestmark = pytest.mark.e2e
 
 def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
     with running_node(tmp_path, drives=6) as node:
-        node.wait_logged("LayoutAdopted epoch=2")  # a drive can miss a write during that change
         client = Client(node.endpoint, node.access_key, node.secret_key)
         assert client.ask("PUT", "/bucket")[0] == 200
         assert client.ask("PUT", "/bucket/key", bytes(1 << 20))[0] == 200

@@ -1,7 +1,5 @@
 """Starts nodes in the process of the test, and joins them."""
 
-from contextlib import asynccontextmanager
-
 import pytest
 
 from cluster.base.errors import ConfigError
@@ -9,7 +7,6 @@ from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.startup import open_node
 from cluster.state.config import Config
 from tests.support.node.shifted_clock import ShiftedRuntime
-from tests.support.waiting import until
 
 
 def start(root, name, seed=None, token=None):
@@ -24,13 +21,6 @@ def start(root, name, seed=None, token=None):
         join = JoinOptions(seeds=(seed.member.transport.address,), token=token)
         options = StartOptions(join=join)
     return open_node(config, ShiftedRuntime(), {}, options)
-
-
-@asynccontextmanager
-async def first_node(root):
-    async with start(root, "first") as first:
-        await until(lambda: first.layout.nodes[0].fingerprint)
-        yield first
 
 
 async def fails_to_start(says, opening):

@@ -14,7 +14,6 @@ from tests.support.e2e.node import lose_directory
 from tests.support.node.admin_calls import call_admin
 from tests.support.objects.local_store import ThreadRuntime
 from tests.support.version_1 import add_pool
-from tests.support.waiting import until
 
 
 @attrs.define
@@ -41,8 +40,6 @@ class Machine:
             min_free_mib=0, min_free_ratio=0.0,
         )  # fmt: skip
         async with open_node(config, ThreadRuntime(), {}) as self.node:
-            # A new node lists its drives in the background, which changes the layout.
-            await until(lambda: self.node.layout.drives)
             yield self
 
     async def call(self, method, path, **arguments):

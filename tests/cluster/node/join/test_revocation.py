@@ -19,7 +19,7 @@ from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import fingerprint
 from ext.identity.authenticator import Authenticator
 from ext.identity.join_tokens import CREATE_JOIN_TOKEN
-from tests.support.node.joined_nodes import fails_to_start, first_node, start
+from tests.support.node.joined_nodes import fails_to_start, start
 from tests.support.node.shifted_clock import ShiftedRuntime
 from tests.support.transport.calls import in_time
 from tests.support.transport.networks import issue
@@ -28,7 +28,7 @@ from tests.support.waiting import until
 
 @in_time
 async def test_a_removed_node_gets_in_neither_as_itself_nor_as_another_nor_by_a_token(tmp_path):
-    async with first_node(tmp_path) as first, start(tmp_path, "stays", first) as stays:
+    async with start(tmp_path, "first") as first, start(tmp_path, "stays", first) as stays:
         core, token = first.core, first.member.join_server.make_token(uses=5, seconds=600)
         async with start(tmp_path, "removed", first, token) as removed:
             gone = removed.core.me
@@ -58,7 +58,7 @@ async def test_a_removed_node_gets_in_neither_as_itself_nor_as_another_nor_by_a_
 @in_time
 async def test_a_member_gets_its_key_back_from_its_drives_or_by_a_new_authority(tmp_path):
     state, copy = tmp_path / "second/state", tmp_path / "second/drive" / KEY_COPY_FILE
-    async with first_node(tmp_path) as first:
+    async with start(tmp_path, "first") as first:
         async with start(tmp_path, "second", first) as second:
             key = second.member.identity.credentials.key
         assert b"PRIVATE KEY" not in copy.read_bytes()
@@ -80,7 +80,7 @@ async def test_a_member_gets_its_key_back_from_its_drives_or_by_a_new_authority(
 
 @in_time
 async def test_a_join_token_ends_with_every_credential_that_led_to_it(tmp_path):
-    async with first_node(tmp_path) as first:
+    async with start(tmp_path, "first") as first:
         issuer = Authenticator(first.core)
         await first.directory.add_user("ops", ["consoleAdmin"])
         ops = await issuer.as_user("ops", await issuer.root())

@@ -25,7 +25,7 @@ from cluster.transport.base import PeerDownError
 from cluster.transport.claims import MUST_CLAIM
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials, make_authority
-from tests.support.node.joined_nodes import fails_to_start, first_node, start
+from tests.support.node.joined_nodes import fails_to_start, start
 from tests.support.node.shifted_clock import ShiftedRuntime
 from tests.support.transport.networks import issue
 from tests.support.waiting import until
@@ -77,7 +77,7 @@ async def connects(credentials, target):
 
 
 async def test_the_old_authority_admits_only_members_that_have_not_moved_on(tmp_path):
-    async with first_node(tmp_path) as first:
+    async with start(tmp_path, "first") as first:
         old, now_ms = first.member.identity, ShiftedRuntime().wall_ms()
         async with start(tmp_path, "late", first) as late:
             await first.rotation.start(master_key=False, authority=True)
@@ -109,7 +109,7 @@ async def test_the_old_authority_admits_only_members_that_have_not_moved_on(tmp_
 async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_old_one(
     tmp_path, is_recorded
 ):
-    async with first_node(tmp_path) as first:
+    async with start(tmp_path, "first") as first:
         outdated = back_up(first)
         async with start(tmp_path, "second", first) as second:
             await first.rotation.start(master_key=True, authority=True)
@@ -134,7 +134,7 @@ async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_
 
 
 async def test_an_outdated_backup_never_brings_an_authority_back_in_silence(tmp_path, is_recorded):
-    async with first_node(tmp_path) as first:
+    async with start(tmp_path, "first") as first:
         outdated, state = back_up(first), first.keyring.directory
         backup = await rotate(first)
         assert (first.describe_outdated_secrets(), describe_other_authority(backup, state)) == (
@@ -158,7 +158,7 @@ async def test_an_outdated_backup_never_brings_an_authority_back_in_silence(tmp_
 
 
 async def test_the_backup_of_the_last_rotation_but_one_is_refused(tmp_path, is_recorded):
-    async with first_node(tmp_path) as first, start(tmp_path, "second", first):
+    async with start(tmp_path, "first") as first, start(tmp_path, "second", first):
         outdated, state = await rotate(first), first.keyring.directory
         await rotate(first)
     shutil.rmtree(state.path)
@@ -168,7 +168,7 @@ async def test_the_backup_of_the_last_rotation_but_one_is_refused(tmp_path, is_r
 
 @pytest.mark.parametrize("is_recorded", [False], indirect=True)
 async def test_a_retired_master_key_is_named_and_not_replaced(tmp_path, is_recorded):
-    async with first_node(tmp_path) as first:
+    async with start(tmp_path, "first") as first:
         outdated, state = back_up(first), first.keyring.directory
         backup = await rotate(first, master_key=True)
     shutil.rmtree(state.path)
@@ -188,7 +188,7 @@ async def test_a_rotation_that_began_before_a_revocation_ends_but_does_not_count
     async def is_warned(text):
         return text in " ".join((await describe_cluster(first)).warnings)
 
-    async with first_node(tmp_path) as first, start(tmp_path, "stolen", first) as stolen:
+    async with start(tmp_path, "first") as first, start(tmp_path, "stolen", first) as stolen:
         await first.rotation.start(master_key=True, authority=True)
         await first.rotation.confirm()
         await until(lambda: has_ready(first, "prepare", 2))
@@ -208,7 +208,7 @@ async def test_a_rotation_that_began_before_a_revocation_ends_but_does_not_count
 
 
 async def test_a_cancelled_rotation_leaves_no_trust_behind(tmp_path):
-    async with first_node(tmp_path) as first:
+    async with start(tmp_path, "first") as first:
         before = first.member.identity
         await first.rotation.start(master_key=False, authority=True)
         await until(lambda: len(first.member.transport.credentials.authorities) == 2)
