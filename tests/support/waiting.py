@@ -36,6 +36,11 @@ def eventually(check, seconds=120):
         _pause(begun)
 
 
+def read_complete_lines(path):
+    """Returns the lines of a file to which another process appends, without one that is half written."""
+    return [line.decode() for line in path.read_bytes().split(b"\n")[:-1]]
+
+
 def _pause(begun):
     """Sleeps longer as the wait goes on, because a poll may cost as much as a command."""
     time.sleep(min(0.02 + (time.monotonic() - begun) / 8, 0.5))

@@ -21,15 +21,12 @@ from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.objects.model import BodySummary, Bucket, PartChoice
-from cluster.objects.settings import ObjectSettings
 from cluster.register.anti_entropy import DropMissingShards, MissingShard
 from tests.support.drives.benches import header
 from tests.support.drives.directories import list_shards
 from tests.support.objects.faulty_drive import FaultyDrive
 from tests.support.objects.local_store import LocalStore, noise, open_store, put_request, read_all
 
-# Only drives that fail are left out, not those of a busy machine.
-PATIENT = ObjectSettings(straggler_min_seconds=60, straggler_max_seconds=60)
 SIZES = [10_000, 300_000, 9 << 20]  # rows of the index, files of one chunk, files of several
 
 
@@ -76,7 +73,7 @@ async def world(root: Path) -> AsyncIterator[World]:
         drives.append(FaultyDrive(drive))
         return drives[-1]
 
-    async with open_store(root, settings=PATIENT, wrap=wrap) as local:
+    async with open_store(root, wrap=wrap) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
         switch = BackgroundSwitch(BackgroundSettings())
         repair = ShardRepair(local.store.context, HealingSettings(), switch)

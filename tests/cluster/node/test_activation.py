@@ -22,7 +22,7 @@ async def test_the_layout_has_the_address_and_the_drives_when_the_node_is_ready(
 
 async def test_a_node_becomes_ready_even_if_the_layout_cannot_be_changed(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.node.activation._REGISTER_SECONDS", 0.05)
-    monkeypatch.setattr(LayoutAgreement, "propose", lambda *_: trio.sleep_forever())
+    monkeypatch.setattr(LayoutAgreement, "propose", lambda *_: trio.Event().wait())
     async with start(tmp_path, "first") as node:
         assert not node.layout.drives
         assert await node.ready() == (True, "ready")

@@ -8,9 +8,8 @@ import attrs
 import pytest
 
 from cluster.engine.local.shards.page_cache import CachedFileOps
-from cluster.objects.settings import ObjectSettings
 from tests.support.objects.faulty_drive import FaultyDrive
-from tests.support.objects.local_store import open_store
+from tests.support.objects.local_store import PATIENT, open_store
 
 MI = 1 << 20
 
@@ -37,14 +36,13 @@ class Cached:
 
 @contextlib.asynccontextmanager
 async def open_cached(root: Path, **settings: float) -> AsyncIterator[Cached]:
-    settings |= {"straggler_min_seconds": 60.0, "straggler_max_seconds": 60.0}
     drives: list[CountingDrive] = []
 
     def wrap(_, drive):
         drives.append(CountingDrive(drive))
         return drives[-1]
 
-    async with open_store(root, settings=ObjectSettings(**settings), wrap=wrap) as local:
+    async with open_store(root, settings=attrs.evolve(PATIENT, **settings), wrap=wrap) as local:
         yield Cached(local, drives, await local.store.create_bucket("bucket", "me", b""))
 
 

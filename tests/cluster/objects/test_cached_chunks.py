@@ -52,7 +52,7 @@ async def test_reads_from_the_drives_use_one_buffer_again_and_again(
         raise ShardMissingError("missing")
 
     forget_pages(monkeypatch)
-    async with open_cached(tmp_path, hedge_share=0, stall_seconds=60) as cached:
+    async with open_cached(tmp_path) as cached:
         store, data, memories = cached.local.store, noise(MI), []
         await store.put(cached.bucket, b"key", put_request(data))
         found = await store.get(cached.bucket, b"key")
@@ -81,7 +81,7 @@ async def test_a_drive_that_writes_too_late_writes_into_no_buffer_of_another_rea
         raise DriveError("its thread does not return")
 
     forget_pages(monkeypatch)
-    async with open_cached(tmp_path) as cached:
+    async with open_cached(tmp_path, stall_seconds=0.2) as cached:
         store, data = cached.local.store, noise(MI)
         await store.put(cached.bucket, b"key", put_request(data))
         with monkeypatch.context() as patch:
@@ -133,7 +133,7 @@ async def test_readers_never_see_each_others_bytes(
 async def test_a_corrupt_block_in_the_page_cache_is_not_served_and_is_queued_for_repair(
     tmp_path: Path,
 ) -> None:
-    async with open_cached(tmp_path, hedge_share=0, stall_seconds=60) as cached:
+    async with open_cached(tmp_path) as cached:
         data, drive = noise(MI), cached.drives[1].inner
         await cached.local.store.put(cached.bucket, b"key", put_request(data))
         (path,) = drive.root.glob("shards/*/*")

@@ -36,14 +36,14 @@ async def test_any_positions_are_rebuilt(tmp_path, size):
 
 
 async def test_files_of_this_node_are_read_without_the_drives_threads(tmp_path):
-    async with open_cached(tmp_path, stall_seconds=60.0) as cached:
+    async with open_cached(tmp_path) as cached:
         await lose_and_rebuild(cached, *await put(cached, 3 * MI + 1), [0])
         assert [drive.reads for drive in cached.drives] == [0] * 6
 
 
 @pytest.mark.parametrize("is_cut", [False, True])
 async def test_a_damaged_source_is_left_out_and_queued_for_repair(tmp_path, is_cut):
-    async with open_cached(tmp_path, hedge_share=0.0, stall_seconds=60.0) as cached:
+    async with open_cached(tmp_path) as cached:
         ref, part, files = await put(cached, MI)
         good = files[1].read_bytes()
         files[1].write_bytes(good[:100_000] + (b"" if is_cut else b"rotten" + good[100_006:]))

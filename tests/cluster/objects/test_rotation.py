@@ -58,7 +58,7 @@ async def test_all_drives_serve_reads_and_nothing_is_decoded(tmp_path, monkeypat
     forget_pages(monkeypatch)
     monkeypatch.setattr("cluster.objects.hedging._SLOW_SECONDS", 60)
     monkeypatch.delattr("cluster.objects.read.chunk_read.assemble")
-    async with open_cached(tmp_path, hedge_share=0, stall_seconds=60) as cached:
+    async with open_cached(tmp_path) as cached:
         for key in map(key_with, range(6)):
             await put(cached, key, data := noise(MI))
             assert await read_all(cached.local.store, cached.bucket, key) == data

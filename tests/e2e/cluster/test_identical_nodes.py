@@ -11,6 +11,7 @@ import pytest
 from tests.support.e2e.client import ask
 from tests.support.e2e.cluster import free_port, is_ready
 from tests.support.e2e.node import NO_RESERVE, READY_SECONDS, NodeProcess
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
 SECRET = secrets.token_hex(32)
@@ -99,7 +100,9 @@ def test_a_removed_node_stays_out_and_its_return_with_new_volumes_is_reported(no
     erase(extra)
     extra.start(wait=False)
     wait_for_one_cluster(*nodes)
-    assert sum(seed.log.read_text().count("NodeAdmitted node=node3") for seed in seeds) == 2
+    block_until(
+        lambda: sum(seed.log.read_text().count("NodeAdmitted node=node3") for seed in seeds) == 2
+    )
 
 
 def test_a_wrong_secret_and_a_weak_one_are_named(nodes):

@@ -171,7 +171,7 @@ def test_a_scrub_shows_a_damaged_shard_among_the_errors_of_its_drive(console, no
         client.ask("PUT", "/scrubbed")
         for number in range(10):
             client.ask("PUT", f"/scrubbed/{number}", bytes(1_000_000 + number))
-    node.wait_for_shards("/scrubbed/9")
+    node.wait_for_shards(*(f"/scrubbed/{number}" for number in range(10)))
     for shard in node.drive(3).glob("shards/*/*"):
         shard.write_bytes(shard.read_bytes().replace(bytes(1000), b"\1" * 1000, 10))
     console.sign_in(node)

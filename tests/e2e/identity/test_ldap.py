@@ -27,7 +27,7 @@ from tests.support.identity.slapd import (
     person_dn,
 )
 from tests.support.metrics.scraping import LDAP_FAMILIES, Scraper, becomes, rises
-from tests.support.waiting import block_until
+from tests.support.waiting import block_until, read_complete_lines
 
 pytestmark = pytest.mark.e2e
 DENY_ALL = allowing("s3:*", Effect="Deny")
@@ -125,7 +125,7 @@ def test_a_person_who_leaves_loses_access_and_a_namesake_inherits_nothing(world)
     assert (may_write(node, session), console.get("/caller").status_code) == (False, 401)
 
     def records():
-        return [json.loads(line) for line in world.audit.read_text().splitlines()]
+        return [json.loads(line) for line in read_complete_lines(world.audit)]
 
     block_until(lambda: any('"left"' in one.get("request", "") for one in records()))
     seen = {(one.get("action"), one.get("caller")) for one in records()}

@@ -184,8 +184,7 @@ def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(
         with client_of(node) as client:
             assert client.ask("PUT", "/bucket")[0] == 200
             assert client.ask("PUT", "/bucket/lost", bytes(1 << 20))[0] == 200
-        node.wait_for_shards("/bucket/lost")
-        damage(node, 2)
+        damage(node, ["/bucket/lost"], 2)
         pull(node, 1, put_in=True)
         status, why = refused(node, "drive", "replace", "--yes")
         assert (status, "cannot be repaired" in why) == (exits.FAILED, True)

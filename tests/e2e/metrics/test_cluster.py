@@ -110,7 +110,7 @@ def serve_requests(nodes, metrics):
         faults.shift_clock(nodes[1].state, -60_000)
     faults.shift_clock(nodes[1].state, 0)
     with metrics.expecting(becomes("peer_in_maintenance", 1, peer=peer)):
-        nodes[0].wait_for_shards("/bucket/0")
+        nodes[0].wait_for_shards("/bucket/0", "/bucket/1", "/bucket/2")
         done(nodes[1], "node", "maintenance", "on")
     done(nodes[1], "node", "maintenance", "off")
 

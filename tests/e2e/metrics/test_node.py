@@ -271,6 +271,7 @@ def damage_shards(node, metrics):
         assert len(ask(node, "GET", "/photos/large")) == 16 * MIB
         return metrics.value("shard_read_failures_total") > 0
 
+    node.wait_for_shards("/photos/large")
     with metrics.expecting(rises("scrub_verified_bytes_total")):
         assert node.storectl("scrub", "start").returncode == 0
     with metrics.expecting(becomes("background_work_paused", 1)):

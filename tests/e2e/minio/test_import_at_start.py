@@ -279,7 +279,7 @@ def test_restrictions_in_the_stored_configuration_are_gaps(tmp_path):
     (tmp_path / "data/.minio.sys/config/config.json").write_text(json.dumps(stored))
     os.utime(tmp_path / "data/.minio.sys", (0, 0))
     with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="2"):
-        assert "gaps=2" in server.log.read_text()
+        block_until(lambda: "gaps=2" in server.log.read_text())
 
 
 @pytest.mark.long

@@ -73,7 +73,7 @@ def test_the_admin_client_of_minio_manages_a_node_through_its_gateways(node, tmp
     )
     assert signed_in.json()["user"] == "app"
     block_until(lambda: "admin:SetBucketQuota" in audit.read_text())
-    assert "Minio:add-user" in audit.read_text()
+    block_until(lambda: "Minio:add-user" in audit.read_text())
     assert "-secret" not in audit.read_text() + node.log.read_text()
 
     with closing(connect(node)) as s3:

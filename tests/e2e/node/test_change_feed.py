@@ -16,7 +16,7 @@ from tests.support.metrics.scraping import (
     Scraper,
     rises,
 )
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, read_complete_lines
 
 TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
 COMPLETE = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></CompleteMultipartUpload>"
@@ -93,7 +93,7 @@ def test_changes_outlive_their_bucket_and_a_kill(tmp_path):
             changes.touch()
 
         def check():
-            lines = sorted(set(changes.read_text().splitlines()))
+            lines = sorted(set(read_complete_lines(changes)))
             assert [json.loads(line)[1:] for line in lines] == expected
 
         eventually(check)

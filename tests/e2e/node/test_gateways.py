@@ -116,6 +116,7 @@ def test_one_store_starts_with_one_eight_and_two_workers(tmp_path):
                 write_one_key_from_24_clients(node)
         assert len(json.loads(done(node, "node", "list", "--json"))) == 1
         assert sorted(tmp_path.glob("drive*/**/meta.db")) == files
+        node.wait_logged("listening")
         assert node.log.read_text().count("listening") == 1
 
 

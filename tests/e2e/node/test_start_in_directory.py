@@ -25,7 +25,7 @@ def test_a_directory_is_enough_and_the_node_prints_its_addresses(tmp_path):
     ) as node:
         block_until(lambda: "root keys" in node.output())
         assert f"endpoint   {node.endpoint}\n  console    {node.admin_url} " in node.output()
-        assert "MinioSettingUnused name=MINIO_REGION" in node.output()
+        block_until(lambda: "MinioSettingUnused name=MINIO_REGION" in node.output())
         assert "<title>" in httpx2.get(node.admin_url).text
         node.storectl("bucket", "create", "photos").check_returncode()
         # The start of another node neither redirects commands, nor writes to this state directory.

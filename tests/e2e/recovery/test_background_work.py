@@ -8,7 +8,7 @@ import pytest
 from tests.support.e2e.client import Client
 from tests.support.e2e.commands import said
 from tests.support.e2e.node import running_node
-from tests.support.e2e.shard_damage import damage, shard_files
+from tests.support.e2e.shard_damage import damage
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
@@ -32,10 +32,7 @@ def check_all(node):
 
 
 def wait_healed(node):
-    deadline = time.monotonic() + 120
-    while (status := said(node, "heal", "status"))["missing_shards"] != 0:
-        assert time.monotonic() < deadline, status
-        time.sleep(0.2)
+    block_until(lambda: said(node, "heal", "status")["missing_shards"] == 0)
 
 
 def test_damage_that_no_client_has_met_is_found_and_repaired(tmp_path):
@@ -45,17 +42,16 @@ def test_damage_that_no_client_has_met_is_found_and_repaired(tmp_path):
         bodies = {f"/bucket/{size}": random.Random(size).randbytes(size) for size in SIZES}
         for path, body in bodies.items():
             assert client.ask("PUT", path, body)[0] == 200
-            node.wait_for_shards(path)
         assert check_all(node) == 0
         for number in (1, 2):  # one at a time: else a repair may find damage before the check does
-            damage(node, number)
+            damage(node, bodies, number)
             assert check_all(node) == len(SIZES)
             wait_healed(node)
-        damage(node, 1, 2)
+        damage(node, bodies, 1, 2)
         assert check_all(node) >= len(SIZES)
         wait_healed(node)
         assert check_all(node) == 0
-        damage(node, 3, 4)  # now the repaired shards are needed
+        damage(node, bodies, 3, 4)  # now the repaired shards are needed
         for path, body in bodies.items():
             assert client.ask("GET", path)[2] == body
         shown = node.storectl("cluster", "status").stdout
@@ -69,22 +65,15 @@ def test_what_is_beyond_repair_is_named_until_it_comes_back(tmp_path):
         client.ask("PUT", "/photos")
         body = random.Random(1).randbytes(300_000)
         assert client.ask("PUT", "/photos/summer/1.jpg", body)[0] == 200
-        node.wait_for_shards("/photos/summer/1.jpg")
-        files = [path for number in (1, 2, 3) for path in shard_files(node, number)]
-        sound = [path.read_bytes() for path in files]
-        damage(node, 1, 2, 3)
+        intact = damage(node, ["/photos/summer/1.jpg"], 1, 2, 3)
         check_all(node)
-        deadline = time.monotonic() + 120
-        while not (found := said(node, "heal", "status")["lost"]):  # repair has to try first
-            assert time.monotonic() < deadline
-            time.sleep(0.2)
-        (lost,) = found
+        (lost,) = block_until(lambda: said(node, "heal", "status")["lost"])
         assert lost == {
             "bucket": "photos", "key": "summer/1.jpg", "shards": 3, "needed": 4, "version_id": "null",
             "upload_id": "", "part": 0, "metadata": False, "holds_up": [],
         }  # fmt: skip
         assert "summer/1.jpg" in node.storectl("heal", "status").stdout
-        for path, data in zip(files, sound, strict=True):
+        for path, data in intact.items():
             path.write_bytes(data)
         wait_healed(node)
         assert client.ask("GET", "/photos/summer/1.jpg")[2] == body
@@ -102,9 +91,8 @@ def test_a_pause_lasts_over_a_restart(tmp_path):
         assert node.storectl("heal", "speed", "fast").returncode == 3
         assert node.stop() == 0
         node.start()
-        deadline = time.monotonic() + 120
-        while (status := said(node, "heal", "status"))["paused"] is None:
-            assert time.monotonic() < deadline
+        block_until(lambda: said(node, "heal", "status")["paused"] is not None)
+        status = said(node, "heal", "status")
         assert (status["paused"], status["mib_per_second"]) == (True, 50)
         assert "paused" in node.storectl("scrub", "start").stdout
         assert said(node, "heal", "speed", "max") == {

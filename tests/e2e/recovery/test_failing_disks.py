@@ -53,7 +53,7 @@ def test_errors_that_clients_meet_lead_to_advice_that_works(tmp_path):
             client.ask("PUT", "/bucket")
             for number, key in enumerate(keys):
                 client.ask("PUT", key, bytes(1_000_000 + number))
-            owner.wait_for_shards(keys[-1])
+            owner.wait_for_shards(*keys)
             owner.storectl("heal", "pause")
             for shard in owner.drive(1).glob("shards/*/*"):
                 rot(shard, shard.read_bytes().replace(bytes(1000), b"\1" * 1000, 1))

@@ -99,7 +99,7 @@ def test_the_same_command_starts_a_grown_store_without_its_first_disk(tmp_path, 
         lose(first)
         with running_in(first, start, environment) as node:
             assert read_object(node) == BODY
-            assert "StateDirectoryLost" in node.output()
+            block_until(lambda: "StateDirectoryLost" in node.output())
             assert "or mount another there" in warnings(node)
             (first / "storectl-drive").mkdir()
             assert ADVICE in run(node, "drive", "replace", "--yes", "--force", "--no-wait")

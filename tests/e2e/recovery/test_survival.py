@@ -69,7 +69,7 @@ def test_more_idle_clients_than_files_may_be_open_take_nothing_from_the_drives(t
         node.start()
         host = urllib.parse.urlsplit(node.endpoint)
         for _ in range(300):
-            idle.enter_context(socket.create_connection((host.hostname, host.port), timeout=10))
+            idle.enter_context(socket.create_connection((host.hostname, host.port), timeout=120))
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/bucket")
         for size in (100, 3 << 20):

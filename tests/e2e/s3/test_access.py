@@ -325,10 +325,7 @@ def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(tmp_p
         refused = node.storectl("key", "disable", pair["access_key"])
         assert refused.returncode == exits.UNAVAILABLE
         assert code(client(node, "SK" + "2" * 18, "x").list_buckets) == "ServiceUnavailable"
-        deadline = time.monotonic() + 120
-        while ask() != "ServiceUnavailable":
-            assert time.monotonic() < deadline
-            time.sleep(0.2)
+        block_until(lambda: ask() == "ServiceUnavailable")
         for number in (1, 2):
             (tmp_path / f"away{number}").rename(node.drive(number))
         block_until(lambda: ask() == "NoSuchBucket")

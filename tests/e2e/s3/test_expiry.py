@@ -22,14 +22,8 @@ def test_objects_and_uploads_go_when_their_time_is_over(tmp_path):
         for name in ("tmp/gone", "stays"):
             assert client.ask("PUT", f"/bucket/{name}", b"x")[0] == 200
         assert client.ask("POST", "/bucket/big", b"", "uploads")[0] == 200
-        block_until(
-            lambda: (
-                not (
-                    client.ask("GET", "/bucket/tmp/gone")[0] != 404
-                    or (b"<Upload>" in client.ask("GET", "/bucket", b"", "uploads")[2])
-                )
-            )
-        )
+        block_until(lambda: client.ask("GET", "/bucket/tmp/gone")[0] == 404)
+        block_until(lambda: b"<Upload>" not in client.ask("GET", "/bucket", b"", "uploads")[2])
         assert client.ask("GET", "/bucket/stays")[0] == 200
         node.wait_logged("Expired bucket=bucket")
         assert node.stop() == 0

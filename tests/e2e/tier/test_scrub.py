@@ -81,7 +81,7 @@ def test_losses_are_shown_everywhere_until_they_are_repaired_or_deleted(tmp_path
         assert "is lost: block 1" in said(node, "object", "inspect", "data", "flipped")
         assert "is present" in said(node, "object", "inspect", "data", "intact")
         Scraper(node).has("tier_lost_copies", 3, tier="COLD")
-        assert "TierCopyLost tier=COLD bucket=data key=deleted" in node.log.read_text()
+        node.wait_logged("TierCopyLost tier=COLD bucket=data key=deleted")
 
         ask(node, "DELETE", "/data/deleted")
         ask(node, "PUT", "/data/read", DATA)

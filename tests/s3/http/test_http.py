@@ -500,21 +500,20 @@ async def test_a_bad_head_is_answered_and_ends_the_connection(serving):
 
 @pytest.mark.slow
 async def test_slow_and_idle_clients_are_swept(serving):
-    limits = {
-        "head_seconds": 0.2,
-        "idle_seconds": 0.2,
-        "upload_pause_seconds": 0.2,
-        "sweep_seconds": 0.05,
-    }
-    async with serving(**limits) as (connect, _, handler):
-        for start in (
-            b"",
-            b"GET / HT",
-            b"PUT /x HTTP/1.1\r\nHost: h\r\nContent-Length: 90000\r\n\r\nab",
+    async with serving(sweep_seconds=0.05) as (connect, server, handler):
+        for limit, start in (
+            ("idle_seconds", b""),
+            ("head_seconds", b"GET / HT"),
+            (
+                "upload_pause_seconds",
+                b"PUT /x HTTP/1.1\r\nHost: h\r\nContent-Length: 90000\r\n\r\nab",
+            ),
         ):
+            server.configure(ServerSettings(sweep_seconds=0.05))
             stream = await connect()
             if start:
                 await stream.send_all(start)
+            server.configure(ServerSettings(sweep_seconds=0.05, **{limit: 0.2}))
             assert b"200" not in await until_closed(stream)
         assert [(event.method, event.path) for event in handler.events] == [("PUT", "/x")]
 

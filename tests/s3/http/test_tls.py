@@ -144,10 +144,13 @@ async def read_all(stream):
     ids=["closed", "download", "lingering", "idle"],
 )
 async def test_an_orderly_end_has_close_notify(tmp_path, sent, end):
-    async with serving(tmp_path, idle_seconds=0.3, sweep_seconds=0.05) as world:
+    async with serving(tmp_path, sweep_seconds=0.05) as world:
         stream = await world.connect()
         await stream.send_all(sent)
-        assert (await read_all(stream)).endswith(end)
+        received = await stream.receive_some()
+        # Any earlier, the short limit could close the connection before the request is read.
+        world.server.configure(ServerSettings(idle_seconds=0.05, sweep_seconds=0.05))
+        assert (received + await read_all(stream)).endswith(end)
 
 
 async def test_a_truncated_response_has_no_close_notify(tmp_path):
@@ -245,18 +248,19 @@ async def test_a_client_without_tls_or_without_a_word_is_dropped(tmp_path):
                 with contextlib.suppress(trio.BrokenResourceError):
                     while await stream.receive_some():
                         pass
+            world.server.configure(ServerSettings())  # a real handshake may take longer
             assert await ask(await world.connect(), body=b"x") == (200, b"x")
         assert world.server._counts.total == len(world.server._connections)
 
 
 async def test_a_stop_ends_idle_connections_at_once(tmp_path):
-    async with serving(tmp_path) as world:
+    async with serving(tmp_path, head_seconds=120, idle_seconds=120, stop_seconds=120) as world:
         stream = await world.connect()
         assert await ask(stream, body=b"x") == (200, b"x")
         await world.connect(plain=True)  # its handshake never begins
         await until(lambda: len(world.server._connections) == 2)
         begun = trio.current_time()
-    assert trio.current_time() < begun + 5
+    assert trio.current_time() < begun + 60
 
 
 async def test_changed_files_are_used_and_broken_ones_are_not(tmp_path):

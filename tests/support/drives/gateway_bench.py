@@ -30,7 +30,7 @@ async def through_gateway(drive, cluster, ops):
         files = ShardFiles(cluster, ask, Background(nursery, runtime.emit), ops, hung_seconds=60)
         files.paths = {drive.drive_id: bytes(drive.root)}
         ends = network.transport(HERE), network.transport(THERE)
-        async with serving(drive, *ends, runtime, SUPPORTED_LEVEL, call_seconds=60) as node:
+        async with serving(drive, *ends, runtime, SUPPORTED_LEVEL) as node:
             own = OwnNodeDrive(node, drive.drive_id, files)
             own.collect, own.files, own.leases = drive.collect, files, leases
             yield own

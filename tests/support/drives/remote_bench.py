@@ -23,9 +23,7 @@ HERE, THERE = NodeId(1), NodeId(2)
 
 
 @contextlib.asynccontextmanager
-async def serving(
-    drive, here, there, runtime, level=FIRST_LEVEL, call_seconds=2.0
-) -> AsyncIterator[RemoteNode]:
+async def serving(drive, here, there, runtime, level=FIRST_LEVEL) -> AsyncIterator[RemoteNode]:
     """Serves the drive on the transport `there`, and yields the client on `here`."""
     async with trio.open_nursery() as nursery:
         server = DriveServer(
@@ -39,7 +37,7 @@ async def serving(
         )
         node = RemoteNode(
             here, THERE, me=me, clock=HybridClock(runtime.wall_ms, 1), runtime=runtime,
-            numbers=count(), settings=PeerSettings(call_seconds=call_seconds, ping_seconds=0.1),
+            numbers=count(), settings=PeerSettings(call_seconds=60, ping_seconds=0.1),
         )  # fmt: skip
         nursery.start_soon(node.run)
         with trio.fail_after(60):

@@ -6,12 +6,15 @@ import hashlib
 import http.client
 import re
 import ssl
+import time
 import urllib.parse
 from collections.abc import Mapping
 
 from s3.errors import CODES
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import sign_request
+
+_REUSE_SECONDS = 45  # a node closes a connection that has been idle for a minute
 
 
 def trusting_context() -> ssl.SSLContext:
@@ -36,6 +39,7 @@ class Client:
         self.host = urllib.parse.urlsplit(endpoint).netloc
         self.keys = {"access_key": access_key, "secret": secret_key}
         self.connection = connect_to(endpoint, timeout=120)
+        self._asked_at = time.monotonic()
 
     def close(self) -> None:
         self.connection.close()
@@ -51,6 +55,9 @@ class Client:
         """Returns the status, headers and body. Raises OSError or HTTPException without a reply."""
         sent = self.sign(method, path, body, query, headers)
         target = urllib.parse.quote(path) + (f"?{query}" if query else "")
+        if time.monotonic() - self._asked_at > _REUSE_SECONDS:
+            self.connection.close()  # the request opens a new one
+        self._asked_at = time.monotonic()
         try:
             self.connection.request(method, target, body=body, headers=sent)
             answer = self.connection.getresponse()

@@ -21,11 +21,20 @@ from tests.support.e2e.node import NO_RESERVE, NodeProcess
 READY_SECONDS = 120.0
 
 
+def _find_ephemeral_start() -> int:
+    """Returns the port from which the kernel assigns ports, if that leaves enough below. Some sandboxes lower it."""
+    with contextlib.suppress(OSError):
+        first = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
+        if first >= 14_000:
+            return first
+    return 32_768
+
+
 def _share_of_ports() -> Iterator[int]:
     """Consecutive ports, of which other processes of this test run get none: a port is not bound at once."""
     process = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    share = 20_000 // processes
+    share = (_find_ephemeral_start() - 12_000) // processes
     own = range(12_000 + process * share, 12_000 + (process + 1) * share)
     return itertools.islice(itertools.cycle(own), random.randrange(share), None)
 
@@ -64,7 +73,7 @@ def use_transport(monkeypatch, transport: str) -> str:
 def is_ready(node: NodeProcess) -> bool:
     """Returns whether the node reports itself as ready."""
     try:
-        with contextlib.closing(connect_to(node.endpoint, timeout=5)) as connection:
+        with contextlib.closing(connect_to(node.endpoint, timeout=60)) as connection:
             connection.request("GET", "/-/ready")
             return connection.getresponse().status == 200
     except (OSError, http.client.HTTPException):

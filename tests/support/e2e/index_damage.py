@@ -18,6 +18,7 @@ def fill_and_stop(node):
     ask(node, "PUT")
     for key in KEYS:
         assert ask(node, "PUT", key, body=key.encode())[0] == 200
+    node.wait_caught_up()  # a PUT does not wait for the slowest drive
     node.stop()
 
 

@@ -1,16 +1,20 @@
-"""Finds and damages the shard files of a node."""
+"""Damages the shard files of a node."""
 
 
-def shard_files(node, number):
-    return sorted(path for path in node.drive(number).glob("shards/*/*") if path.is_file())
+def damage(node, objects, *drives):
+    """Overwrites a few bytes in every shard file of these drives, and returns the former contents by path.
 
-
-def damage(node, *drives):
-    """Write over a few bytes in the middle of every shard file of these drives."""
+    It first waits until each /BUCKET/KEY in `objects` has all its shards. A scrub always finds the damage, whereas a
+    hedged read may bypass it.
+    """
+    node.wait_for_shards(*objects)
+    intact = {}
     for number in drives:
-        files = shard_files(node, number)
+        files = list(node.drive(number).glob("shards/*/*"))
         assert files
         for path in files:
+            intact[path] = path.read_bytes()
             with path.open("r+b") as file:
-                file.seek(path.stat().st_size // 2)
+                file.seek(len(intact[path]) // 2)
                 file.write(b"damage")
+    return intact

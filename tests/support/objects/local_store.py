@@ -89,11 +89,18 @@ def make_layout(cluster: ClusterId, drives: Sequence[Drive]) -> Layout:
     return first_layout(cluster, {node: [one.drive_id for one in drives]}, Profile(DATA, PARITY))
 
 
+# However busy the machine is, a PUT writes all shards before it returns, and no read is hedged around a damaged one.
+PATIENT = ObjectSettings(
+    straggler_min_seconds=60, straggler_max_seconds=60, overflow_seconds=60, retry_seconds=30,
+    hedge_share=0, stall_seconds=60,
+)  # fmt: skip
+
+
 @contextlib.asynccontextmanager
 async def open_store(
     root: Path,
     *,
-    settings: ObjectSettings | None = None,
+    settings: ObjectSettings = PATIENT,
     wrap: Callable[[int, Drive], Drive] = lambda _, drive: drive,
 ) -> AsyncIterator[LocalStore]:
     """Opens a store on six directories below `root`, and formats new ones.

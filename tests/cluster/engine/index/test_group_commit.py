@@ -333,8 +333,7 @@ async def test_waiting_for_an_empty_batch_ends_though_nothing_is_put_into_it(dis
     """An existing fence is requested during a commit, and no further write follows."""
     async with committing(disk, failures.append) as commits:
         commits.schedule()
-        await trio.sleep(0.05)
-        assert commits.in_flight is not None
+        await until(lambda: commits.in_flight is not None)
         told = trio.Event()
         commits.when_durable(commits.seq, lambda _: told.set())
         disk.gate.release(2)

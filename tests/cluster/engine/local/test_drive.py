@@ -175,14 +175,20 @@ async def test_a_directory_that_is_not_the_one_that_was_opened_is_missing(bench,
         assert not isinstance(await ask(drive, query()), Value)
 
 
+def hang(drive, gate):
+    """Blocks a call of the drive, and only then shortens its timeout, which a healthy call could exceed too."""
+    drive.periodic._settings = attrs.evolve(drive.periodic._settings, hung_seconds=0.05)
+    gate.wait(120)
+
+
 async def test_a_hung_commit_fails_the_drive_and_releases_all_waiters(bench):
-    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=0.05)
+    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     ballot, gate = at(bench, 1), threading.Event()
     async with bench.open() as drive:
         apply = drive.directory.writer.apply
 
         def hanging(batch):
-            gate.wait(120)
+            hang(drive, gate)
             apply(batch)
 
         drive.directory.writer.apply = hanging
@@ -206,10 +212,10 @@ async def test_a_hung_commit_fails_the_drive_and_releases_all_waiters(bench):
 
 async def test_a_directory_is_not_opened_again_while_an_old_commit_may_land(bench):
     """The late commit would replace new promises by old ones."""
-    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=0.05)
+    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     gate = threading.Event()
     async with bench.open() as drive:
-        drive.directory.writer.apply = lambda _: gate.wait(120)
+        drive.directory.writer.apply = lambda _: hang(drive, gate)
         ballot = at(bench, 1)
         drive.submit(accept(ballot, live(ballot)), Answers())
         await drive.health.out_of_service.wait()
@@ -255,8 +261,8 @@ async def test_a_read_of_a_shard_that_is_being_collected_queues_no_repair(bench)
 async def test_hanging_files_take_the_drive_out_of_service_and_block_nothing_else(bench):
     """More calls hang than the drive has threads. Another drive goes on, and the stop does not wait."""
     hung, other, gate = bench.fresh(), bench.fresh(), threading.Event()
-    hung.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=0.1)
-    hung.tools.sync_file = lambda _: gate.wait(120)
+    hung.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
+    hung.tools.sync_file = lambda _: hang(drive, gate)
 
     async def staging(drive, number):
         with pytest.raises(DriveError):

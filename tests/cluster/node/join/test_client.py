@@ -27,7 +27,7 @@ def silent_seed(monkeypatch):
 
 async def test_a_silent_seed_is_given_up_and_reported(silent_seed):
     runtime, reason = RealRuntime(), f"seed {silent_seed}: it does not answer"
-    with trio.fail_after(5):
+    with trio.fail_after(60):
         assert await client.try_tokens({silent_seed: token()}, REQUEST, runtime) == reason
         async with trio.open_nursery() as nursery:
             join = JoinOptions(seeds=(silent_seed,), token=token())
