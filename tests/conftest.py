@@ -109,3 +109,4 @@ def pytest_collection_finish():
     """Exempts modules and collected tests from garbage collection, which would disturb timings."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(10_000, 5, 20)  # as in a node

@@ -16,7 +16,7 @@ SETTINGS = ObjectSettings(buffer_budget=16 * MI)
 LINKS = LinkSettings(jitter=0.0, bandwidth=1e9)
 
 
-def run(work, settings=SETTINGS, seed=1):
+def run(work, settings=SETTINGS, seed=1, nodes=6):
     """Runs `work` with a store of six drives and a bucket."""
 
     async def with_store(world):
@@ -24,7 +24,7 @@ def run(work, settings=SETTINGS, seed=1):
         bucket = await store.create_bucket("sim", "me", b"")
         await work(store, bucket)
 
-    simulate(in_a_spread(Plan(nodes=6, links=LINKS, objects=settings), with_store, seed), seed=seed)
+    simulate(in_a_spread(Plan(nodes=nodes, links=LINKS, objects=settings), with_store, seed), seed=seed)
 
 
 class Slow(Bytes):

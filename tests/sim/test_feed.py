@@ -81,8 +81,10 @@ async def rows_are_corrupt(rng, trace):
                 await clients.put(store, bucket, key)
             await trio.sleep(2)
             corrupt([object_row(bucket.bucket_id, b"bad")], world.hosted[1:])
-        await trio.sleep(120)
-        assert clients.deliveries >= 2
+        with trio.fail_after(120):
+            while clients.deliveries < 2:  # noqa: ASYNC110 - a simulator may poll
+                await trio.sleep(1)
+        await trio.sleep(2)
         queue = ChangeQueue(store.context.registers, 0, STEADY)
         assert await queue.read(queue.start) == ([], None)
         for drive in world.hosted:

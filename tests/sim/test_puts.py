@@ -112,7 +112,7 @@ def test_a_slow_node_gets_its_shard_after_the_acknowledgement(size):
         assert took < usual + SETTINGS.straggler_max_seconds + 0.1
         assert part.staged == 0b101111
         assert holders(world, part) == [0, 1, 2, 3, 5]
-        await trio.sleep(SETTINGS.straggler_feed_seconds)
+        await trio.sleep(SETTINGS.straggler_feed_seconds / 3)
         assert holders(world, part) == [0, 1, 2, 3, 4, 5]
         assert repair(world) == [0] * 6
         assert world.lives[world.nodes[0]].store.context.buffers.used == 0

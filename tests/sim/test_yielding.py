@@ -38,4 +38,4 @@ def test_a_request_that_waits_for_its_client_is_no_contention():
         await take_slowly(store, bucket, MI, MI // 3)
         assert store.context.waits.average() < LIGHT_WAITING
 
-    run(work)
+    run(work, nodes=1)
