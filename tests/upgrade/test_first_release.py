@@ -38,12 +38,12 @@ def release(tmp_path_factory, level):
     return directory
 
 
-def install(cluster, ledger, node):
-    """Follows docs/how-to/upgrade.md."""
+def install(cluster, ledger, node, source=None):
+    """Follows docs/how-to/upgrade.md, to install `source` or else this checkout."""
     said(node, "node", "maintenance", "on", "--wait")
     ledger.use([one for one in cluster.nodes if one is not node])
     assert node.stop() == exits.OK
-    node.source = None
+    node.source = source
     node.start()
     cluster.wait_ready()
     ledger.use(cluster.nodes)
@@ -112,6 +112,31 @@ def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, r
         ledger.check()
         for key in range(20):
             assert ask(fourth, "GET", f"/later/{key}")[1] == bytes([key]) * 100_000
+
+
+@pytest.mark.parametrize("level", [2])
+def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release, level):
+    with (
+        running_cluster(tmp_path, workers=2, place_of=lambda _: Place(source=release)) as cluster,
+        filled_ledger(cluster.nodes) as ledger,
+    ):
+        first, *others = cluster.nodes
+        with ledger.working():
+            for source in None, release, None:
+                for node in cluster.nodes:
+                    install(cluster, ledger, node, source)
+                ledger.check()
+            assert first.status()["feature_level"] == level
+            assert f"level {SUPPORTED_LEVEL}" in run(first, "cluster", "upgrade", "--yes")
+            ledger.go_on()
+        assert not ledger.failures
+
+        ledger.check_quota()
+        ledger.check_events()
+        first.wait_caught_up()
+        first.kill()
+        ledger.use(others)
+        ledger.check()
 
 
 @pytest.mark.parametrize("level", RELEASES)
