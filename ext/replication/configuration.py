@@ -4,9 +4,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
+import trio
 from msgspec.structs import replace
 
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
 from cluster.objects.model import Bucket, Versioning
 from cluster.register.changes import Resubscribe
 from ext.remotes.registry import REMOTES, may_replicate
@@ -30,6 +31,7 @@ from s3.protocol.xml import xml_response
 from s3.request import Context, Need, S3Request, find_bucket, parse_large_body
 
 _MAX_BYTES = 256 * 1024
+_TICK_SECONDS = 0.002  # after which both the wall clock and the hybrid clock show a later time
 # Enqueues a scan for existing objects in each of these queues, and returns the hybrid time.
 BeginRules = Callable[[Bucket, Sequence[str]], Awaitable[int]]
 
@@ -84,8 +86,12 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
         return Response(status=200)
     starting = [rule for rule in stored.rules if rule.enabled and rule.since is None]
     scanned = sorted({rule.bucket for rule in starting if rule.existing})
+    wall_ms = int(context.now() * 1000) if context.has_level(THIRD_LEVEL) else None
     since = await begin(bucket, [scan_queue(write_queue(bucket, stored, one)) for one in scanned])
-    rules = tuple(replace(one, since=since) if one in starting else one for one in stored.rules)
+    rules = tuple(
+        replace(one, since=since, since_wall_ms=wall_ms) if one in starting else one
+        for one in stored.rules
+    )
 
     def start(settings: BucketSettings) -> BucketSettings:
         if REPLICATION.within(settings) != stored:  # the later request completes its own
@@ -94,6 +100,7 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
 
     if starting:
         await objects.change_bucket(bucket, change_settings(start))
+        await trio.sleep(_TICK_SECONDS)  # the next request must not count as older than the rules
     return Response(status=200)
 
 
@@ -117,12 +124,13 @@ def carry_over(old: Replication | None, new: Replication) -> Replication:
     """
     if old is None or old.remote != new.remote:
         return new
-    kept: dict[str, int | None] = {}
+    kept: dict[str, ReplicationRule] = {}
     for destination in new.destinations:
         before, after = _in_force(old, destination), _in_force(new, destination)
         if list(map(_selection, before)) == list(map(_selection, after)):
-            kept |= {one.rule_id: was.since for was, one in zip(before, after, strict=True)}
-    rules = tuple(replace(rule, since=kept.get(rule.rule_id)) for rule in new.rules)
+            for was, one in zip(before, after, strict=True):
+                kept[one.rule_id] = replace(one, since=was.since, since_wall_ms=was.since_wall_ms)
+    rules = tuple(kept.get(rule.rule_id, rule) for rule in new.rules)
     return replace(new, rules=rules)
 
 

@@ -43,6 +43,7 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
         is_resync: Whether to ask the destination what it has, instead of trusting the recorded states.
         with_replicas: Whether to send versions that are replicas themselves.
         since_ms: Unless it is 0, it stands for writes that have overflowed their queue, from this hybrid time on.
+        lead_ms: How far the hybrid clock is ahead of the wall clock, which dates the changes of tags and locks.
     """
 
     created: Collection[bytes | None] = ()
@@ -52,6 +53,7 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
     is_resync: bool = False
     with_replicas: bool = False
     since_ms: int = 0
+    lead_ms: int = 0
 
     def has_announced(self, version: Version, rule: ReplicationRule) -> bool:
         """Returns whether it names a version as new, or as changed under the rules that preceded `rule`.
@@ -70,7 +72,7 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
         if not self.since_ms:
             return False
         changed_ms: int = max(astuple(decode(version.attributes).changed))
-        return changed_ms >= self.since_ms - MAX_SKEW_MS
+        return changed_ms + self.lead_ms >= self.since_ms - MAX_SKEW_MS
 
 
 @attrs.frozen

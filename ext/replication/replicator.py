@@ -127,7 +127,7 @@ class Replicator:
         changes: Sequence[ObjectChange],
         failures: int,
     ) -> AttemptOutcome:
-        request = _request_of(changes)
+        request = _request_of(changes, self._measure_lead())
         try:
             refusals = await KeyStep(route, destination, key, request).run()
         except (RemoteError, ClusterError) as error:
@@ -159,7 +159,9 @@ class Replicator:
         self, route: ReplicationRoute, queue: str, scan: ReplicationScan
     ) -> None:
         """Lists one page, and enqueues the keys that may need something, followed by the rest of the scan."""
-        request = KeyRequest(with_replicas=scan.with_replicas, since_ms=scan.since_ms)
+        request = KeyRequest(
+            with_replicas=scan.with_replicas, since_ms=scan.since_ms, lead_ms=self._measure_lead()
+        )
         try:
             page = await self._core.store.list_versions(
                 route.bucket,
@@ -187,6 +189,9 @@ class Replicator:
         except ClusterError as error:
             raise SubscriberUnavailableError(str(error)) from error
 
+    def _measure_lead(self) -> int:
+        return max(0, self._core.clock.tick().hlc - self._core.runtime.wall_ms())
+
     async def read_gauges(self) -> list[Sample]:
         """Returns the backlog and the lag of each destination to which this node has sent. Raises ClusterError."""
         samples: list[Sample] = []
@@ -201,7 +206,7 @@ class Replicator:
         return samples
 
 
-def _request_of(changes: Sequence[ObjectChange]) -> KeyRequest:
+def _request_of(changes: Sequence[ObjectChange], lead_ms: int) -> KeyRequest:
     scans = [decode_scan(one.details) for one in changes if one.cause == SCANNED_KEY]
     if scans:
         return KeyRequest(
@@ -209,6 +214,7 @@ def _request_of(changes: Sequence[ObjectChange]) -> KeyRequest:
             is_resync=any(scan.is_resync for scan in scans),
             with_replicas=any(scan.with_replicas for scan in scans),
             since_ms=min((scan.since_ms for scan in scans if scan.since_ms), default=0),
+            lead_ms=lead_ms,
         )
     updates = [one for one in changes if one.kind is ChangeKind.UPDATED]
     return KeyRequest(

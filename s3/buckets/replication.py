@@ -32,6 +32,8 @@ class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
         since: The hybrid time after which all writes were announced to the rule. It is None for the moment between
             the two changes of the bucket that add a rule.
         account: The account that must own the destination bucket. It is set only from feature level 2.
+        since_wall_ms: The same moment as `since` by the wall clock, which dates the changes of tags. It is set only
+            from feature level 3.
     """
 
     rule_id: str
@@ -49,6 +51,7 @@ class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     wrappers: tuple[str, ...] = ()
     since: int | None = None
     account: str | None = None
+    since_wall_ms: int | None = None
 
     @property
     def sends_markers(self) -> bool:
@@ -111,7 +114,8 @@ class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         """Returns whether the result of `rule_for` covers a version, or has inherited it from the former rules."""
         if rule.covers(version):
             return True
-        if not self.former or (rule.since is not None and meta.changed.tags_ms > rule.since):
+        since_ms = rule.since_wall_ms or rule.since  # for an older rule, this is only an estimate
+        if not self.former or (since_ms is not None and meta.changed.tags_ms > since_ms):
             return False  # the tags that the former rules have seen are not known
         before = Replication(remote=self.remote, rules=self.former)
         former = before.rule_for(rule.bucket, key, version, meta)
