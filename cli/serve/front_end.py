@@ -61,11 +61,12 @@ class FrontEnd:
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
         self._max_connections = files_for_clients(own_drives)
         operations = [operation for one in extensions for operation in one.s3_operations]
+        dialect = next((one.s3_dialect for one in extensions if one.s3_dialect), None)
         context = Context(
             actions=all_actions(operations),
             ignores_public_acls=any(one.ignores_public_acls for one in extensions),
             default_cors=next((one.default_cors for one in extensions if one.default_cors), None),
-            dialect=next((one.s3_dialect for one in extensions if one.s3_dialect), None),
+            dialect=dialect if dialect and dialect.applies_to(core.layout.formed_level) else None,
             keeps_raw_metadata=any(one.keeps_raw_metadata for one in extensions),
             contributions=[each for one in extensions for each in one.contributions],
             emit=runtime.emit,

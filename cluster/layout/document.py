@@ -93,6 +93,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     revoked_secrets: tuple[bytes, ...] = ()  # the ids of the cluster secrets that they know
     # Level 3. The fingerprints of the certificate authorities from which a node has moved on to another.
     former_authorities: tuple[bytes, ...] = ()
+    formed_level: int = 0  # level 3: the feature level of the first layout, or 0 if it was below 3
 
     @property
     def origin(self) -> ClusterId:

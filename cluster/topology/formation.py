@@ -11,7 +11,7 @@ from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import MAX_SHARDS, Profile, default_profile, require_drives
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
 from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.names import Machines, machines_of
 from cluster.layout.partitions import DriveRef, Partition, Position
@@ -55,6 +55,7 @@ def first_layout(
         m=profile.m,
         codec=CODEC,
         feature_level=level,
+        formed_level=level if level >= THIRD_LEVEL else 0,
     )
     if layout.feature_level < SECOND_LEVEL or len(refs) == profile.n:
         return layout

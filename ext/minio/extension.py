@@ -38,11 +38,12 @@ class MinioSettings(msgspec.Struct, frozen=True):
     Attributes:
         cors_allow_origin: The origins whose pages may use the buckets that have no CORS rules. By default they are
             those in MINIO_API_CORS_ALLOW_ORIGIN, or else all.
-        lenient: Whether odd requests, such as keys with a leading slash, mean what they do on MinIO.
+        lenient: Whether odd requests, such as keys with a leading slash, mean what they do on MinIO. By default they
+            do, unless version 1.0 or 1.1 has created the store.
     """
 
     cors_allow_origin: tuple[str, ...] | None = None
-    lenient: bool = True
+    lenient: bool | None = None
 
 
 def setup_minio(settings: MinioSettings) -> Extension:
@@ -51,10 +52,15 @@ def setup_minio(settings: MinioSettings) -> Extension:
     origins = settings.cors_allow_origin
     if origins is None:
         origins = tuple((os.environ.get("MINIO_API_CORS_ALLOW_ORIGIN") or "*").split(","))
-    lenient = (*MINIO_ANSWERS, *MINIO_BUCKET_POLICIES) if settings.lenient else ()
+    dialect = MinioDialect(is_requested=bool(settings.lenient))
     return Extension(
-        s3_operations=[MINIO_LIST_BUCKETS, MINIO_PUT_LIFECYCLE, *lenient],
-        s3_dialect=MinioDialect() if settings.lenient else None,
+        s3_operations=[
+            MINIO_LIST_BUCKETS,
+            MINIO_PUT_LIFECYCLE,
+            *MINIO_ANSWERS,
+            *MINIO_BUCKET_POLICIES,
+        ],
+        s3_dialect=None if settings.lenient is False else dialect,
         default_cors=MinioCors([origin.strip() for origin in origins]),
         keeps_raw_metadata=True,
         contributions=[MINIO_EVENTS],

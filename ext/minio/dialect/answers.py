@@ -27,8 +27,13 @@ _DEFAULT_CHECKSUM = rb"<ChecksumCRC64NVME>.*</ChecksumType>"
 
 
 def with_handler(name: str, run: Callable[..., Awaitable[Response]]) -> S3Operation[Any]:
-    """Returns a built-in operation with another handler."""
-    return attrs.evolve(next(one for one in S3_OPERATIONS if one.name == name), run=run)
+    """Returns a built-in operation with another handler for the stores that use the dialect."""
+    built_in = next(one for one in S3_OPERATIONS if one.name == name)
+
+    def choose(context: Context, *arguments: Any) -> Awaitable[Response]:
+        return (built_in.run if context.dialect is None else run)(context, *arguments)
+
+    return attrs.evolve(built_in, run=choose)
 
 
 def is_from_storectl(request: S3Request) -> bool:
