@@ -18,16 +18,24 @@ from cli.target import find_state_within, refuse_remote
     is_flag=True,
     help="Also remove what was never imported: accepted gaps, and what MinIO has written since.",
 )
+@click.option(
+    "--accept-missing",
+    "accepted_missing",
+    type=click.IntRange(min=0),
+    default=0,
+    metavar="N",
+    help="With --yes, also remove up to N versions that the store does not have.",
+)
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Only verify.")
 @YES
 @LOCAL_STATE
 def node_remove_minio_files(
-    directories: Sequence[str], state: Path | None, **options: bool
+    directories: Sequence[str], state: Path | None, accepted_missing: int, **options: bool
 ) -> None:
     """Verify the import of MinIO's volumes, and then remove MinIO's files from them.
 
     DIR are the directories of `storectl server`, which must be running. Each version that the store still has is read
-    from both, and compared. Those that were deleted or replaced since the import are counted. Afterwards there is no
+    from both, and compared. The others are counted, and are removed only with your consent. Afterwards there is no
     way back to MinIO. If the command is interrupted, run it again.
     """
     from cli.migrate.in_place.removal import remove_minio_files  # noqa: PLC0415 - the help need not wait for it
@@ -36,7 +44,9 @@ def node_remove_minio_files(
     refuse_remote("it removes files on this machine")
     with exit_on_error():
         volumes = [Path(one).absolute() for text in directories for one in expand_range(text)]
-        remove_minio_files(volumes, find_state_within(state or volumes[0]), **options)
+        remove_minio_files(
+            volumes, find_state_within(state or volumes[0]), accepted_missing, **options
+        )
 
 
 @click.command("import-worker", hidden=True)

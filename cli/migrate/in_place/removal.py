@@ -47,7 +47,13 @@ class _RemovalPlan(msgspec.Struct, frozen=True):
 
 
 def remove_minio_files(
-    volumes: Sequence[Path], state: Path, *, accepts_loss: bool, is_dry_run: bool, yes: bool
+    volumes: Sequence[Path],
+    state: Path,
+    accepted_missing: int,
+    *,
+    accepts_loss: bool,
+    is_dry_run: bool,
+    yes: bool,
 ) -> None:
     """Implements `node remove-minio-files`. Raises ConfigError and OSError."""
     record = _find_record(volumes, state)
@@ -61,8 +67,10 @@ def remove_minio_files(
         print_findings(left_out)
         if not accepts_loss:
             _require_all_imported(fingerprint, record, volumes[0] / REPORT_FILE)
-        _verify(volume, state)
+        missing = _verify(volume, state)
         if not is_dry_run:
+            if missing > accepted_missing:
+                _confirm_missing(missing, can_ask=not yes)
             paragraph("MinIO's files will be removed, and with them the way back to MinIO.")
             confirm(yes=yes)
             require_stopped(volumes, activity)
@@ -118,7 +126,19 @@ def _require_unchanged(volume: Volume, fingerprint: str) -> None:
         )
 
 
-def _verify(volume: Volume, state: Path) -> None:
+def _confirm_missing(missing: int, *, can_ask: bool) -> None:
+    risk = f"MinIO's files may hold the only copy of {plural(missing, 'version')} that the store does not have"
+    if not can_ask:
+        raise ConfigError(
+            f"{risk}, so nothing was removed. If that fits what was deleted, replaced or left out on purpose, use "
+            f"--accept-missing={missing}"
+        )
+    paragraph(f"{risk}. That data will be lost.")
+    confirm(yes=False)
+
+
+def _verify(volume: Volume, state: Path) -> int:
+    """Returns the number of versions that the store does not have."""
     try:
         report = trio.run(verify_import, volume, state)
     except* RemoteError as group:
@@ -133,6 +153,7 @@ def _verify(volume: Volume, state: Path) -> None:
             "some copies are damaged or differ, so nothing was removed. Download those that can be read, since the "
             "original may be the damaged one. Then delete them from the store, and run `storectl migrate`"
         )
+    return report.counts.deleted_versions
 
 
 def _carry_out(plan: _RemovalPlan, volumes: Sequence[Path], remaining: Sequence[Path]) -> None:

@@ -30,7 +30,10 @@ _GONE = (
 
 
 async def verify_import(volume: Volume, state: Path) -> MigrationReport:
-    """Returns a report whose losses are the copies that differ or cannot be read. Raises RemoteError."""
+    """Returns a report whose losses are the copies that differ or cannot be read. Raises RemoteError.
+
+    The versions that the store does not have are counted as deleted.
+    """
     source = VolumeSource(volume, access_key="")
     run = Migration(source=source, target=SocketS3(state), report=MigrationReport())
     async with aclosing(run.source), aclosing(run.target), trio.open_nursery() as nursery:
@@ -67,7 +70,7 @@ class _BucketComparison:
             copies = []
         plan = plan_key(listed.versions, copies, is_versioned=True)
         for _ in (*plan.overtaken, *plan.missing):
-            self._report(listed.key, _GONE)
+            self._report_missing(listed.key)
         for original, copy in plan.present:
             if not original.is_marker:
                 await self._compare_data(listed.key, original, copy)
@@ -78,8 +81,10 @@ class _BucketComparison:
         try:
             found = await digest_of(run.target.open(read), "sha256")
         except RemoteError as error:
-            is_gone = error.status in {404, 412}
-            report(_GONE if is_gone else f"The copy cannot be read. {error}", is_loss=not is_gone)
+            if error.status in {404, 412}:
+                self._report_missing(key)
+            else:
+                report(f"The copy cannot be read. {error}", is_loss=True)
             return
         stored = run.source.original(self._name, key, original)
         try:
@@ -95,6 +100,10 @@ class _BucketComparison:
             run.report.counts.compared_bytes += original.size
         else:
             report("The copy has other data than its original.", is_loss=True)
+
+    def _report_missing(self, key: str) -> None:
+        self._run.report.counts.deleted_versions += 1
+        self._report(key, _GONE)
 
     def _report(self, key: str, reason: str, *, is_loss: bool = False) -> None:
         self._run.report.add(Finding(is_loss=is_loss, reason=reason, bucket=self._name, key=key))
