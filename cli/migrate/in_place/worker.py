@@ -8,8 +8,9 @@ import os
 import shlex
 import sys
 import threading
+import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import attrs
@@ -20,6 +21,8 @@ from msgspec.structs import replace
 from cli import exits
 from cli.migrate.context import Migration
 from cli.migrate.in_place.socket_client import SocketS3
+from cli.migrate.minio.identities import convert_export
+from cli.migrate.minio.ldap import look_up_entries
 from cli.migrate.output import describe_subject
 from cli.migrate.report import MigrationReport
 from cli.migrate.run import MinioImport, migrate_store
@@ -30,6 +33,7 @@ from cli.migrate.volume.opening import open_volume
 from cli.migrate.volume.source import VolumeSource
 from cli.migrate.volume.survey import VolumeSurvey, survey_volume
 from cli.output.text import format_size, plural
+from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
 from cluster.state.directory import HIDDEN_HOME
 from ext.minio.volume_import.activity import read_activity, require_stopped, require_unused
@@ -86,6 +90,7 @@ class _Worker:
         volume, path = open_volume(self._volumes), self._volumes[0] / REPORT_FILE
         with _begin_report(path, volume) as report:
             survey = survey_volume(volume, report)
+            self._survey_identities(volume, report)
         require_unused(self._volumes, self._activity)
         self._require_accepted(report)
         record = self._job.record or self._begin(survey)
@@ -115,6 +120,17 @@ class _Worker:
                 raise ConfigError(self._describe_changes(record, found))
             record = replace(record, fingerprint=found, has_ignored_changes=True)
         spread_import_record(self._volumes, self._successor(record))
+
+    def _survey_identities(self, volume: Volume, report: MigrationReport) -> None:
+        """Reports what their translation loses, so that it does not stop the start only after hours of copying."""
+        export, now_ms = read_identities(volume, MigrationReport()), int(time.time() * 1000)
+        with suppress(AdminError, ConfigError):  # the migration tries again, and reports it
+            entries = look_up_entries(Path(os.fsdecode(self._job.socket_directory)), export)
+            converted = convert_export(
+                export, source_key=self._job.root_user, now_ms=now_ms, entries=entries
+            )
+            for finding in converted.findings:
+                report.add(finding)
 
     def _successor(self, record: ImportRecord) -> ImportRecord:
         return replace(

@@ -42,6 +42,11 @@ from ext.minio.translation import DENY_EVERYTHING, inherits_policy, translate_po
 from s3.policies.conditions import PolicyError
 from s3.policies.language import ARN, BUILT_IN
 
+# What MinIO's policy `diagnostics` allows.
+DIAGNOSTIC_ACTIONS = (
+    "admin:BandwidthMonitor", "admin:ConsoleLog", "admin:OBDInfo", "admin:Profiling", "admin:Prometheus",
+    "admin:ServerInfo", "admin:ServerTrace", "admin:TopLocksInfo",
+)  # fmt: skip
 _ENABLED = frozenset({"enabled", "on"})
 # The claims of a service account that belongs to an OpenID Connect identity.
 _OF_PROVIDER = frozenset({"ldapUser", "ldapUsername", "iss", "roleArn"})
@@ -350,7 +355,7 @@ class _Conversion:
             self._report(
                 subject,
                 loss if is_held else f"{loss} No user or group has this policy.",
-                is_loss=is_held,
+                is_loss=is_held and not _is_for_diagnostics(original),
             )
         for difference in (*translated.differences, *translated.idle) if is_held else ():
             self._report(subject, difference, is_loss=False)
@@ -395,3 +400,11 @@ def _is_built_in(name: str, document: JsonObject) -> bool:
 
 def _actions_of(statements: Iterable[JsonObject]) -> set[str]:
     return {action for statement in statements for action in statement["Action"]}
+
+
+def _is_for_diagnostics(policy: object) -> bool:
+    """Such a policy keeps the status and the metrics, and loses only calls that inspect MinIO's own process."""
+    match policy:
+        case {"Statement": [{"Effect": "Allow", "Action": [*actions], **others}]}:
+            return not others.get("Condition") and all(one in DIAGNOSTIC_ACTIONS for one in actions)
+    return False

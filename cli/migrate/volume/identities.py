@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from cli.migrate.minio.export import IamExport
+from cli.migrate.minio.identities import DIAGNOSTIC_ACTIONS
 from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.volume.base import Volume, require_no_loss
 from cli.migrate.volume.gaps import GapError, as_gap
@@ -24,10 +25,6 @@ _PLACES = {
     "stsuser_mappings": ("policydb/sts-users", ".json"),
 }
 _MAX_BYTES = 256 << 20  # of all entries
-_DIAGNOSTICS = allow_everywhere(
-    "admin:BandwidthMonitor", "admin:ConsoleLog", "admin:OBDInfo", "admin:Profiling", "admin:Prometheus",
-    "admin:ServerInfo", "admin:ServerTrace", "admin:TopLocksInfo",
-)  # fmt: skip
 _LEFT_OUT = (
     "All users, groups, keys and policies are left out, because one of their files cannot be read, and it may hold a "
     "Deny. Start MinIO on the volume, run `mc admin cluster iam export`, and give the result to `storectl migrate "
@@ -90,6 +87,6 @@ def _with_default_policies(export: IamExport) -> IamExport:
     """Adds those that are in use of the policies that MinIO has without storing them."""
     mappings = export.user_mappings, export.group_mappings, export.stsuser_mappings
     held = {name for kind in mappings for mapping in kind.values() for name in mapping.names}
-    defaults = {**BUILT_IN, "diagnostics": _DIAGNOSTICS}
+    defaults = {**BUILT_IN, "diagnostics": allow_everywhere(*DIAGNOSTIC_ACTIONS)}
     policies = {name: json.loads(text) for name, text in defaults.items() if name in held}
     return msgspec.structs.replace(export, policies=policies | export.policies)
