@@ -22,6 +22,7 @@ from ext.minio.launch.volumes import MINIO_DIRECTORY
 from ext.remotes.listing import ListedVersion
 
 _PART = re.compile(r"(.+)/[0-9a-f-]{36}/part\.[0-9]+", re.DOTALL)
+_KEY_MEMORY_BYTES = 256 << 20  # for the versions of one key, as all drives of a set record them
 _LEFTOVER = (
     "Only a minority of the drives has this version, so MinIO does not serve it, and it is left out. That is normal "
     "if a drive was offline when it was deleted, or if its upload failed."
@@ -99,7 +100,7 @@ def _candidates(within: ErasureSet, path: str) -> Iterator[_Candidate]:
     failures: dict[Path, str] = {}
     for drive in within.drives:
         try:
-            for one in _read_versions(drive, path):
+            for one in _read_versions(drive, path, _KEY_MEMORY_BYTES // within.size):
                 copies.setdefault((one.version_id, one.mtime_ns, one.layout), {})[drive] = one
         except gaps.GapError as error:
             failures[drive] = str(error)
@@ -142,12 +143,12 @@ def _agreed(held: Mapping[Path, XlVersion], within: ErasureSet, path: str) -> Li
     return describe_stored(first.version_id, first.mtime_ns, most[0].metadata, data)
 
 
-def _read_versions(drive: Path, path: str) -> list[XlVersion]:
+def _read_versions(drive: Path, path: str, memory_bytes: int) -> list[XlVersion]:
     with gaps.as_gap():
         if (file := open_regular(drive, f"{path}/xl.meta")) is None:
             return []
         with file:
-            return parse_xl_meta(file)
+            return parse_xl_meta(file, memory_bytes)
 
 
 def _has_metadata(drive: Path, path: str) -> bool:

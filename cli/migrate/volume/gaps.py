@@ -14,6 +14,9 @@ GAP_CUSTOMER_KEY = (
 GAP_COMPRESSED = f"MinIO has compressed this version. {THROUGH_MINIO}"
 GAP_TIERED = f"MinIO has moved the data of this version to a remote tier. {THROUGH_MINIO}"
 GAP_FORMAT = f"This is stored in a version of MinIO's format that is unknown here. {THROUGH_MINIO}"
+GAP_TOO_LARGE = (
+    f"This key has too many versions or too much metadata to be read here. {THROUGH_MINIO}"
+)
 GAP_METADATA = "The metadata of this object is damaged. Restore the object from a backup."
 GAP_DATA = "The data of this version is damaged or missing. Add any drives that were left out, or restore it from a backup."
 GAP_ETAG = (

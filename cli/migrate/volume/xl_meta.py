@@ -12,12 +12,15 @@ import msgspec
 import xxhash
 
 from cli.migrate.volume.files import MAX_METADATA_FILE_BYTES
-from cli.migrate.volume.gaps import GAP_FORMAT, GapError, as_gap
+from cli.migrate.volume.gaps import GAP_FORMAT, GAP_TOO_LARGE, GapError, as_gap
 
 _MAGIC, _VERSION = b"XL2 ", b"\1\0\3\0"
 _NEWEST_ENCODING = 3
 _PURGE_STATUS = re.compile(b"PENDING|FAILED|COMPLETE")
 _MAX_NAME_BYTES = 36  # of inline data, which is named by its version id
+_MAX_ENTRY_BYTES = 2 << 20  # about twice what a version with 10,000 parts takes
+# Estimates of the memory for the Python objects of a version, of an item of its metadata, and of one of its parts.
+_VERSION_BYTES, _ITEM_BYTES, _PART_BYTES = 600, 150, 80
 # How many bytes of a number or of a length follow these type bytes of MessagePack.
 _WIDTHS = {
     0xC4: 1, 0xC5: 2, 0xC6: 4, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4,
@@ -90,8 +93,11 @@ class XlVersion:
     inline_at: int | None = None
 
 
-def parse_xl_meta(file: BinaryIO) -> list[XlVersion]:
-    """Verifies the checksum, and returns the versions, oldest first. Inline data is skipped. Raises GapError."""
+def parse_xl_meta(file: BinaryIO, memory_bytes: int) -> list[XlVersion]:
+    """Verifies the checksum, and returns the versions, oldest first. Inline data is skipped.
+
+    Raises GapError, also if the result would take more than about `memory_bytes`.
+    """
     with as_gap():
         limit = min(file.seek(0, io.SEEK_END), MAX_METADATA_FILE_BYTES)
         file.seek(0)
@@ -103,11 +109,21 @@ def parse_xl_meta(file: BinaryIO) -> list[XlVersion]:
         entries = io.BytesIO(table)
         if max(_number(entries), _number(entries)) > _NEWEST_ENCODING:
             raise GapError(GAP_FORMAT)
-        inline, versions = _inline_offsets(file), []
+        inline, versions = _inline_offsets(file, memory_bytes // _VERSION_BYTES), []
         for _ in range(_number(entries)):
             _string(entries)  # a summary of the entry
-            versions.append(_version_of(_ENTRY.decode(_string(entries)), inline))
+            if len(entry := _string(entries)) > _MAX_ENTRY_BYTES:
+                raise GapError(GAP_TOO_LARGE)
+            versions.append(_version_of(_ENTRY.decode(entry), inline))
+            memory_bytes -= len(entry) + _estimate_overhead(versions[-1])
+            if memory_bytes < 0:
+                raise GapError(GAP_TOO_LARGE)
     return [one for one in versions[::-1] if not _is_deleted(one.metadata)]
+
+
+def _estimate_overhead(version: XlVersion) -> int:
+    parts = len(version.layout.part_sizes) if version.layout else 0
+    return _VERSION_BYTES + len(version.metadata) * _ITEM_BYTES + parts * _PART_BYTES
 
 
 def _is_deleted(metadata: Mapping[str, bytes]) -> bool:
@@ -140,10 +156,9 @@ def _version_of(entry: _Entry, inline: Mapping[bytes, int]) -> XlVersion:
     return XlVersion(version_id, found.mtime_ns, user | system, layout, inline_at)
 
 
-def _inline_offsets(file: BinaryIO) -> dict[bytes, int]:
+def _inline_offsets(file: BinaryIO, limit: int) -> dict[bytes, int]:
     """Stops at any damage, which then affects only the data of the remaining versions."""
     offsets: dict[bytes, int] = {}
-    limit = file.tell() // _MAX_NAME_BYTES  # each has a longer entry in the table
     with suppress(ValueError):
         _require(file.read(1) == b"\1")
         for _ in range(min(_number(file), limit)):
