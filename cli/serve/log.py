@@ -22,6 +22,7 @@ from cluster.base.line_writer import LineWriter
 from cluster.base.supervision import TaskFailed
 from cluster.state.config import Config
 from s3.answered import Answered
+from s3.protocol.router import HEALTH
 from s3.service import Failure
 
 _STDERR = 2
@@ -152,7 +153,11 @@ def open_log(*, as_json: bool, requests: str, gateway: int | None = None) -> Ite
 
 
 def _level_of(what: str, facts: dict[str, Any]) -> LogLevel:
-    if what in _ERRORS or (what == "request" and facts["status"] >= 500):
+    if what == "request" and facts["status"] >= 500:
+        # A health check that says no has worked. Its cause, which may be an import or maintenance, has its own event.
+        is_verdict = facts["operation"] == HEALTH.operation and facts["status"] == 503
+        return "info" if is_verdict else "error"
+    if what in _ERRORS:
         return "error"
     if what in _WARNINGS or (what in _GOOD_WITHOUT_REASON and facts["reason"]):
         return "warning"
