@@ -116,6 +116,10 @@ def _show_plan(plan: api.RecoveryPlan, undecodable: Iterator[api.UndecodableVers
             paragraph(f"{_name_drive(row)} is given up permanently: {row.reason}")
     for row in plan.rolled_back_drives:
         paragraph(f"{_name_drive(row)} was rolled back, and is taken back as it is.")
+    for row in plan.damaged_drives:
+        paragraph(
+            f"{_name_drive(row)} has lost the metadata of some keys, and does not count as intact."
+        )
     click.echo()
     rows = [
         (

@@ -36,6 +36,7 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
         drives=rolled_back | answering,
         rolled_back=rolled_back,
         dropped=frozenset(core.layout_drives.find_dropped()),
+        damaged=frozenset(drive for drive in answering if statuses[drive].lost_ranges),
     )
     # The hybrid clock has merged those of all survivors, which are past all ballots on their drives.
     now_ms = core.clock.tick().hlc

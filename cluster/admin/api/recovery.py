@@ -17,7 +17,7 @@ class AbandonedNode(AdminResponse, frozen=True):
 
 
 class AffectedDrive(DriveLocation, frozen=True):
-    """A drive that is lost or has been rolled back."""
+    """A drive that is lost, is damaged or has been rolled back."""
 
     path: str
     reason: str
@@ -43,6 +43,7 @@ class RecoveryPlan(AdminResponse, frozen=True):
     sets: list[AffectedSet]
     survivors: str  # a fingerprint; requests that quote it are refused once the survivors differ
     warning: str = ""  # a sign that an outdated backup, and not a failure, has cost the quorum
+    damaged_drives: list[AffectedDrive] = []  # survivors that have lost the metadata of some keys
 
 
 class PlanRecovery(AdminRequest[RecoveryPlan | None], frozen=True):

@@ -66,6 +66,7 @@ def _describe_plan(
         ],
         lost_drives=[row for drive, row in drives.items() if drive not in survivors.drives],
         rolled_back_drives=[row for drive, row in drives.items() if drive in survivors.rolled_back],
+        damaged_drives=[row for drive, row in drives.items() if drive in survivors.damaged],
         sets=describe_risks(layout, planned),
         survivors=_fingerprint(planned),
         warning=node.describe_outdated_secrets() or node.describe_unchecked_key(),
@@ -91,7 +92,9 @@ def _describe_partition(
         set="system" if partition == SYSTEM else set_of(partition),
         drives=len(voters.refs),
         surviving=voters.bitmap(survivors.drives).bit_count(),
-        intact_voters=(voters.bitmap(survivors.intact) & read.members).bit_count(),
+        intact_voters=(
+            voters.bitmap(survivors.intact - survivors.damaged) & read.members
+        ).bit_count(),
         read_quorum=read.needed,
         may_undo=planned.risks[partition].value,
     )
@@ -99,7 +102,7 @@ def _describe_partition(
 
 def _fingerprint(planned: ForcedRecovery) -> str:
     survivors = planned.survivors
-    groups = (survivors.nodes, survivors.drives, survivors.rolled_back)
+    groups = (survivors.nodes, survivors.drives, survivors.rolled_back, survivors.damaged)
     return blake2b(repr([sorted(group) for group in groups]).encode(), digest_size=8).hexdigest()
 
 

@@ -37,10 +37,11 @@ class Survivors(msgspec.Struct, frozen=True, kw_only=True):
     drives: frozenset[DriveId]  # including those that were rolled back
     rolled_back: frozenset[DriveId] = frozenset()
     dropped: frozenset[DriveId] = frozenset()  # dead drives that their nodes have removed
+    damaged: frozenset[DriveId] = frozenset()  # drives that have lost ranges of rows
 
     @property
     def intact(self) -> frozenset[DriveId]:
-        """The drives that still have everything that they have acknowledged."""
+        """The drives that still have everything that they have acknowledged, or know what they have lost."""
         return self.drives - self.rolled_back
 
     def keep(self, ref: DriveRef | None) -> DriveRef | None:
@@ -132,8 +133,9 @@ def _can_write(layout: Layout, partition: PartitionId, survivors: Survivors) -> 
 
 
 def _find_risk(layout: Layout, partition: PartitionId, survivors: Survivors) -> Risk:
-    """Returns what a set may lose. Any intact read quorum holds every acknowledged value."""
-    if not _can_read(layout, partition, survivors):
+    """Returns what a set may lose. Any intact read quorum without lost ranges holds every acknowledged value."""
+    undamaged = replace(survivors, drives=survivors.drives - survivors.damaged)
+    if not _can_read(layout, partition, undamaged):
         return Risk.WRITES
     return (
         Risk.DELETIONS if voters_of(layout, partition).bitmap(survivors.rolled_back) else Risk.NONE
