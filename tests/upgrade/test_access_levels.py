@@ -1,5 +1,8 @@
 """A store at feature level 1 gets nothing of roles, inline policies or tags that version 1.0 would lose or refuse."""
 
+import json
+from contextlib import nullcontext
+
 import pytest
 from botocore.exceptions import ClientError
 
@@ -9,11 +12,11 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.details import EntityDetails, UpdateDetails
 from cluster.admin.api.inline_policies import SetInlinePolicy
 from cluster.admin.api.providers import ProviderSettings, SetProvider
-from cluster.layout.levels import FIRST_LEVEL
+from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from tests.support.e2e.commands import done
 from tests.support.identity.clients import allowing, aws_client, policy_of, trusting
 from tests.support.upgrade.frozen_stores import running_frozen_store
-from tests.support.upgrade.sample_store import ROOT_KEYS
+from tests.support.upgrade.sample_store import ROOT_KEYS, connect_s3
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 READ, ARN = allowing("s3:GetObject"), "arn:aws:iam::root:role/any"
@@ -53,3 +56,32 @@ def test_the_additions_are_refused_until_the_level_rises(tmp_path, monkeypatch):
         done(node, "cluster", "upgrade", "--yes")
         for request in OF_LEVEL_2:
             send_request(node.state, request)
+
+
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_an_upgraded_store_gets_minios_leniencies_only_on_request(
+    tmp_path, monkeypatch, is_requested
+):
+    monkeypatch.setenv("STORECTL_NODE_EXTENSIONS", "minio")
+    with running_frozen_store(tmp_path, SECOND_LEVEL) as node:
+        done(node, "cluster", "upgrade", "--yes")
+        node.stop()
+        if is_requested:
+            (tmp_path / "node.toml").write_text("ext.minio.lenient = true")
+            node.arguments += (f"--config={tmp_path}/node.toml",)
+        node.start()
+        with connect_s3(node) as s3:
+            s3.delete_object(Bucket="plain", Key="/inline")
+            assert s3.list_objects_v2(Bucket="plain", Prefix="inline")["KeyCount"] == (
+                not is_requested
+            )
+            everybody = {"Principal": "*", "Resource": "arn:aws:s3:::plain/*"}
+            statements = [
+                everybody | {"Effect": "Allow", "Action": "s3:GetObject"},
+                everybody | {"Effect": "Deny", "Action": "s3:DeleteObject"},
+            ]
+            s3.put_bucket_policy(Bucket="plain", Policy=json.dumps({"Statement": statements}))
+            with (
+                nullcontext() if is_requested else pytest.raises(ClientError, match="AccessDenied")
+            ):
+                s3.delete_object(Bucket="plain", Key="empty")

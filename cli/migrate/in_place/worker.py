@@ -8,7 +8,6 @@ import os
 import shlex
 import sys
 import threading
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -33,6 +32,7 @@ from cli.migrate.volume.opening import open_volume
 from cli.migrate.volume.source import VolumeSource
 from cli.migrate.volume.survey import VolumeSurvey, survey_volume
 from cli.output.text import format_size, plural
+from cli.serve.machine import system_ms
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
 from cluster.state.directory import HIDDEN_HOME
@@ -123,7 +123,7 @@ class _Worker:
 
     def _survey_identities(self, volume: Volume, report: MigrationReport) -> None:
         """Reports what their translation loses, so that it does not stop the start only after hours of copying."""
-        export, now_ms = read_identities(volume, MigrationReport()), int(time.time() * 1000)
+        export, now_ms = read_identities(volume, MigrationReport()), system_ms()
         with suppress(AdminError, ConfigError):  # the migration tries again, and reports it
             entries = look_up_entries(Path(os.fsdecode(self._job.socket_directory)), export)
             converted = convert_export(

@@ -43,7 +43,7 @@ class RecoveryPlan(AdminResponse, frozen=True):
     sets: list[AffectedSet]
     survivors: str  # a fingerprint; requests that quote it are refused once the survivors differ
     warning: str = ""  # a sign that an outdated backup, and not a failure, has cost the quorum
-    damaged_drives: list[AffectedDrive] = []  # survivors that have lost the metadata of some keys
+    damaged_drives: tuple[AffectedDrive, ...] = ()  # survivors that have lost some keys
 
 
 class PlanRecovery(AdminRequest[RecoveryPlan | None], frozen=True):

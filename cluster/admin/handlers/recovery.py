@@ -66,7 +66,7 @@ def _describe_plan(
         ],
         lost_drives=[row for drive, row in drives.items() if drive not in survivors.drives],
         rolled_back_drives=[row for drive, row in drives.items() if drive in survivors.rolled_back],
-        damaged_drives=[row for drive, row in drives.items() if drive in survivors.damaged],
+        damaged_drives=tuple(row for drive, row in drives.items() if drive in survivors.damaged),
         sets=describe_risks(layout, planned),
         survivors=_fingerprint(planned),
         warning=node.describe_outdated_secrets() or node.describe_unchecked_key(),

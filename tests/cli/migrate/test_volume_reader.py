@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 
+import msgspec
 import pytest
 
 from cli.migrate.minio.export import read_iam_export
@@ -271,3 +272,16 @@ def test_a_format_cannot_claim_millions_of_sets(drive):
     path.write_text(json.dumps(stored))
     with pytest.raises(ConfigError, match="damaged"):
         open_volume([drive])
+
+
+@pytest.mark.parametrize(("versions", "items"), [(1, 400_000), (50, 10_000)])
+def test_metadata_that_would_fill_the_memory_is_a_gap(drives, versions, items):
+    pack = msgspec.msgpack.encode
+    marker = {"ID": bytes(16), "MTime": 1, "MetaSys": dict.fromkeys(map(str, range(items)))}
+    table = bytes([3, 3, versions]) + (pack(b"") + pack(pack({"DelObj": marker}))) * versions
+    for drive in holders(drives, "described")[:3]:
+        (drive / "plain/described/xl.meta").write_bytes(
+            with_checksum(b"XL2 \1\0\3\0" + pack(table))
+        )
+    found = open_volume(drives).find("plain", "described")
+    assert [one.reason for one in found.findings] == [gaps.GAP_TOO_LARGE]

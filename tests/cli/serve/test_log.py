@@ -196,3 +196,12 @@ def test_each_line_of_a_gateway_tells_its_number():
         first, second = file
     assert json.loads(first)["gateway"] == 3
     assert "gateway=3" in second
+
+
+@pytest.mark.parametrize(
+    ("operation", "status", "level"),
+    [("Health", 503, "info"), ("Health", 500, "error"), ("GetObject", 503, "error")],
+)
+def test_the_negative_answer_of_a_health_check_is_no_error(operation, status, level):
+    line = written(answered(operation=operation, status=status), as_json=True)
+    assert json.loads(line)["level"] == level

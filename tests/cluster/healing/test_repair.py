@@ -348,3 +348,21 @@ async def test_an_object_that_is_replaced_during_the_check_is_not_given_up(tmp_p
         with pytest.raises(UnavailableError, match="has changed"):
             await GivingUp(store, w.bucket, b"key", ()).delete_version(None)
         await w.require_readable({b"key": b"new"})
+
+
+async def test_a_loss_is_checked_again_until_the_layout_stays_the_same(tmp_path):
+    async with world(tmp_path) as w:
+        await put_damaged(w, noise(600_000), [1000] * 3)
+        key = GivingUp(w.local.store, w.bucket, b"key", ())
+
+        async def change_at_every_read():
+            await w.local.raise_epoch()
+            w.drives[0].before_next_read = change_at_every_read
+
+        w.drives[0].before_next_read = change_at_every_read
+        with pytest.raises(UnavailableError, match="has changed"):
+            await key.delete_version(None)
+        w.drives[0].before_next_read = w.local.raise_epoch
+        await key.delete_version(None)
+        with pytest.raises(NotFoundError):
+            await read_all(w.local.store, w.bucket, b"key")

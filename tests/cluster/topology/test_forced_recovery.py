@@ -243,3 +243,13 @@ def test_a_plan_has_one_row_for_each_set_so_that_lost_objects_are_listed_once():
 def test_the_advice_counts_each_lost_drive_once():
     _, planned = lose_three_of_seven_drives()
     assert list_remaining_steps(planned.layout)[0].startswith("3 drives were ")
+
+
+def test_a_survivor_with_lost_ranges_does_not_vouch_for_all_writes():
+    survivors = without(ONE, drives=half(0))
+    damaged = replace(survivors, damaged=frozenset({min(survivors.drives)}))
+    planned = plan_recovery(ONE, damaged, NOW_MS, NOW_MS)
+    assert {(one.intact_voters, one.may_undo) for one in describe_risks(ONE, planned)} == {
+        (2, "writes")
+    }
+    assert planned.layout == force(ONE, drives=half(0)).layout

@@ -41,6 +41,11 @@ def grown_cluster(root, *, drives, erasure):
                     node.kill()
 
 
+def cluster_with_unused_nodes(root):
+    """Its layout does not change by itself, because a store without parity uses new drives only when it is told to."""
+    return grown_cluster(root, drives=1, erasure="1+0")
+
+
 def test_two_nodes_that_join_a_store_of_one_take_their_share_of_an_old_bucket(tmp_path):
     with grown_cluster(tmp_path, drives=2, erasure="1+1") as cluster:
         use_new_nodes(cluster)
@@ -72,9 +77,8 @@ def use_new_nodes(cluster):
 
 
 def test_a_node_in_maintenance_serves_but_is_not_ready(tmp_path):
-    with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
-        first, second, _ = cluster.nodes
-        said(first, "heal", "pause")
+    with cluster_with_unused_nodes(tmp_path) as cluster:
+        second = cluster.nodes[1]
         said(second, "node", "maintenance", "on")
         assert not is_ready(second)
         with contextlib.closing(cluster.client(1)) as client:
@@ -85,10 +89,9 @@ def test_a_node_in_maintenance_serves_but_is_not_ready(tmp_path):
 
 
 def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
-    with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
+    with cluster_with_unused_nodes(tmp_path) as cluster:
         first, second, third = cluster.nodes
         own, other, guest = map(id_of, cluster.nodes)
-        said(first, "heal", "pause")  # the nodes that joined receive no data
         assert refused(first, "node", "remove", "7")[0] == exits.NOT_FOUND
         assert refused(first, "node", "remove", "x")[0] == exits.NOT_FOUND
         status, why = refused(first, "node", "remove", str(own))
@@ -118,7 +121,7 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
 
 
 def test_waiting_for_the_retirement_of_a_node_ends_when_it_is_cancelled(tmp_path):
-    with grown_cluster(tmp_path, drives=3, erasure="2+1") as cluster:
+    with cluster_with_unused_nodes(tmp_path) as cluster:
         first, output = cluster.nodes[0], tmp_path / "output"
         said(first, "heal", "pause")
         retire = "node", "retire", str(id_of(first))

@@ -96,8 +96,10 @@ def test_clients_see_all_or_wait_and_a_restart_undoes_nothing(tmp_path):
         assert "MinioImportProgress" not in server.log.read_text()
         assert server.ask("GET", "/plain/SHA1") == (200, b"newer")
         assert [server.ask("GET", path)[0] for path in ("/empty", "/plain/parts")] == [404, 404]
+        for options in ["--accept-loss"], ["--accept-missing=1"]:
+            assert "--accept-missing=2" in server.remove_minio("--yes", *options).stderr
         assert server.minio_files() == before
-        done = server.remove_minio("--yes")
+        done = server.remove_minio("--yes", "--accept-missing=2")
         assert "note (2): The store does not have" in done.stdout, done.stderr
         assert server.minio_files() == {}
 
@@ -215,6 +217,25 @@ def server_on_plain_files(directory):
     write_file_mode(directory / "data")
     os.utime(directory / "data/.minio.sys", (0, 0))
     return ImportingServer([directory / "data"])
+
+
+@pytest.mark.long
+def test_a_gap_in_a_policy_is_found_before_the_copying_and_diagnostics_is_none(tmp_path):
+    server = server_on_plain_files(tmp_path)
+    for name, content in {
+        "users/ann/identity.json": {"credentials": {"accessKey": "ann", "secretKey": "ann-secret"}},
+        "policies/heals/policy.json": {
+            "Statement": [{"Effect": "Allow", "Action": ["admin:Heal"]}]
+        },
+        "policydb/users/ann.json": {"policy": "diagnostics,heals"},
+    }.items():
+        (path := tmp_path / "data/.minio.sys/config/iam" / name).parent.mkdir(parents=True)
+        path.write_text(json.dumps(content))
+    os.utime(tmp_path / "data/.minio.sys", (0, 0))
+    assert advised_variable(server.refusal()) == {"STORECTL_IMPORT_ACCEPTED_GAPS": "1"}
+    assert not (tmp_path / "data/.storectl/import.json").exists()
+    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="1"):
+        assert "admin:Profiling" in server.log.read_text()
 
 
 @pytest.mark.long

@@ -19,6 +19,7 @@ from cli import exits
 from cli.client import call_node, send_request
 from cli.s3_client import S3Refusal, send_s3
 from cluster.admin.api.buckets import CreateAccount, ListBucketUsage, RemoveAccount, SetBucketDedup
+from cluster.admin.api.faults import InjectClockError
 from cluster.admin.api.remotes import ListRemotes
 from cluster.admin.api.replication import ResyncReplication
 from tests.support.e2e.node import running_node
@@ -266,6 +267,15 @@ def test_filters_priorities_and_permanent_deletions(pair):
     assert lengths == [{"in/a": 2, "in/old/a": 1}, {"out": 1}]
 
 
+@pytest.fixture(params=[-5000, 5000], ids=["clock set back", "clock set forward"])
+def stepped_clock(request, pair):
+    """Sets the wall clock of the source. Its hybrid clock does not follow."""
+    call_node(pair.east.state, InjectClockError(request.param))
+    yield
+    call_node(pair.east.state, InjectClockError(0))
+
+
+@pytest.mark.usefixtures("stepped_clock")
 def test_what_waits_when_the_filter_changes_arrives_if_it_still_matches(pair):
     name = pair.name
     tagged = {"Filter": {"Tag": {"Key": "k", "Value": "v"}}, "DeleteMarkerReplication": OFF}

@@ -12,6 +12,7 @@ from ext.replication.attempts import AttemptOutcome, Attempts
 from ext.replication.bandwidth import Bandwidth
 from ext.replication.configuration import carry_over
 from ext.replication.documents import parse_replication, replication_xml
+from ext.replication.keys import KeyRequest
 from ext.replication.matching import match_versions
 from s3.buckets.replication import REPLICATION, replication_status
 from s3.buckets.settings import change_settings
@@ -135,6 +136,15 @@ def test_the_status_of_a_version(rules, written, meta, expected):
     )  # fmt: skip
     version = Version(bytes(16), False, Ballot(written, 0, 0), 0, 0, "", encode(meta), 0)
     assert replication_status(bucket, b"key", version) == expected
+
+
+@pytest.mark.parametrize("lead_ms", [0, 10**9])
+def test_an_overflowed_change_is_found_however_far_the_hybrid_clock_is_ahead(lead_ms):
+    request = KeyRequest(since_ms=500_000 + lead_ms, lead_ms=lead_ms)
+    for tags_ms, expected in (400_000, False), (500_000, True):
+        meta = ObjectMeta(changed=ChangeTimes(tags_ms))
+        version = Version(bytes(16), False, Ballot(1, 0, 0), 0, 0, "", encode(meta), 0)
+        assert request.may_have_updated(version) == expected
 
 
 @pytest.mark.parametrize(

@@ -33,6 +33,7 @@ from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
 from cluster.register.mutations import Precondition
+from cluster.topology.changes.positions import next_epoch
 from cluster.topology.formation import first_layout
 
 T = TypeVar("T")
@@ -72,6 +73,7 @@ class LocalStore:
     runtime: ThreadRuntime
     registers: RegisterClient
     open_another: Callable[[], ObjectStore]  # as another process has it, over the same drives
+    raise_epoch: Callable[[], Awaitable[None]]  # of the layout, which stays the same otherwise
 
     async def wait_for_commits(self) -> None:
         """Waits until the drives have committed pending changes, such as repair entries."""
@@ -152,7 +154,15 @@ async def open_store(
                     writes=writes,
                 )  # fmt: skip
 
-            local = LocalStore(open_another(), drives, paths, runtime, registers, open_another)
+            async def raise_epoch() -> None:
+                nonlocal layout
+                layout = next_epoch(layout)
+                for drive in drives:
+                    await drive.layout.keep(layout.epoch, encode_layout(layout))
+
+            local = LocalStore(
+                open_another(), drives, paths, runtime, registers, open_another, raise_epoch
+            )
             yield local
             with trio.move_on_after(local.store.context.settings.straggler_feed_seconds + 1):
                 while local.used:  # noqa: ASYNC110 - stragglers tell nobody when they are done
