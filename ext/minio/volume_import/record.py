@@ -40,6 +40,9 @@ class ImportRecord(msgspec.Struct, frozen=True, kw_only=True):
     has_ignored_changes: bool = False
 
 
+_decoder = msgspec.json.Decoder(ImportRecord)
+
+
 def lineage_of(layout: Layout) -> list[str]:
     """Returns the ids of a store and of those from which it was forked, its own first."""
     return [one.hex() for one in (layout.cluster, *layout.ancestors)]
@@ -71,6 +74,6 @@ def spread_import_record(volumes: Sequence[Path], record: ImportRecord) -> None:
 
 def _read_copy(volume: Path) -> ImportRecord | None:
     try:
-        return msgspec.json.decode((volume / _FILE).read_bytes(), type=ImportRecord)
+        return _decoder.decode((volume / _FILE).read_bytes())
     except (OSError, msgspec.DecodeError, UnicodeDecodeError):
         return None

@@ -36,6 +36,9 @@ class _Owner(msgspec.Struct, frozen=True):
     index: Whereabouts
 
 
+_decoder = msgspec.json.Decoder(_Owner)
+
+
 def is_external(root: Path) -> bool:
     """Returns whether the drive at `root` has its index elsewhere. Raises OSError."""
     return (root / INDEX_FILE).is_symlink()
@@ -122,7 +125,7 @@ def _observe(root: Path, place: Path) -> _Owner:
 
 def _read_owner(place: Path) -> _Owner | None:
     try:
-        return msgspec.json.decode((place / OWNER_FILE).read_bytes(), type=_Owner)
+        return _decoder.decode((place / OWNER_FILE).read_bytes())
     except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
         return None
     except OSError as error:
