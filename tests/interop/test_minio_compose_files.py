@@ -38,8 +38,7 @@ def test_an_object_outlasts_the_containers(tmp_path, file):
             assert set(project.down().values()) == {0}, engine.read_logs()
         assert received == body
         errors = [line for line in engine.read_logs().splitlines() if "level=error" in line]
-        # A health check rightly gets status 503 until a starting cluster has its quorum.
-        assert [line for line in errors if "operation=Health status=503" not in line] == []
+        assert errors == []
 
 
 def test_a_page_of_another_origin_uploads_and_the_application_is_notified(tmp_path):

@@ -274,6 +274,7 @@ def test_a_format_cannot_claim_millions_of_sets(drive):
         open_volume([drive])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("versions", "items"), [(1, 400_000), (50, 10_000)])
 def test_metadata_that_would_fill_the_memory_is_a_gap(drives, versions, items):
     pack = msgspec.msgpack.encode
