@@ -32,7 +32,7 @@ from cli.migrate.volume.opening import open_volume
 from cli.migrate.volume.source import VolumeSource
 from cli.migrate.volume.survey import VolumeSurvey, survey_volume
 from cli.output.text import format_size, plural
-from cli.serve.machine import system_ms
+from cli.serve.runtime import system_ms
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
 from cluster.state.directory import HIDDEN_HOME
