@@ -29,6 +29,8 @@ def find_current_formats() -> set[str]:
 def _pack(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     if entry.name.endswith(("/ballast", "-shm")):
         return None
+    if entry.issym():  # to an external index; a safe extraction refuses absolute links
+        entry.linkname = str(Path("..", *Path(entry.linkname).parts[-3:]))
     entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
     return entry
 

@@ -11,13 +11,17 @@ from pathlib import Path
 from typing import Any
 
 import botocore.session
+import msgspec
 from botocore.config import Config
 
 from cli.client import call_node
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
 from cluster.admin.api.remotes import AddRemote, RemoteSettings
+from cluster.drive_lifecycle.fault_marks import MARKS_FILE
+from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
 from cluster.state.durable_files import write_private
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
+from tests.support.e2e.cluster import ClusterOfProcesses, free_port
 from tests.support.e2e.commands import said
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.identity.clients import policy_of, trusting
@@ -26,6 +30,7 @@ from tests.support.waiting import block_until
 
 ROOT_KEYS, USER_KEYS = ("AKSAMPLE", "the-secret-of-root"), ("AKANN", "the-secret-of-ann")
 CONTENTS = "contents.json"  # the result of `describe_store` when the store was made
+INDEXES = "indexes"  # the directory of external indexes
 NOWHERE = "http://127.0.0.1:1"
 _SETTINGS = ("versioning", "policy", "cors", "tagging", "encryption", "lifecycle_configuration", "website",
              "notification_configuration", "replication", "logging", "acl")  # fmt: skip
@@ -37,6 +42,8 @@ _HEADERS = ("content-", "cache-control", "etag", "x-amz-meta-", "x-amz-checksum-
 def sample_node(root: Path, *arguments: str) -> NodeProcess:
     """Returns the node of the drives in `root`, which is not started."""
     settings = NO_RESERVE | {"STORECTL_NODE_NAME": "sample", "STORECTL_S3_UPLOAD_DAYS": "0"}
+    if (root / INDEXES).exists():
+        settings["STORECTL_NODE_INDEX_DIRECTORIES"] = str(root / INDEXES)
     drives = len(list(root.glob("drive?")))
     return NodeProcess(root, drives, *ROOT_KEYS, arguments, settings, locations=())
 
@@ -67,22 +74,56 @@ def pattern(size: int) -> bytes:
 def make_sample_store(root: Path) -> list[Path]:
     """Makes the store in an empty directory, stops it, and returns its directories and CONTENTS."""
     drives = [root / f"drive{number}" for number in (1, 2, 3, 4)]
-    for drive in drives:
-        drive.mkdir()
-    node = sample_node(root, "--erasure=3+1")
+    for directory in *drives, root / INDEXES:
+        directory.mkdir()
+    peer_port = free_port()
+    node = sample_node(root, "--erasure=3+1", f"--peer-listen=127.0.0.1:{peer_port}")
     node.start()
     try:
+        _revoke_a_node(ClusterOfProcesses([node], [peer_port]))
+        run(node, "drive", "move-index", str(drives[1]), "--force", "--yes")
+        _add_disk_errors(node)
         _add_identities(node)
         with connect_s3(node) as s3:
             _add_objects(node, s3)
             _add_versions(s3)
             _change_store(node)
+            for number in range(4):  # the rotation of the shards depends on the key
+                s3.put_object(Bucket="plain", Key=f"rotated/{number}", Body=pattern(400_000))
             _add_services(node, s3)
         assert node.storectl("scrub", "window", "Sat,Sun 22:00-06:00").returncode == 0
         (root / CONTENTS).write_text(json.dumps(describe_store(node), indent=1))
     finally:
         node.stop()
-    return [*drives, node.state, root / CONTENTS]
+    return [*drives, root / INDEXES, node.state, root / CONTENTS]
+
+
+def _revoke_a_node(cluster: ClusterOfProcesses) -> None:
+    (node,) = cluster.nodes
+    guest = cluster.join(node.root / "guest", 1, cluster.token())
+    try:
+        cluster.wait_connected()
+    finally:
+        guest.kill()
+    (number,) = (str(one["node"]) for one in said(node, "node", "list") if not one["is_asked"])
+    run(node, "node", "revoke", number, "--yes")
+    block_until(lambda: node.storectl("node", "remove", number, "--yes").returncode == 0)
+
+
+def _add_disk_errors(node: NodeProcess) -> None:
+    """Records old errors for both disks of the drive that has an external index. This restarts the node."""
+    (drive,) = (one["drive"] for one in node.status()["drives"] if one["index"])
+    node.stop()
+    errors = ErrorHistory()
+    for kind in DiskErrorKind:
+        errors = errors.add(kind, kind.value, "a sample", 1_700_000_000_000)
+    path = node.state / MARKS_FILE
+    marks = json.loads(path.read_text()) | {
+        "errors": {drive: errors},
+        "index_errors": {drive: errors},
+    }
+    write_private(path, msgspec.json.encode(marks))
+    node.start()
 
 
 def _policy(action: str, resource: str, **more: Any) -> str:
@@ -174,7 +215,7 @@ def _add_versions(s3) -> None:
 
 
 def _change_store(node: NodeProcess) -> None:
-    """Recodes the objects, which then spread over several partitions, and replaces the master key."""
+    """Recodes the objects, which then spread over several partitions, and replaces the secrets."""
     run(node, "layout", "code", "2+1", "--yes")
     run(node, "layout", "apply", "--yes")
 
@@ -188,7 +229,7 @@ def _change_store(node: NodeProcess) -> None:
     passphrase = node.root / "passphrase"
     write_private(passphrase, b"a passphrase for the sample")
     backup = f"--backup={node.root / 'backup'}", f"--passphrase-file={passphrase}"
-    run(node, "cluster", "rotate", "master-key", "--yes", *backup)
+    run(node, "cluster", "rotate", "master-key", "authority", "--yes", *backup)
 
 
 def _add_services(node: NodeProcess, s3) -> None:
@@ -225,13 +266,19 @@ def _add_services(node: NodeProcess, s3) -> None:
 
 
 def describe_store(node: NodeProcess) -> dict[str, Any]:
-    """Returns the identities, and the settings, uploads and versions of all buckets, as JSON values."""
+    """Returns the identities, some state of the drives, and the settings and contents of all buckets, as JSON values."""
     found = {
         f"{noun} list": said(node, noun, "list")
         for noun in ("account", "user", "group", "role", "policy", "encryption-key", "tier")
     }
     for tier in found["tier list"]:
         tier["scrub"] = {"lost": tier["scrub"]["lost"]}  # the rest changes with every scrub
+    found["scrub window"] = said(node, "scrub", "window")["window"]
+    found["external indexes"] = [
+        [one["drive"], one["disk_errors"], one["index"]["disk_errors"]]
+        for one in node.status()["drives"]
+        if one["index"]
+    ]
     with connect_s3(node) as s3:
         for bucket in (one["Name"] for one in s3.list_buckets()["Buckets"]):
             found[bucket] = _describe_bucket(s3, bucket)
