@@ -1,5 +1,6 @@
 """The cluster of a chaos run: its nodes, its status, and whether it has recovered."""
 
+import itertools
 import json
 import random
 import socket
@@ -22,6 +23,7 @@ from cluster.state.secrets import KeyPair
 
 NODES = 3
 RECOVERY_SECONDS = 180  # the run fails if the store takes longer to recover, or to let a node stop
+_PORTS = range(10_000, 12_000)  # below those that the kernel gives to outgoing connections
 _SETTINGS = {
     "STORECTL_DRIVE_MIN_FREE_MIB": "16", "STORECTL_DRIVE_MIN_FREE_RATIO": "0", "STORECTL_MEMORY_BUFFER_MIB": "64",
     "STORECTL_DRIVE_TIMEOUT_SECONDS": "12", "STORECTL_NODE_WORKERS": "2",
@@ -43,7 +45,7 @@ class ChaosCluster:
     def __init__(self, root: Path, rng: random.Random) -> None:
         (root / faults.MARK).touch()
         self.rng = rng
-        ports = find_free_ports(2 * NODES)
+        ports = reserve_ports(2 * NODES)
         self.nodes = [
             LocalNode(
                 root, number + 1, f"127.0.0.1:{ports[2 * number]}", f"127.0.0.1:{ports[2 * number + 1]}", _SETTINGS
@@ -161,21 +163,22 @@ def _is_healthy(status: ClusterStatus) -> bool:
     )
 
 
-def find_free_ports(count: int) -> list[int]:
-    """Returns ports that are currently free for both TCP and UDP."""
-    taken: list[socket.socket] = []
-    ports: list[int] = []
-    try:
-        while len(ports) < count:
-            tcp, udp = socket.socket(), socket.socket(type=socket.SOCK_DGRAM)
-            taken += (tcp, udp)
-            tcp.bind(("127.0.0.1", 0))
-            try:
-                udp.bind(tcp.getsockname())
-            except OSError:
-                continue
-            ports.append(tcp.getsockname()[1])
-    finally:
-        for one in taken:
-            one.close()
+def reserve_ports(count: int) -> list[int]:
+    """Returns ports that are free for TCP and UDP, and stay so while their node is down. Raises StartError."""
+    ports = list(itertools.islice(filter(_reserve, _PORTS), count))
+    if len(ports) < count:
+        raise StartError(f"fewer than {count} of the ports {_PORTS[0]} to {_PORTS[-1]} are free")
     return ports
+
+
+def _reserve(port: int) -> bool:
+    """Keeps other runs from choosing a port until this process ends. Returns False if the port is in use."""
+    with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+        try:
+            tcp.bind(("127.0.0.1", port))
+            udp.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+        tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # lets a node listen there
+        tcp.detach()
+    return True

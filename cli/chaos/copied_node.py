@@ -7,7 +7,7 @@ import time
 import attrs
 
 from cli import exits
-from cli.chaos.cluster import ChaosCluster, ChaosDrive, find_free_ports
+from cli.chaos.cluster import ChaosCluster, ChaosDrive, reserve_ports
 from cli.chaos.records import Wrong
 from cli.demo.local_cluster import LocalNode
 from cluster.state.directory import SOCKET
@@ -20,7 +20,7 @@ _QUOTED_CHARACTERS = 500
 def start_copy(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     """Copies the drives and the state directory of a node, and checks that the copy refuses to start."""
     original = drive.node
-    s3, peers = (f"127.0.0.1:{port}" for port in find_free_ports(2))
+    s3, peers = (f"127.0.0.1:{port}" for port in reserve_ports(2))
     copy = attrs.evolve(
         original, root=original.root / "copy", s3=s3, peers=peers, admin="", process=None
     )

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import attrs
 
-from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive, find_free_ports
+from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive, reserve_ports
 from cli.chaos.records import Wrong
 from cli.client import send_request
 from cli.demo.local_cluster import LocalNode, stop_cluster
@@ -25,7 +25,7 @@ class _StalledError(Exception):
 def grow_and_shrink(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     """Lets a fourth node take its share and then retires it. A node is killed during each of the two moves."""
     host, token = drive.node, drive.node.root / "token"
-    s3, peers = (f"127.0.0.1:{port}" for port in find_free_ports(2))
+    s3, peers = (f"127.0.0.1:{port}" for port in reserve_ports(2))
     guest = attrs.evolve(host, number=NODES + 1, s3=s3, peers=peers, admin="", process=None)
     name = f"node{guest.number}"
 

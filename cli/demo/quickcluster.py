@@ -9,7 +9,7 @@ from pathlib import Path
 from cli.demo.administrator import ensure_administrator
 from cli.demo.local_cluster import CODE, DRIVES, LocalNode, StartError, start_cluster, stop_cluster
 from cli.demo.quickstart import make_demo_directory, read_admin_url, write_environment
-from cli.serve.launch import ADMIN_PORT, free_address
+from cli.serve.launch import ADMIN_PORT, console_address
 from cluster.state.directory import CREDENTIALS_FILE, StateDirectory
 
 _DIRECTORY = Path("storectl-cluster")
@@ -28,7 +28,7 @@ def main() -> int:
             number + 1,
             f"127.0.0.1:{s3 + number}",
             f"127.0.0.1:{peers + number}",
-            admin=free_address(admin + number),
+            admin=console_address(admin + number),
         )
         for number in range(_NODES)
     ]

@@ -13,7 +13,7 @@ from pathlib import Path
 from cli import exits
 from cli.client import send_request
 from cli.demo.administrator import ensure_administrator
-from cli.serve.launch import ADMIN_PORT, free_address
+from cli.serve.launch import console_address
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.layout import GetLayout
@@ -30,7 +30,7 @@ def main() -> int:
     root = _DIRECTORY.absolute()
     state = Path(os.environ.get("STORECTL_NODE_STATE") or root / DEFAULT_STATE).absolute()
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
-    admin = os.environ.get("STORECTL_ADMIN_LISTEN") or free_address(ADMIN_PORT)
+    admin = os.environ.get("STORECTL_ADMIN_LISTEN") or console_address()
     make_demo_directory(root)
     command = [*STORECTL_COMMAND, "node", "start", "--listen", listen, "--admin-listen", admin]
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603

@@ -17,7 +17,7 @@ from pathlib import Path
 import attrs
 import msgspec
 
-from cli.serve.launch import ADMIN_PORT, Launch, free_address
+from cli.serve.launch import Launch, console_address
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.engine.local.directory_calls import call_for_directories
@@ -54,7 +54,7 @@ def launch_in(patterns: Sequence[str], *, imports: bool = False) -> Launch:
         raise ConfigError(f"{directory} is a drive: start its node with --drives")
     directories = _find_homes(directories, imports=imports)
     drives = tuple(str(directory / DEFAULT_DRIVE) for directory in directories)
-    state, admin = _find_state(directories, os.environ), free_address(ADMIN_PORT)
+    state = _find_state(directories, os.environ)
 
     def adjust(config: Config) -> Config:
         if config.drives:
@@ -63,7 +63,7 @@ def launch_in(patterns: Sequence[str], *, imports: bool = False) -> Launch:
             config,
             drives=drives,
             state=config.state or str(state),
-            admin_listen=config.admin_listen or admin,
+            admin_listen=config.admin_listen or console_address(),
         )
 
     return Launch(directories=directories, adjust=adjust, greets=True)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from cluster.state.config import Config
+from cluster.state.config import OR_ANY_PORT, Config
 from cluster.state.directory import CREDENTIALS_FILE
 
 if TYPE_CHECKING:
@@ -55,13 +55,9 @@ class Launch:
 PLAIN_LAUNCH = Launch()
 
 
-def free_address(port: int) -> str:
-    """Returns a loopback address for a listener: with this port if it is free, and otherwise with any free port."""
-    try:
-        with socket.create_server(("127.0.0.1", port)):
-            return f"127.0.0.1:{port}"
-    except OSError:
-        return "127.0.0.1:0"
+def console_address(port: int = ADMIN_PORT) -> str:
+    """Returns a value of `admin.listen` for this machine alone, with this port or else any free one."""
+    return f"127.0.0.1:{port}{OR_ANY_PORT}"
 
 
 def describe_node(endpoint: str, admin_url: str | None, state: Path, warning: str) -> str:

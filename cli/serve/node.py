@@ -1,5 +1,6 @@
 """Runs the storage process of a node: the store, the admin socket, background work, and its gateways."""
 
+import errno
 import functools
 import importlib
 import json
@@ -45,7 +46,7 @@ from cluster.node.join.server import JoinServer
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import IMPORTING, Node
 from cluster.node.startup import open_node
-from cluster.state.config import Config, expand_drives
+from cluster.state.config import OR_ANY_PORT, Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
 from cluster.state.late_writes import write_eventually
 from cluster.state.mirror import remove_mirrored, write_mirrored
@@ -344,7 +345,8 @@ class _Running:
             return None
         from ext.admin_api.site import AdminListener  # noqa: PLC0415 - other nodes need not load it
 
-        listeners = await _open_port(address, "admin.listen")
+        or_any = self._config.admin_listen.endswith(OR_ANY_PORT)
+        listeners = await _open_port(address, "admin.listen", or_any=or_any)
         self._admin_listener = AdminListener(
             service,
             s3,
@@ -443,12 +445,16 @@ def _import_optional_parts(config: Config) -> None:
         importlib.import_module("ext.admin_api.site")
 
 
-async def _open_port(address: tuple[str, int], setting: str) -> Sequence[trio.SocketListener]:
-    """Opens the port of a setting. Raises OSError."""
+async def _open_port(
+    address: tuple[str, int], setting: str, *, or_any: bool = False
+) -> Sequence[trio.SocketListener]:
+    """Opens the port of a setting or, with `or_any`, a free one if that is in use. Raises OSError."""
     host, port = address
     try:
         return await open_listeners(host, port)
     except OSError as error:
+        if or_any and error.errno == errno.EADDRINUSE:
+            return await _open_port((host, 0), setting)
         why = error.strerror or str(error)
         raise OSError(
             f"cannot listen at {host or 'all addresses'}, port {port} ({setting}): {why}"

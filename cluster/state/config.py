@@ -20,6 +20,7 @@ from cluster.base.errors import ConfigError
 from cluster.state.durable_files import explain_read_error
 from cluster.state.locations import DriveLocation, is_url, parse_location
 
+OR_ANY_PORT = ",0"  # may follow the port of admin.listen
 ENVIRONMENT_PREFIX = "STORECTL_"
 _EXTENSION_TABLES = "ext"
 BUFFERS_MIB = 64  # per process, unless the operator sets a budget for the node
@@ -227,7 +228,8 @@ class Config:
         "admin.listen",
         "",
         "The address of the admin API, the metrics and the console. It uses the certificate, the trusted proxies and "
-        "the time limits of the S3 port. If empty, there is only the admin socket.",
+        "the time limits of the S3 port. HOST:PORT,0 takes a free port if PORT is in use. If empty, there is only "
+        "the admin socket.",
     )
     admin_max_connections: int = _setting(
         "admin.max_connections",
@@ -407,7 +409,7 @@ class Config:
         for name, address in (
             ("node.peer_listen", self.peer_listen),
             ("node.peer_address", self.peer_address),
-            ("admin.listen", self.admin_listen),
+            ("admin.listen", self.admin_listen.removesuffix(OR_ANY_PORT) or self.admin_listen),
             ("grpc.listen", self.grpc_listen),
         ):
             if address:
@@ -438,7 +440,8 @@ class Config:
     @property
     def admin_address(self) -> tuple[str, int] | None:
         """The host and port of `admin_listen`, or None if the node has no admin listener."""
-        return _split_address("admin.listen", self.admin_listen) if self.admin_listen else None
+        address = self.admin_listen.removesuffix(OR_ANY_PORT)
+        return _split_address("admin.listen", address) if address else None
 
     @property
     def grpc_address(self) -> tuple[str, int] | None:

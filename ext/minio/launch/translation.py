@@ -126,9 +126,9 @@ def _translate_settings(line: CommandLine, variables: Variables, config: Config)
     listen, console = find_s3_address(line, variables), find_console_address(line, variables)
     host, _, port = listen.rpartition(":")
     if not console:
-        console_port = (config.admin_address or ("", _CONSOLE_PORT))[1]
+        console_port = config.admin_listen.rpartition(":")[2] or str(_CONSOLE_PORT)
         console_host = config.admin_listen.rpartition(":")[0] or host
-        console = f"{console_host}:{0 if str(console_port) == port else console_port}"
+        console = f"{console_host}:{0 if console_port == port else console_port}"
     settings: dict[str, Any] = {
         "listen": listen,
         "admin_listen": console,
