@@ -17,7 +17,7 @@ import msgspec
 
 from cli import exits
 from cli.exits import fail
-from cli.target import find_endpoint, refuse_remote
+from cli.target import describe_running_nodes, fail_without_node, find_endpoint, refuse_remote
 from cluster.admin.api.base import API_PREFIX, AdminError, AdminRequest
 from cluster.base.unix_path import short_path
 from cluster.state.directory import SOCKET
@@ -56,6 +56,7 @@ def describe_silence(state: Path | None, error: OSError) -> str:
     if state is not None and isinstance(error, FileNotFoundError | ConnectionRefusedError):
         return (
             f"no node answers at {state}: start the node, or check that this is its state directory"
+            + describe_running_nodes()
         )
     return f"no node answers at {state or find_endpoint().url}: {error}"
 
@@ -64,10 +65,7 @@ def require_state(state: Path | None, reason: str) -> Path:
     """Returns the state directory for a command that cannot run remotely. Ends the command if none was given."""
     refuse_remote(reason)
     if state is None:
-        fail(
-            f"name the node's state directory with --state DIR or STORECTL_STATE: {reason}",
-            exits.USAGE,
-        )
+        fail_without_node(f", because {reason}")
     return state
 
 

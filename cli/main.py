@@ -169,9 +169,9 @@ def main() -> None:
 
     To try it, run `storectl node start DIR`.
 
-    A command addresses the node of --state on this machine, or any node of a cluster by --endpoint or --profile. An
-    endpoint takes its credential from STORECTL_TOKEN, or from STORECTL_ACCESS_KEY and STORECTL_SECRET_KEY, or from the
-    variables of the AWS CLI.
+    A command addresses the node that you are running on this machine. If there are several, name one with --state. Any
+    node of a cluster can be addressed by --endpoint or --profile. An endpoint takes its credential from STORECTL_TOKEN,
+    or from STORECTL_ACCESS_KEY and STORECTL_SECRET_KEY, or from the variables of the AWS CLI.
 
     Exit statuses: 0 success, 1 failure, 2 wrong command line, 3 a setting, directory, key or policy cannot be used,
     4 no node answers, 5 not found, 6 a quorum is lost or a required node is down, 7 access is denied.

@@ -68,7 +68,7 @@ def endpoint_from_environment(url: str, environment: Mapping[str, str]) -> Endpo
 
 def profiles_path() -> Path:
     """Returns the path of the file, according to the XDG Base Directory Specification."""
-    directory = os.environ.get("XDG_CONFIG_HOME") or Path("~/.config").expanduser()
+    directory = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")  # noqa: PTH111 - never raises
     return Path(directory, "storectl", "profiles.json")
 
 

@@ -1,13 +1,15 @@
 """Decides which node a command addresses: that of a state directory, or a remote one.
 
-A flag takes precedence over the environment, and the profile "default" applies if neither names a node. A command gets
-the state directory as its parameter `state`, which is None if it addresses a remote node.
+A flag takes precedence over the environment, and the profile "default" applies if neither names a node. Without that,
+the command addresses the user's only running node. A command gets the state directory as its parameter `state`, which
+is None if it addresses a remote node.
 """
 
 import os
+import shlex
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
 from click.core import ParameterSource
@@ -15,6 +17,8 @@ from msgspec.structs import replace
 
 from cli import exits
 from cli.exits import fail
+from cli.local_nodes import list_running_nodes
+from cli.output.text import escaped
 from cluster.base.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -23,6 +27,12 @@ if TYPE_CHECKING:
 _F = TypeVar("_F", bound=Callable[..., Any])
 
 _FLAGS = "storectl.remote"  # the key of the remote options in the context's `meta`
+_FOUND = "storectl.found"  # the key of a state directory that the user has not named
+_NOT_FOUND = "storectl.not_found"  # the key of the reason why there is none
+# Any of these shows that a certain node is meant, even if a script has left it empty by mistake.
+_SIGNS_OF_A_TARGET = (
+    "STORECTL_STATE", "STORECTL_ENDPOINT", "STORECTL_PROFILE", "STORECTL_TOKEN", "STORECTL_ACCESS_KEY",
+)  # fmt: skip
 _VARIABLES = {name: f"STORECTL_{name.upper()}" for name in ("endpoint", "profile", "ca_file")}
 
 
@@ -71,6 +81,54 @@ def choose_state(context: click.Context, _: click.Parameter, state: Path | None)
     return state
 
 
+def choose_or_find_state(
+    context: click.Context, option: click.Parameter, state: Path | None
+) -> Path | None:
+    """Like `choose_state`, but returns the directory of the user's only running node if nothing names a node."""
+    if state is not None or context.resilient_parsing or context.meta.get(_FLAGS):
+        return choose_state(context, option, state)
+    if signs := [name for name in _SIGNS_OF_A_TARGET if name in os.environ]:
+        context.meta[_NOT_FOUND] = f"{signs[0]} is set, so no node is chosen automatically"
+        return None
+    if _has_default_profile():
+        return None
+    match [node for node in list_running_nodes() if node.user == os.geteuid()]:
+        case [node] if node.is_reachable():
+            context.meta[_FOUND] = node.state
+            return node.state
+        case [_]:
+            reason = "your node runs in a container, or has lost its state directory"
+        case []:
+            reason = "no node is running as this user"
+        case several:
+            reason = f"{len(several)} nodes are running as this user"
+    context.meta[_NOT_FOUND] = reason
+    return None
+
+
+def announce_found_node() -> None:
+    """Says on standard error which node the running command is about to change, unless the user has named it."""
+    context = click.get_current_context(silent=True)
+    if context is not None and (state := context.meta.pop(_FOUND, None)):
+        click.echo(f"This concerns the store of the node at {escaped(str(state))}.", err=True)
+
+
+def fail_without_node(ending: str) -> NoReturn:
+    """Ends a command that has no node to address. `ending` completes the advice to name a state directory."""
+    advice = f"name the node's state directory with --state DIR or STORECTL_STATE{ending}"
+    reason = click.get_current_context().meta.get(_NOT_FOUND)
+    fail((f"{reason}: {advice}" if reason else advice) + describe_running_nodes(), exits.USAGE)
+
+
+def describe_running_nodes() -> str:
+    """Returns the lines to append to an error message that list the nodes of this machine, if there are any."""
+    lines = [
+        f"\n  --state {escaped(shlex.quote(str(node.state)))}   (process {node.pid} of user {node.user})"
+        for node in list_running_nodes()
+    ]
+    return "\nRunning on this machine:" + "".join(lines) if lines else ""
+
+
 def find_state_within(directory: Path) -> Path:
     """Returns the state directory in the DIR of `node start DIR`, or else the directory itself."""
     from cluster.state.directory import DEFAULT_STATE, HIDDEN_HOME, NODE_FILE, SOCKET  # noqa: PLC0415 - remote commands need not wait
@@ -113,11 +171,7 @@ def find_endpoint() -> "Endpoint":
                     exits.CONFIG,
                 )
             if found is None:
-                fail(
-                    "name the node's state directory with --state DIR or STORECTL_STATE, or a remote node with "
-                    "--endpoint URL or --profile NAME",
-                    exits.USAGE,
-                )
+                fail_without_node(", or a remote node with --endpoint URL or --profile NAME")
             endpoint = replace(found, url=profiles.normalize_url(given["endpoint"] or found.url))
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
@@ -139,6 +193,18 @@ def _remember(context: click.Context, option: click.Parameter, value: str | None
         raise click.BadParameter("it is empty")
     if value is not None:
         context.meta.setdefault(_FLAGS, {})[option.name] = value
+
+
+def _has_default_profile() -> bool:
+    from cli import profiles  # noqa: PLC0415 - commands with --state need not wait for it
+
+    with (
+        exits.exit_on_error()
+    ):  # a service user may have no home directory, or that of sudo's caller
+        return (
+            os.access(profiles.profiles_path(), os.F_OK)
+            and profiles.DEFAULT_PROFILE in profiles.read_profiles()
+        )
 
 
 def _has_remote_flag(context: click.Context) -> bool:

@@ -14,7 +14,7 @@ import click
 from cli import exits
 from cli.chaos import faults
 from cli.client import call_node, require_state
-from cli.commands.options import JSON, STATE
+from cli.commands.options import JSON, NAMED_STATE
 from cli.exits import fail
 from cli.output.console import show
 from cli.target import refuse_remote
@@ -146,7 +146,7 @@ def _drive_command(name: str, help_text: str, work: Callable[[_Drive], None]) ->
     @chaos_drive.command(name, help=help_text)
     @click.argument("drive")
     @_OWN_STORE
-    @STATE
+    @NAMED_STATE
     def command(*, drive: str, i_may_lose_data: bool, state: Path | None) -> None:
         directory = _find_store(state, i_may_lose_data=i_may_lose_data)
         found = _find_drive(directory, drive)
@@ -189,7 +189,7 @@ for _name, _help, _work in (
 def _node_command(name: str, help_text: str, number: signal.Signals) -> None:
     @chaos_node.command(name, help=help_text)
     @_OWN_STORE
-    @STATE
+    @NAMED_STATE
     def command(*, i_may_lose_data: bool, state: Path | None) -> None:
         directory = _find_store(state, i_may_lose_data=i_may_lose_data)
         try:
@@ -203,7 +203,7 @@ _node_command("kill", "Kill the node with SIGKILL. Start it again as usual.", si
 
 @chaos_node.command("kill-gateway")
 @_OWN_STORE
-@STATE
+@NAMED_STATE
 def chaos_kill_gateway(*, i_may_lose_data: bool, state: Path | None) -> None:
     """Kill one gateway of the node. Its clients lose their connections, and the node starts a new one."""
     directory = _find_store(state, i_may_lose_data=i_may_lose_data)
@@ -218,7 +218,7 @@ def chaos_kill_gateway(*, i_may_lose_data: bool, state: Path | None) -> None:
 def _network_command(name: str, help_text: str, *, is_cut_off: bool) -> None:
     @chaos_node.command(name, help=help_text)
     @_OWN_STORE
-    @STATE
+    @NAMED_STATE
     def command(*, i_may_lose_data: bool, state: Path | None) -> None:
         directory = _find_store(state, i_may_lose_data=i_may_lose_data)
         try:

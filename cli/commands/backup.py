@@ -13,7 +13,7 @@ from msgspec.structs import asdict
 
 from cli import exits
 from cli.client import call_node, require_state
-from cli.commands.options import JSON, STATE, YES
+from cli.commands.options import JSON, NAMED_STATE, STATE, YES
 from cli.exits import fail
 from cli.output.console import show, warn
 from cli.output.text import escaped
@@ -87,7 +87,7 @@ def prepare_backup(
 @click.command("restore")
 @_FILE
 @PASSPHRASE
-@STATE
+@NAMED_STATE
 def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> None:
     """Restore a node's state directory from the backup in FILE.
 
@@ -118,7 +118,7 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
 
 @click.command("new-authority")
 @click.argument("drive", type=click.Path())
-@STATE
+@NAMED_STATE
 def new_authority(drive: str, state: Path | None) -> None:
     """Make a new certificate authority for a cluster that has lost all its state directories and has no backup.
 
@@ -148,7 +148,7 @@ def new_authority(drive: str, state: Path | None) -> None:
 
 @click.command("replace-key")
 @YES
-@STATE
+@NAMED_STATE
 @JSON
 def replace_key(*, yes: bool, state: Path | None, as_json: bool) -> None:
     """Replace a lost master key. Encrypted objects are lost, and access keys get new secrets.

@@ -11,7 +11,13 @@ import click
 from cli import exits
 from cli.exits import fail
 from cli.output.text import parse_size
-from cli.target import choose_state, is_remote, remote_options
+from cli.target import (
+    announce_found_node,
+    choose_or_find_state,
+    choose_state,
+    is_remote,
+    remote_options,
+)
 from cluster.base.errors import ConfigError
 from cluster.state.locations import is_url, parse_location
 
@@ -59,11 +65,20 @@ def STATE(command: _F) -> _F:  # noqa: N802 - it is used like the other options
 
     The options for that are accepted here, too, but only `storectl --help` lists them.
     """
+    text = "The node's state directory (or STORECTL_STATE). The default is that of your only running node."
+    return remote_options(hidden=True)(
+        _state_option(callback=choose_or_find_state, help=text)(command)
+    )
+
+
+def NAMED_STATE(command: _F) -> _F:  # noqa: N802 - it is used like the other options
+    """Like STATE, for a command that must not fall back on the node that happens to be running."""
     return remote_options(hidden=True)(_state_option(callback=choose_state)(command))
 
 
 def confirm(*, yes: bool, outcome: str = "nothing was changed") -> None:
     """Asks for confirmation unless `yes` is set. Fails with `outcome` if the operator declines or cannot be asked."""
+    announce_found_node()
     try:
         if not yes and not click.confirm("Continue?", err=True):
             fail(outcome, exits.FAILED)

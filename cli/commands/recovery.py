@@ -9,7 +9,7 @@ from msgspec.structs import asdict
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, STATE
+from cli.commands.options import JSON, NAMED_STATE, STATE
 from cli.exits import fail
 from cli.output.console import paragraph, print_warning, short_id, show, table
 from cli.output.text import escaped
@@ -38,7 +38,7 @@ _MAY_UNDO = {"none": "nothing", "deletions": "deletions", "writes": "writes and 
     is_flag=True,
     help="Confirm that the lost nodes are stopped and will stay stopped, and accept the listed losses.",
 )
-@STATE
+@NAMED_STATE
 @JSON
 def recover(*, dry_run: bool, is_confirmed: bool, state: Path | None, as_json: bool) -> None:
     """Restore service after the permanent loss of a quorum. This is the last resort.

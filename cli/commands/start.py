@@ -154,6 +154,9 @@ def node_start(
         "erasure": erasure,
         "allow_root": allow_root or None,
     }
+    source = click.get_current_context().get_parameter_source("state")
+    if (memory or directories) and source is ParameterSource.ENVIRONMENT:
+        flags["state"] = None  # see cli.serve.directories
     if memory:
         others = [
             directories,
@@ -176,8 +179,6 @@ def node_start(
 
     launch = PLAIN_LAUNCH
     if directories:
-        if click.get_current_context().get_parameter_source("state") is ParameterSource.ENVIRONMENT:
-            flags["state"] = None  # see cli.serve.directories
         with exit_on_error():
             launch = launch_in(directories)
     start_node(

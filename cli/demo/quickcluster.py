@@ -79,13 +79,13 @@ All directories share one disk, and the store does not survive the loss of that 
 
 Things to try, in another terminal:
 
-  . {environment}                    # the keys, for S3 clients
+  . {environment}                    # points S3 clients and storectl to node 1
   aws --endpoint-url http://{nodes[0].s3} s3 mb s3://my-bucket
   aws --endpoint-url http://{nodes[0].s3} s3 cp README.md s3://my-bucket/
   kill -9 $(cat {nodes[1].directory}/pid)
   aws --endpoint-url http://{nodes[2].s3} s3 cp s3://my-bucket/README.md -
-  .venv/bin/storectl cluster status --state {nodes[0].state}
-  .venv/bin/storectl --endpoint {read_admin_url(nodes[2].state)} drive list   # over HTTP, as from another machine
+  storectl cluster status
+  storectl --endpoint {read_admin_url(nodes[2].state)} drive list   # over HTTP, as from another machine
 
 Ctrl-C stops the cluster; `make cluster` restarts it with the same data.
 """,

@@ -7,6 +7,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import sysconfig
 import time
 from pathlib import Path
 
@@ -84,15 +85,20 @@ def read_admin_url(state: Path) -> str:
 
 
 def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
-    """Writes a shell script that exports the endpoint and the root credentials for S3 clients."""
+    """Writes a shell script that points S3 clients and storectl to the node."""
     keys = json.loads((state / CREDENTIALS_FILE).read_text())
     path, values = directory / "env", {
         "AWS_ENDPOINT_URL": endpoint,
         "AWS_DEFAULT_REGION": "us-east-1",
         "AWS_ACCESS_KEY_ID": keys["access_key"],
         "AWS_SECRET_ACCESS_KEY": keys["secret_key"],
+        "STORECTL_STATE": str(state.absolute()),
+        "STORECTL_ACCESS_KEY": keys["access_key"],  # for `migrate`
+        "STORECTL_SECRET_KEY": keys["secret_key"],
     }  # fmt: skip
     lines = [f"export {name}={shlex.quote(value)}\n" for name, value in values.items()]
+    lines.append(f'export PATH={shlex.quote(sysconfig.get_path("scripts"))}:"$PATH"\n')
+    lines.append("unset STORECTL_ENDPOINT STORECTL_PROFILE STORECTL_TOKEN AWS_SESSION_TOKEN\n")
     write_private(path, "".join(lines).encode())
     return path
 
@@ -111,17 +117,17 @@ storectl is running: {_describe_store(state)}
 
 Things to try, in another terminal:
 
-  . {environment}                   # endpoint and keys, for S3 clients
+  . {environment}                   # sets up S3 clients and storectl
   aws s3 mb s3://my-bucket
   aws s3 cp README.md s3://my-bucket/
 
   curl --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \\
        -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' {endpoint}/my-bucket/README.md
 
-  .venv/bin/storectl cluster status --state {shown}
-  .venv/bin/storectl --endpoint {admin} drive list   # over HTTP, as from another machine
+  storectl cluster status
+  storectl --endpoint {admin} drive list   # over HTTP, as from another machine
 
-Back up the secrets, without which no access key works: .venv/bin/storectl cluster backup FILE --state {shown}
+Back up the secrets, without which no access key works: storectl cluster backup FILE
 Ctrl-C stops it; `make start` restarts it with the same data.
 """,
         flush=True,

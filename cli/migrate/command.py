@@ -8,7 +8,7 @@ from typing import Any, TextIO
 import click
 
 from cli import exits
-from cli.commands.options import JSON, STATE
+from cli.commands.options import JSON, NAMED_STATE
 from cli.exits import fail
 from cli.profiles import normalize_url
 from cluster.base.errors import ConfigError
@@ -92,7 +92,7 @@ _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
     help="The file of MinIO's `mc admin cluster iam export`. Its users, keys, groups and policies, and "
     "the quotas of the buckets, are carried over, too. This needs --state, --endpoint or --profile for TARGET.",
 )
-@STATE
+@NAMED_STATE
 @JSON
 def migrate_command(
     source: str,

@@ -44,8 +44,8 @@ def print_json(content: object) -> None:
 
 
 def short_id(text: str) -> str:
-    """Shortens an id to eight digits on a terminal."""
-    return text[:8] if sys.stdout.isatty() else text
+    """Returns the first eight digits of an id, by which commands accept a drive."""
+    return text[:8]
 
 
 def paragraph(text: str, *, label: str = "", colour: str = "") -> None:

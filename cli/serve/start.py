@@ -15,6 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from cli.exits import exit_on_error
+from cli.local_nodes import mark_as_node
 from cli.serve.directories import check_directories, link_state
 from cli.serve.gateway import run_gateway
 from cli.serve.gateway_pool import SupervisorClient
@@ -125,6 +126,7 @@ def _lock_state(config: Config, state: Path, launch: Launch, *, may_join: bool) 
         check_directories(launch.directories, state)
     directory = open_state_directory(state)
     directory.lock()
+    mark_as_node(state)
     if lost is not None:
         directory.write_record(replace(lost, directory=directory.locate()))
         _log_events(config, StateDirectoryLost(str(state)))
