@@ -29,7 +29,7 @@ def layout() -> None:
 @STATE
 @JSON
 def layout_show(*, state: Path | None, as_json: bool) -> None:
-    """Show the erasure sets with their nodes, the system set, and the drives that hold no objects."""
+    """Show which nodes hold the objects and the cluster's configuration, and where drives are unused."""
     show(call_node(state, api.GetLayout()), output.print_layout, as_json=as_json)
 
 

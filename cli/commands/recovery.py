@@ -16,15 +16,15 @@ from cli.output.text import escaped
 from cluster.admin.api import recovery as api
 
 _VERDICTS = {
-    "none": "No acknowledged write or deletion is undone: the survivors include a read quorum of every set.",
+    "none": "No acknowledged write or deletion is undone: the survivors include a read quorum for all data.",
     "deletions": (
         "Acknowledged deletions MAY BE UNDONE: drives that were rolled back may bring deleted keys back. No "
-        "acknowledged write is undone, because the intact drives include a read quorum of every set."
+        "acknowledged write is undone, because the intact drives include a read quorum for all data."
     ),
     "writes": (
         "Acknowledged writes and deletions MAY BE UNDONE: the intact drives are fewer than a read quorum, so a change "
-        "may have reached only drives that are lost or rolled back. Such changes cannot be listed. In the system set "
-        "they concern buckets, users, keys and policies."
+        "may have reached only drives that are lost or rolled back. Such changes cannot be listed. In the "
+        "configuration, they concern buckets, users, keys and policies."
     ),
 }
 _MAY_UNDO = {"none": "nothing", "deletions": "deletions", "writes": "writes and deletions"}
@@ -123,12 +123,13 @@ def _show_plan(plan: api.RecoveryPlan, undecodable: Iterator[api.UndecodableVers
     click.echo()
     rows = [
         (
-            one.set, f"{one.surviving} of {one.drives}", one.intact_voters,
+            "configuration" if one.set == "system" else "objects",
+            f"{one.surviving} of {one.drives}", one.intact_voters,
             one.read_quorum, _MAY_UNDO[one.may_undo],
         )
         for one in plan.sets
     ]  # fmt: skip
-    table(("set", "drives left", "intact voters", "read quorum", "may be undone"), rows)
+    table(("data", "drives left", "intact voters", "read quorum", "may be undone"), rows)
     click.echo()
     count = 0
     for count, found in enumerate(undecodable, 1):  # noqa: B007 - the last number is the total

@@ -251,12 +251,12 @@ def print_object(found: ObjectPlacement) -> None:
         storage = (
             f"{'restored from' if found.parts else 'on'} tier {version.tier} as {version.copy}"
         )
-    paragraph(f"home set {found.home_set}   ballot {list(found.ballot)}   {storage}")
+    paragraph(f"ballot {list(found.ballot)}   {storage}")
     if version.copy_state is not None:
         paragraph(f"the copy on the tier is {version.copy_state}")
     for part in found.parts:
         paragraph(
-            f"part {part.number}: {part.size} bytes, data {part.data_id}, code {part.code}, set {part.set}"
+            f"part {part.number}: {part.size} bytes, data {part.data_id}, code {part.code}"
             + (", shared" if part.shared else "")
         )
         shards = [

@@ -54,12 +54,10 @@ def _connections(protocols: dict[str, str]) -> str:
 def print_layout(layout: api.LayoutInfo) -> None:
     """Prints the output of `layout show`."""
     paragraph(f"cluster {layout.cluster}   layout epoch {layout.epoch}   code {layout.code}")
-    cells = [
-        (row.set, row.code, _set_state(row), _count_by_node(row.positions)) for row in layout.sets
-    ]
-    table(("set", "code", "state", "drives on nodes"), cells)
+    cells = [(row.code, _set_state(row), _count_by_node(row.positions)) for row in layout.sets]
+    table(("code", "state", "drives on nodes"), cells)
     changing = ", and is being changed" if layout.is_system_changing else ""
-    paragraph(f"the system set is on {_count_by_node(layout.system)}{changing}")
+    paragraph(f"the cluster's configuration is on {_count_by_node(layout.system)}{changing}")
     if layout.unused_drives:
         paragraph(f"drives that hold no objects are on {_count_by_node(layout.unused_drives)}")
 
@@ -83,4 +81,4 @@ def print_history(rows: list[api.LayoutHistoryEntry]) -> None:
         cells = [(row.epoch, format_time(row.at_ms), row.change) for row in rows]
         table(("epoch", "at (UTC)", "change"), cells)
     else:
-        paragraph("nothing has changed since the first sets were formed")
+        paragraph("nothing has changed since the store was formed")

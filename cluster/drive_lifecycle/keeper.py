@@ -287,7 +287,7 @@ class SlotKeeper:
         if self._hold_seconds:
             reason += (
                 f". It has failed repeatedly, and is first held out for {math.ceil(self._hold_seconds)} seconds, "
-                "unless its set needs it or you run `storectl drive readmit`"
+                "unless the store needs it or you run `storectl drive readmit`"
             )
         return describe_absent(replace(slot, state=state, reason=reason), self.shards)
 

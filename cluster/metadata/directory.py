@@ -87,5 +87,5 @@ class FixedMembers:
         """See MemberDirectory. The whole set serves for one owner, too."""
         del owner
         if set_id not in self._covers:
-            raise UnavailableError(f"set {set_id} is not among those that were fenced")
+            raise UnavailableError("the drives of this part of the store were not fenced")
         return self._covers[set_id]

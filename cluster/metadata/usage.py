@@ -70,7 +70,7 @@ async def _read_set(
             return (
                 totals[0] if len(totals) == 1 else list(map(add_counts, zip(*totals, strict=True)))
             )
-    raise UnavailableError(f"the drives of set {set_id} cannot report the usage now")
+    raise UnavailableError("too few drives can report the usage now")
 
 
 def _choose_drives(query: CoverQuery) -> dict[int, list[PartitionId]]:

@@ -144,23 +144,25 @@ class OfflineStore:
         registers = self._sets.get(body.set_id)
         register = None if registers is None else registers.find(body.row)
         if register is None or register.state.live is None:
-            raise CorruptError(f"no drive of set {body.set_id} has the record of its shared data")
+            raise CorruptError("no drive has the record of its shared data")
         return register.state.live.parts[0]
 
     def describe_gaps(self) -> list[str]:
         """Describes what a finished call of `objects` may have missed. If empty, it saw every acknowledged write."""
         gaps = []
-        for number, registers in self._sets.items():
+        for registers in self._sets.values():
             if registers.is_empty:
-                gaps.append(f"no drive of set {number} is readable: its objects cannot be listed")
+                gaps.append(
+                    "some objects cannot be listed, because none of their drives is readable"
+                )
             elif not registers.has_read_quorum:
                 gaps.append(
-                    f"the intact drives of set {number} are fewer than a read quorum: objects may be missing or "
+                    "the intact drives are fewer than a read quorum: objects may be missing or "
                     "outdated, and deleted ones may reappear"
                 )
         if not self._knows_all_buckets:
             gaps.append(
-                "too few drives of the system set are intact: a bucket whose name is lost is named after its id"
+                "too few drives with the configuration are intact: a bucket whose name is lost is named after its id"
             )
         return gaps
 

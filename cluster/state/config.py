@@ -339,7 +339,7 @@ class Config:
     max_queue_mib: float = _setting(
         "feed.max_queue_mib",
         16_384.0,
-        "The same limit as a size, for the queues of each erasure set. The smaller one applies.",
+        "The same limit as a size. The smaller one applies.",
         least=0.01,
     )
     extensions: tuple[str, ...] = _setting(

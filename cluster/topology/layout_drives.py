@@ -48,7 +48,7 @@ class LayoutDrives:
             try:
                 refs = voters_of(layout, partition).refs
             except KeyError:
-                raise UnavailableError(f"set {set_of(partition)} is not known here yet") from None
+                raise UnavailableError(f"partition {partition} is not known here yet") from None
             drives = [self._find(ref, set_of(partition), index) for index, ref in enumerate(refs)]
             self._lists[partition] = drives
         return drives

@@ -74,7 +74,7 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            Erasure set {{ $labels.set }} of {{ $labels.job }} cannot lose another drive.
+            The store of {{ $labels.job }} cannot lose another drive.
           description: >-
             Bring back or replace the drives that `storectl cluster status` shows as out of service.
           runbook_url: docs/how-to/alerts.md#storectlnoredundancy
@@ -208,7 +208,7 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            Erasure set {{ $labels.set }} of {{ $labels.job }} is out of space, so PUTs get 507.
+            The store of {{ $labels.job }} is out of space, so PUTs get 507.
           description: >-
             Delete objects, or add drives with `storectl drive add`.
           runbook_url: docs/how-to/alerts.md#storectlsetfull

@@ -42,7 +42,7 @@ _ALL_IS_WELL: dict[CheckName, str] = {
     "limits": "the limits of the operating system are high enough",
     "mounts": "each drive has a suitable file system of its own",
     "certificates": "no certificate is missing or about to expire",
-    "drives": "the drives of each set have the same size",
+    "drives": "the sizes of the drives fit together",
     "hardware": "the nodes have enough memory for their indexes",
     "backup": "the current secrets of the cluster have been backed up",
     "audit": "no audit log fails or has lost records",

@@ -61,7 +61,7 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
     ),
     GaugeMeter(
         "cluster_has_quorum",
-        "Whether every erasure set and the system set have their write quorum.",
+        "Whether all objects and the cluster's configuration have their write quorum.",
     ): lambda status: status.has_quorum,
     GaugeMeter(
         "cluster_has_parity",
@@ -109,10 +109,10 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
     ): lambda status: len(status.warnings),
     GaugeMeter(
         "cluster_raw_capacity_bytes",
-        "The size of the file systems of all drives in erasure sets that answer.",
+        "The size of the file systems of all drives in use that answer.",
     ): lambda status: sum(drive.total_bytes or 0 for drive in _placed(status)),
     GaugeMeter(
-        "cluster_raw_free_bytes", "The free space of all drives in erasure sets that answer."
+        "cluster_raw_free_bytes", "The free space of all drives in use that answer."
     ): lambda status: sum(drive.free_bytes or 0 for drive in _placed(status)),
     GaugeMeter(
         "cluster_usable_free_bytes",
@@ -124,7 +124,7 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
     ): lambda status: None if status.queues is None else status.queues.bytes,
     GaugeMeter(
         "feed_queue_limit_ratio",
-        "The fraction of their limit that the queues of the fullest erasure set use.",
+        "The fraction of their limit that the queues use.",
     ): lambda status: None if status.queues is None else status.queues.limit_ratio,
 }
 _OF_MOVES: Measures[MoveInfo] = {
@@ -162,20 +162,18 @@ _OF_CODE_CHANGE: Measures[MoveInfo] = {
 _NO_MOVES = MoveInfo(moved_bytes=0, left_bytes=0, seconds_left=0, waits_because="")
 _OF_SET: Measures[SetHealth] = {
     GaugeMeter(
-        "set_voting_drives", "The drives of an erasure set that count toward its quorums.", "set"
+        "set_voting_drives", "The drives that count toward the quorums.", "set"
     ): lambda one: one.voting,
-    GaugeMeter("set_writable", "Whether an erasure set accepts PUTs.", "set"): lambda one: (
-        one.can_write
-    ),
+    GaugeMeter("set_writable", "Whether the store accepts PUTs.", "set"): lambda one: one.can_write,
     GaugeMeter(
-        "set_full", "Whether an erasure set refuses PUTs for lack of space.", "set"
+        "set_full", "Whether the store refuses PUTs for lack of space.", "set"
     ): lambda one: one.is_full,
     GaugeMeter(
-        "set_tolerated_drive_failures", "How many more drives of an erasure set may fail.", "set"
+        "set_tolerated_drive_failures", "How many more drives may fail.", "set"
     ): lambda one: one.tolerates.drives,
     GaugeMeter(
         "set_tolerated_disk_failures",
-        "How many more disks of an erasure set may fail, where drives on one file system or device count as one.",
+        "How many more disks may fail, where drives on one file system or device count as one.",
         "set",
     ): lambda one: one.tolerates.disks,
 }
@@ -307,9 +305,7 @@ _ZONE = GaugeMeter(
     "node_zone", "Always 1. The label gives this node's zone. It is absent without one.", "zone"
 )
 _NODES = GaugeMeter("cluster_nodes", "The members of the cluster that are `up` or `down`.", "state")
-_DRIVES = GaugeMeter(
-    "cluster_drives", "The drives in erasure sets that are `up` or `down`.", "state"
-)
+_DRIVES = GaugeMeter("cluster_drives", "The drives in use that are `up` or `down`.", "state")
 _DRIVE_STATE = GaugeMeter(
     "drive_state",
     "Always 1. The labels give a drive's state, and its erasure set if it has one.",

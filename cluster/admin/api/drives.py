@@ -76,7 +76,7 @@ class DriveInfo(AdminResponse, frozen=True):
 
 
 class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):
-    """Lists the drives of all nodes, in the order of their sets and positions."""
+    """Lists the drives of all nodes, in the order of their positions."""
 
     route = "GET /drives"
     works_without_quorum = True

@@ -77,7 +77,7 @@ class PlanNodeRemoval(AdminRequest[NodeInfo], frozen=True):
 
 
 class RemoveNode(AdminRequest[RemovedNode], frozen=True):
-    """Permanently removes a node whose drives are in no erasure set. A node cannot remove itself."""
+    """Permanently removes a node whose drives hold no objects. A node cannot remove itself."""
 
     route = "POST /node/remove"
     node: Name

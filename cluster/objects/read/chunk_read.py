@@ -270,8 +270,9 @@ class ChunkRead:
         what = f"{len(self._got)} of {needed} needed shards"
         if len(self._got) >= needed:
             what = "no copy of its checksums"
-        where = f"in set {self._piece.part.set_id} [{causes or 'the drives are too slow'}]"
-        return f"the object is unreadable: {what} can be read {where}"
+        return (
+            f"the object is unreadable: {what} can be read [{causes or 'the drives are too slow'}]"
+        )
 
     @property
     def _lacks_digests(self) -> bool:

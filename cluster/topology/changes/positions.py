@@ -34,7 +34,7 @@ from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import name_of
-from cluster.layout.partitions import SET_BITS, DriveRef, Partition, Position, set_of
+from cluster.layout.partitions import DriveRef, Partition, Position, set_of
 from cluster.layout.quorum import Quorum
 from cluster.layout.validation import LayoutError, check_layout
 from cluster.topology.changes.refilling import require_refilled
@@ -65,8 +65,7 @@ class PositionRef(msgspec.Struct, frozen=True):
         return set_of(self.partition)
 
     def __str__(self) -> str:
-        index = self.partition >> SET_BITS
-        return f"position {self.position} of set {self.set_id}{f'.{index}' if index else ''}"
+        return f"position {self.position} of partition {self.partition}"
 
 
 # Returns what a position becomes in the next epoch, or raises LayoutRefusedError.
@@ -249,7 +248,7 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
     hold = sum(evidence.holds(drive, old.vote_since) for drive in voted)
     if hold < quorum.accept:
         raise NotAdoptedError(
-            f"{hold} of the drives that voted in set {target.set_id} before epoch {old.vote_since} hold it, and "
+            f"{hold} of the drives that voted in partition {target.partition} before epoch {old.vote_since} hold it, and "
             f"{quorum.accept} must: {STALL_REMEDY}"
         )
     return replace(old, voting=True, vote_since=layout.epoch + 1, floor_ms=0)
@@ -316,7 +315,7 @@ def position_at(layout: Layout, target: PositionRef) -> Position:
     partition = layout.find_partition(target.partition)
     if partition is not None and 0 <= target.position < len(partition.positions):
         return partition.positions[target.position]
-    raise NotInLayoutError(f"no {target}: `cluster status` shows the sets")
+    raise NotInLayoutError(f"no {target} is in the layout")
 
 
 def _quorum_of(layout: Layout, target: PositionRef) -> Quorum:
@@ -342,7 +341,9 @@ def refuse_used(layout: Layout, new: DriveRef) -> None:
     if layout.nodes and all(new.node != node.node for node in layout.nodes):
         raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
     if any(ref.drive == new.drive for ref in layout.all_drives()):
-        raise DriveInUseError(f"drive {new.drive.hex()} is already in the layout: use an empty one")
+        raise DriveInUseError(
+            f"drive {new.drive.hex()[:8]} is already in the layout: use an empty one"
+        )
 
 
 def refuse_member(layout: Layout, target: PositionRef, new: DriveRef) -> None:
@@ -352,7 +353,7 @@ def refuse_member(layout: Layout, target: PositionRef, new: DriveRef) -> None:
     positions = layout.partition(target.partition).positions
     if any(new in {one.ref, one.previous, one.partner} for one in positions):
         raise DriveInUseError(
-            f"drive {new.drive.hex()} has shards of the same objects: use another one"
+            f"drive {new.drive.hex()[:8]} has shards of the same objects: use another one"
         )
 
 

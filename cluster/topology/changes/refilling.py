@@ -39,7 +39,7 @@ def require_refilled(
     """
     position, label = (
         partition.positions[number],
-        f"position {number} of set {partition.set_id}",
+        f"position {number} of partition {partition.id}",
     )
     if position.recovery == "lost":
         raise WrongStepError(f"the drive at {label} is lost: replace it")

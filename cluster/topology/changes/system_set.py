@@ -53,7 +53,7 @@ def choose_system_drives(
         NotInLayoutError: The size is not allowed, or too few drives are eligible.
     """
     if size not in system_sizes(layout):
-        raise NotInLayoutError(f"no system set of {size} drives: choose 1, 3, 5 or 7")
+        raise NotInLayoutError(f"the configuration cannot be on {size} drives: choose 1, 3, 5 or 7")
     present = layout.system_drives
     draining = {node.node for node in layout.nodes if node.state == "draining"}
     voters = [
@@ -99,7 +99,7 @@ def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId]
     _refuse_another_change(layout)
     new = choose_system_drives(layout, size, avoid)
     if set(new) == set(layout.system_drives) and not layout.system_forced:
-        raise WrongStepError("the system set already has these drives: there is nothing to do")
+        raise WrongStepError("the configuration is already on these drives: there is nothing to do")
     epoch = layout.epoch + 1
     hosts = [one.set_id for one in layout.partitions if any(p.ref in new for p in one.positions)]
     sets = with_used_sets(layout, hosts)
@@ -120,12 +120,14 @@ def list_system_drives(layout: Layout) -> Layout:
 def _refuse_another_change(layout: Layout) -> None:
     """Raises ChangeInFlightError if the system set is already changing, or one of its drives does not vote."""
     if layout.system_next or layout.system_previous:
-        raise ChangeInFlightError("the system set is changing: finish or cancel that first")
+        raise ChangeInFlightError(
+            "the cluster's configuration is moving: finish or cancel that first"
+        )
     if layout.system_set != SYSTEM:
         positions = layout.partition(layout.system_set).positions
         if not all(position.voting for position in positions):
             raise ChangeInFlightError(
-                "a drive of the system set is rebuilding: wait until it votes"
+                "a drive with the cluster's configuration is rebuilding: wait until it votes"
             )
 
 
@@ -133,7 +135,7 @@ def cancel_system_change(layout: Layout) -> Layout:
     """Returns to the old drives. This is allowed only in epoch e+1, while every accept still needs them."""
     if not layout.system_next:
         raise WrongStepError(
-            "no change of the system set can be cancelled now: once reads use the new drives, finish it and change back"
+            "no move of the configuration can be cancelled now: once reads use the new drives, finish it and change back"
         )
     return replace(layout, epoch=layout.epoch + 1, system_next=(), system_since=0)
 
@@ -147,7 +149,7 @@ def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
         WrongStepError: The layout is not at epoch e+1 of a change.
     """
     if not layout.system_next:
-        raise WrongStepError("the system set is not changing: begin that first")
+        raise WrongStepError("the cluster's configuration is not moving: begin that first")
     old = layout.system_drives
     needed = len(old) if layout.system_forced else Quorum(len(old)).read
     known = {ref.drive for ref in old}
@@ -160,7 +162,7 @@ def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
         held = copied | known.intersection([ref.drive])
         if len(held) < needed:
             raise NotSyncedError(
-                f"drive {ref.drive.hex()} has the system registers of {len(held)} drives, and needs those of "
+                f"drive {ref.drive.hex()[:8]} has the system registers of {len(held)} drives, and needs those of "
                 f"{needed}: wait for its sync, or cancel the change"
             )
     _require_epoch(old, layout.system_since, evidence)

@@ -77,11 +77,11 @@ export function replaceDrive(drive, status) {
           nodeChoice("Node of that directory", status, drive.node),
           checkbox("Force", {
             name: "force",
-            hint: "Accept a directory that is not a mount point, or a machine that has too many drives of the set.",
+            hint: "Accept a directory that is not a mount point, or a machine that would hold too many shards of an object.",
           }),
           checkbox("Accept data loss", {
             name: "accept_data_loss",
-            hint: "Go on even if the set has lost more drives than it has parity.",
+            hint: "Go on even if the store has lost more drives than it has parity.",
           }),
         ),
       ),
@@ -140,7 +140,7 @@ function describeReplacement(plan, mayLoseData) {
     h(
       "p",
       successor,
-      ` of node ${plan.node_name} takes its place in set ${old.set}, and is rebuilt from the other drives.`,
+      ` of node ${plan.node_name} takes its place, and is rebuilt from the other drives.`,
     ),
     riskNote(plan.tolerates_drives, plan.tolerates_drives_then),
     ["missing", "hung"].includes(old.state) &&
@@ -163,7 +163,7 @@ async function retireDrive(drive) {
       const plan = await api.get("/drive/retire", request);
       if (!plan.moves)
         return [
-          h("p", `The drive is in no set, so it is removed from node ${drive.node_name} at once.`),
+          h("p", `The drive holds no objects, so it is removed from node ${drive.node_name} at once.`),
           warningNote(plan.old.removal_warning),
         ];
       return [

@@ -22,7 +22,7 @@ import { driveTable, nodeTable } from "./tables.js";
 
 const MOST_BANNERS = 3;
 const VIEWS = {
-  sets: {
+  map: {
     label: "Map",
     draw: (now) => [driveMap(now), h("div.columns", repairCard(now), scrubCard(now))],
   },

@@ -15,7 +15,7 @@ export async function shards({ bucket, key, signal }) {
     api.get("/object", { bucket, key }, { signal }),
     may("admin:ListDrives") ? api.get("/drives", {}, { signal }) : [],
   ]);
-  const { parts, version, home_set: home } = placement;
+  const { parts, version } = placement;
   if (version.tier && !parts.length && version.copy_state !== "present") {
     const text = `The copy on the tier ${version.tier} is ${version.copy_state}.`;
     return banner("danger", h("p", text));
@@ -24,7 +24,7 @@ export async function shards({ bucket, key, signal }) {
     return banner("info", h("p", `The data of this object has moved to the tier ${version.tier}.`));
   }
   if (!parts.length) {
-    const text = `This object is small, so it is stored with its metadata on every drive of erasure set ${home}.`;
+    const text = "This object is small, so it is stored with every copy of its metadata.";
     return banner("info", h("p", text));
   }
   const byId = new Map(drives.map((drive) => [drive.drive, drive]));
@@ -84,7 +84,7 @@ function drawPart(part, count, drives) {
     h(
       "h3",
       title,
-      h("span.muted", ` · ${formatBytes(part.size)} · code ${part.code} · erasure set ${part.set}`),
+      h("span.muted", ` · ${formatBytes(part.size)} · code ${part.code}`),
     ),
     h("ol.shards", part.shards.map(shard)),
   );
