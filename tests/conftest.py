@@ -22,6 +22,10 @@ settings.load_profile("steady")
 # A shell starts background jobs that ignore Ctrl-C, and the nodes of the tests would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 os.environ["XDG_STATE_HOME"] = os.devnull  # nodes leave no spare record in the home directory
+os.environ["STORECTL_SEARCH_ROOT"] = os.devnull  # commands find no node of another test
+# The env file of `make start` would point the tests to the developer's own store.
+for _name in "STATE", "ENDPOINT", "PROFILE", "TOKEN", "ACCESS_KEY", "SECRET_KEY":
+    os.environ.pop(f"STORECTL_{_name}", None)
 
 pytest.register_assert_rewrite("tests.support")  # before any of its modules is imported
 pytest_plugins = ["tests.support.fixtures"]

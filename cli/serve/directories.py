@@ -89,6 +89,17 @@ def link_state(state: Path, environment: Mapping[str, str]) -> list[StateVariabl
     return []
 
 
+def explain_named_state(
+    directories: Sequence[Path], state: Path, environment: Mapping[str, str]
+) -> list[StateVariableTaken]:
+    """Returns advice for the log if STORECTL_STATE ties directories without a drive to an existing node."""
+    named = environment.get("STORECTL_STATE")
+    if not named or Path(named).absolute() != state or not os.access(state / NODE_FILE, os.F_OK):
+        return []
+    advice = f"STORECTL_STATE names the existing node of {state}: to create another store, unset it"
+    return [] if _holding(DEFAULT_DRIVE, directories) else [StateVariableTaken(advice)]
+
+
 def check_directories(directories: Sequence[Path], state: Path) -> None:
     """Creates the directories of a new store, and checks that this user can write to them. Raises ConfigError.
 

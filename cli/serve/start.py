@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from cli.exits import exit_on_error
 from cli.local_nodes import mark_as_node
-from cli.serve.directories import check_directories, link_state
+from cli.serve.directories import check_directories, explain_named_state, link_state
 from cli.serve.gateway import run_gateway
 from cli.serve.gateway_pool import SupervisorClient
 from cli.serve.launch import PLAIN_LAUNCH, Launch
@@ -103,6 +103,7 @@ def start_node(
         _wait_for_disks(config, drives)
         if launch.directories:
             _log_events(config, *link_state(state, os.environ))
+            _log_events(config, *explain_named_state(launch.directories, state, os.environ))
         _choose_user(config, state, only_directories(drives))
         _lock_state(config, state, launch, may_join=options.join is not None)
         check_audit_settings(config)

@@ -56,7 +56,7 @@ has the label `node`, the name of the node that reports it. The label `drive` ho
 _METRIC_SECTIONS = {
     "S3 requests": ("s3", "grpc", "health", "tls", "website", "access", "role"),
     "Buckets": ("bucket", "feed", "lifecycle", "tier"),
-    "The cluster and its erasure sets": ("cluster", "set", "peer"),
+    "The cluster": ("cluster", "set", "peer"),
     "Drives": ("drive",),
     "Data and background work": ("background", "erasure", "metadata", "repair", "scrub", "shard"),
     "The node and its processes": (),

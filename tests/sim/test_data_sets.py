@@ -212,7 +212,7 @@ def test_keys_in_a_set_that_a_node_does_not_know_yet_are_unavailable():
             msgspec.structs.replace(world.layout, partitions=world.layout.partitions[:1])
         )
         for size in (1, SIZE):
-            with pytest.raises(UnavailableError, match="set 1 is not known here yet"):
+            with pytest.raises(UnavailableError, match="partition 1 is not known here yet"):
                 await behind.store.put(bucket, key, put_request((1, size), Random(1)))
         with pytest.raises(UnavailableError):
             await behind.store.get(bucket, key)

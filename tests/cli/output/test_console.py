@@ -30,11 +30,11 @@ def test_a_terminal_of_80_columns_shows_everything(monkeypatch):
     assert " ".join(lines).count("word") == 60
 
 
-def test_in_a_pipe_nothing_is_shortened_wrapped_or_coloured(capsys, monkeypatch):
+def test_in_a_pipe_nothing_is_wrapped_or_coloured(capsys, monkeypatch):
     monkeypatch.setenv("FORCE_COLOR", "1")
     print_sample()
     lines = capsys.readouterr().out.splitlines()
-    assert lines[1] == f"{ID}  active  {PATH}"
+    assert lines[1] == f"01234567  active  {PATH}"
     assert len(lines) == 6
 
 

@@ -169,7 +169,7 @@ def test_without_the_system_set_buckets_go_by_their_ids_unless_they_are_deleted(
 def test_a_set_without_drives_is_reported(drives):
     store = drives.open(*HOME)
     assert list(store.objects()) == []
-    assert ["set 1" in gap for gap in store.describe_gaps()] == [True]
+    assert ["cannot be listed" in gap for gap in store.describe_gaps()] == [True]
 
 
 def test_shards_are_found_in_another_set_and_on_a_replaced_drive(drives):

@@ -1,7 +1,9 @@
 """`storectl node start DIR` needs no other argument."""
 
 import os
+import re
 import shutil
+import socket
 
 import httpx2
 import pytest
@@ -60,3 +62,24 @@ def test_a_copy_uses_its_own_state_directory_rather_than_a_link_to_that_of_the_o
     shutil.copytree(original, copy, symlinks=True)
     config = launch_in([f"{copy}/b", f"{copy}/a"]).adjust(Config())
     assert config.state == f"{copy}/a/storectl-state"
+
+
+def test_the_default_port_of_the_console_is_only_a_preference(tmp_path):
+    assert launch_in([str(tmp_path)]).adjust(Config()).admin_listen == "127.0.0.1:9900,0"
+
+
+def test_a_node_avoids_a_console_port_that_is_taken_and_commands_find_it(tmp_path):
+    store, environment = tmp_path / "store", os.environ | {
+        "STORECTL_SEARCH_ROOT": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path),
+    }  # fmt: skip
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        start = ("node", "start", str(store), "--workers=2", f"--admin-listen={address},0")
+        with running_in(store, start, {}) as node:
+            assert node.admin_url != f"http://{address}"
+            status = run_forked(("cluster", "status"), environment).stdout
+            (drive,) = re.findall(r"^([0-9a-f]{8}) ", status, re.MULTILINE)
+            for command in ("drive", "info", drive), ("layout", "show"), ("layout", "history"):
+                done = run_forked(command, environment)
+                assert done.returncode == 0, done.stderr
+                assert not re.search(r"\bsets?\b", done.stdout)

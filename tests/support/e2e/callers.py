@@ -74,7 +74,9 @@ def run_storectl(
 ) -> "subprocess.CompletedProcess[str]":
     """Runs a command as on an operator's own machine, which knows no state directory."""
     inherited = {k: v for k, v in os.environ.items() if not k.startswith(("AWS_", "STORECTL_"))}
-    environment = inherited | {"XDG_CONFIG_HOME": str(home)} | variables
+    environment = (
+        inherited | {"XDG_CONFIG_HOME": str(home), "STORECTL_SEARCH_ROOT": os.devnull} | variables
+    )
     with tempfile.TemporaryDirectory() as directory:
         output, errors = Path(directory, "output"), Path(directory, "errors")
         status = ForkedProcess(arguments, environment, output, errors).wait(180)

@@ -14,6 +14,12 @@ from tests.support.e2e.forking import ForkedProcess, run_forked
 from tests.support.e2e.node import NO_RESERVE
 from tests.support.waiting import block_until
 
+_DEFAULTS = {
+    "STORECTL_NODE_WORKERS": "1",
+    "STORECTL_NODE_LISTEN": "127.0.0.1:0",
+    "STORECTL_ADMIN_LISTEN": "127.0.0.1:0",
+}
+
 
 @attrs.frozen
 class StartedNode:
@@ -36,7 +42,7 @@ def running_in(
     """Runs a command whose state is in `directory`, and expects it to stop cleanly."""
     log, announced = directory.parent / "log.txt", directory / "storectl-state/endpoint.json"
     log.unlink(missing_ok=True)
-    settings = os.environ | NO_RESERVE | {"STORECTL_NODE_WORKERS": "1"} | dict(environment)
+    settings = os.environ | NO_RESERVE | _DEFAULTS | dict(environment)
     process = ForkedProcess(command, settings, log, log)
     try:
         block_until(lambda: announced.exists() or process.poll() is not None)
