@@ -1,6 +1,6 @@
 """Prints paragraphs, tables, progress bars and JSON on standard output.
 
-On a terminal, rich fits the output to the window and colours it. In a pipe, nothing is wrapped, shortened or coloured,
+On a terminal, rich fits the output to the window and colours it. In a pipe, nothing is wrapped or coloured,
 and rich is not even imported, which saves scripts a tenth of a second for each command. Text is always escaped, and
 reaches rich only as `Text`, so that no name can be read as markup or as a control sequence.
 """

@@ -193,7 +193,7 @@ class ReplaceDrive(AdminRequest[ReplacedDrive], frozen=True):
     Without it, an empty disk at the old drive's path is used.
 
     `force` accepts a drive that still works, a directory that is not a mount point, and a machine that has too many
-    drives of the set. `accept_data_loss` accepts a set that has lost more drives than its erasure code tolerates.
+    shards of an object. `accept_data_loss` accepts the loss of more drives than the erasure code tolerates.
     """
 
     route = "POST /drive/replace"

@@ -49,9 +49,9 @@ def test_a_directory_is_enough_and_the_node_prints_its_addresses(tmp_path):
     assert "is a drive" in refusal(store / "storectl-drive")
     assert "not both" in refusal(store, "--drives", tmp_path / "other")
     # No empty store takes the place of the one that STORECTL_STATE belongs to.
-    assert "its drives were at" in refusal(
-        tmp_path / "new", STORECTL_STATE=str(store / "storectl-state")
-    )
+    refused = refusal(tmp_path / "new", STORECTL_STATE=str(store / "storectl-state"))
+    assert "its drives were at" in refused
+    assert "to create another store, unset it" in refused
 
 
 def test_a_copy_uses_its_own_state_directory_rather_than_a_link_to_that_of_the_original(tmp_path):
