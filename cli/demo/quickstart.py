@@ -97,7 +97,7 @@ def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
         "STORECTL_SECRET_KEY": keys["secret_key"],
     }  # fmt: skip
     lines = [f"export {name}={shlex.quote(value)}\n" for name, value in values.items()]
-    lines.append(f'export PATH={shlex.quote(sysconfig.get_path("scripts"))}:"$PATH"\n')
+    lines.append(f'export PATH="$PATH":{shlex.quote(sysconfig.get_path("scripts"))}\n')
     lines.append("unset STORECTL_ENDPOINT STORECTL_PROFILE STORECTL_TOKEN AWS_SESSION_TOKEN\n")
     write_private(path, "".join(lines).encode())
     return path

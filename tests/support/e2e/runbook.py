@@ -90,6 +90,8 @@ class Runbook:
         line = self._translate(command.line, node)
         words = shlex.split(line)
         environment = os.environ | node.settings | {"STORECTL_PASSPHRASE": PASSPHRASE}
+        # Each machine sees only its own node, and has no profiles.
+        environment |= {"STORECTL_SEARCH_ROOT": str(node.state), "XDG_CONFIG_HOME": os.devnull}
         self.shared.mkdir(exist_ok=True)
         node.root.mkdir(exist_ok=True)
         if words[:3] == ["storectl", "node", "start"]:
