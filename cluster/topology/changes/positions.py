@@ -342,7 +342,7 @@ def refuse_used(layout: Layout, new: DriveRef) -> None:
         raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
     if any(ref.drive == new.drive for ref in layout.all_drives()):
         raise DriveInUseError(
-            f"drive {new.drive.hex()[:8]} is already in the layout: use an empty one"
+            f"drive {new.drive.hex()} is already in the layout: use an empty one"
         )
 
 
@@ -353,7 +353,7 @@ def refuse_member(layout: Layout, target: PositionRef, new: DriveRef) -> None:
     positions = layout.partition(target.partition).positions
     if any(new in {one.ref, one.previous, one.partner} for one in positions):
         raise DriveInUseError(
-            f"drive {new.drive.hex()[:8]} has shards of the same objects: use another one"
+            f"drive {new.drive.hex()} has shards of the same objects: use another one"
         )
 
 

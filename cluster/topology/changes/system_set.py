@@ -162,7 +162,7 @@ def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
         held = copied | known.intersection([ref.drive])
         if len(held) < needed:
             raise NotSyncedError(
-                f"drive {ref.drive.hex()[:8]} has the system registers of {len(held)} drives, and needs those of "
+                f"drive {ref.drive.hex()} has the system registers of {len(held)} drives, and needs those of "
                 f"{needed}: wait for its sync, or cancel the change"
             )
     _require_epoch(old, layout.system_since, evidence)
