@@ -1,6 +1,7 @@
 """`storectl profile`, `whoami` and `completion`: set up the command line on an operator's own machine."""
 
 import sys
+from pathlib import Path
 
 import click
 from click.shell_completion import get_completion_class
@@ -8,13 +9,14 @@ from msgspec.structs import replace
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON
+from cli.commands.options import JSON, STATE
 from cli.exits import exit_on_error, fail
 from cli.output.console import paragraph, print_json, show, table
 from cli.output.text import format_time
 from cli.profiles import Endpoint, normalize_url, profiles_path, read_profiles, write_profiles
-from cli.target import complete_profile, remote_options
+from cli.target import complete_profile
 from cluster.admin.api.callers import CallerInfo, GetCaller
+from cluster.admin.api.status import GetClusterStatus
 
 _NAME = click.argument("name", shell_complete=complete_profile)
 
@@ -80,11 +82,18 @@ def profile_remove(name: str) -> None:
 
 
 @click.command()
-@remote_options(hidden=False)
+@STATE
 @JSON
-def whoami(*, as_json: bool) -> None:
-    """Show who you are to a remote node, and which admin actions you may use."""
-    show(call_node(None, GetCaller()), _print_caller, as_json=as_json)
+def whoami(*, state: Path | None, as_json: bool) -> None:
+    """Show who you are to a node, and which admin actions you may use."""
+    if state is None:
+        caller = call_node(None, GetCaller())
+    else:  # whoever can open the admin socket may do everything
+        caller = CallerInfo(
+            name="local", user="", account="", kind="socket", expires_ms=None, actions=["admin:*"],
+            has_quorum=call_node(state, GetClusterStatus()).ready,
+        )  # fmt: skip
+    show(caller, _print_caller, as_json=as_json)
 
 
 @click.command()
@@ -115,6 +124,6 @@ def _read_secret(what: str) -> str:
 def _print_caller(caller: CallerInfo) -> None:
     expiry = f", until {format_time(caller.expires_ms)} UTC" if caller.expires_ms else ""
     paragraph(f"{caller.name} ({caller.kind}{expiry})")
-    if not caller.has_quorum:
+    if not caller.has_quorum and caller.kind != "socket":
         paragraph("The node has no quorum, so it accepts only the actions that show its health.")
     paragraph(", ".join(caller.actions) or "none", label="actions: ")

@@ -24,7 +24,9 @@ def run(work, settings=SETTINGS, seed=1, nodes=6):
         bucket = await store.create_bucket("sim", "me", b"")
         await work(store, bucket)
 
-    simulate(in_a_spread(Plan(nodes=nodes, links=LINKS, objects=settings), with_store, seed), seed=seed)
+    simulate(
+        in_a_spread(Plan(nodes=nodes, links=LINKS, objects=settings), with_store, seed), seed=seed
+    )
 
 
 class Slow(Bytes):

@@ -341,9 +341,7 @@ def refuse_used(layout: Layout, new: DriveRef) -> None:
     if layout.nodes and all(new.node != node.node for node in layout.nodes):
         raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
     if any(ref.drive == new.drive for ref in layout.all_drives()):
-        raise DriveInUseError(
-            f"drive {new.drive.hex()} is already in the layout: use an empty one"
-        )
+        raise DriveInUseError(f"drive {new.drive.hex()} is already in the layout: use an empty one")
 
 
 def refuse_member(layout: Layout, target: PositionRef, new: DriveRef) -> None:

@@ -369,7 +369,7 @@ def test_a_drive_with_system_registers_keeps_its_position():
         at(layout, FIRST), learner=NEW
     )
     moving = begin_move(layout, FIRST, NEW)
-    with pytest.raises(SystemMemberError, match="configuration"):
+    with pytest.raises(SystemMemberError, match="system set"):
         switch_move(moving, FIRST)
     # The whole set is the system set, and it changes.
     waiting = begin_replacement(begin_system_change(LAYOUT, 3), last, drive_ref(6, 7))

@@ -77,6 +77,7 @@ def test_a_node_avoids_a_console_port_that_is_taken_and_commands_find_it(tmp_pat
         start = ("node", "start", str(store), "--workers=2", f"--admin-listen={address},0")
         with running_in(store, start, {}) as node:
             assert node.admin_url != f"http://{address}"
+            assert "admin:*" in run_forked(("whoami",), environment).stdout
             status = run_forked(("cluster", "status"), environment).stdout
             (drive,) = re.findall(r"^([0-9a-f]{8}) ", status, re.MULTILINE)
             for command in ("drive", "info", drive), ("layout", "show"), ("layout", "history"):
