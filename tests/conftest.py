@@ -3,10 +3,12 @@
 import gc
 import os
 import signal
+import ssl
 import subprocess
 import sys
 from collections import defaultdict
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -61,6 +63,20 @@ def _drives_in_postgres(request):
             return tuple(shared_postgres().url(new_schema()) for _ in range(count))
 
         node.usual_locations = make_urls
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _authorities_on_demand(request):
+    """Makes OpenSSL look up the system's authorities in their directory, instead of parsing the bundle of all.
+
+    Parsing takes a tenth of a second for each HTTP client, even for one that never uses TLS. The programs of
+    `make interop` have other TLS libraries, so their environment is left alone.
+    """
+    if any(item.get_closest_marker("interop") for item in request.session.items):
+        return
+    bundle, directory, *_ = ssl.get_default_verify_paths()
+    if bundle and directory and Path(bundle).resolve().parent == Path(directory).resolve():
+        os.environ.update(SSL_CERT_FILE="", SSL_CERT_DIR=directory)
 
 
 def pytest_configure():
