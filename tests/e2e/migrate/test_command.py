@@ -36,9 +36,9 @@ BUCKETS = ("locked", "plain", "suspended", "versioned")
 def stores(tmp_path_factory):
     root = tmp_path_factory.mktemp("migrate")
     # A request can then claim to have come over HTTPS, which SSE-C requires.
-    behind_proxy = "env", "STORECTL_S3_TRUSTED_PROXIES=127.0.0.1"
+    behind_proxy = {"STORECTL_S3_TRUSTED_PROXIES": "127.0.0.1"}
     with (
-        running_node(root / "source", drives=1, wrapper=behind_proxy) as source,
+        running_node(root / "source", drives=1, settings=behind_proxy) as source,
         running_node(root / "target", drives=1) as target,
         closing(connect(source)) as old,
         closing(connect(target)) as new,

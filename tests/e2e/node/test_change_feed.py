@@ -28,12 +28,12 @@ def follower_node(root, drives):
     settings = {
         "STORECTL_NODE_EXTENSIONS": "follower",
         "STORECTL_ADMIN_METRICS_PUBLIC": "true",
+        "PYTHONPATH": str(root / "site"),
         "CHANGES": str(root / "changes"),
     }
     node = NodeProcess(
         root, drives, "AKFEED", "a-secret-for-the-feed", (), NO_RESERVE | ADMIN_LISTENER | settings
     )
-    node.wrapper = ("env", f"PYTHONPATH={root / 'site'}")
     for number in range(1, drives + 1):
         node.drive(number).mkdir()
     return node

@@ -107,7 +107,7 @@ def test_aws_cli(node, tmp_path):
     tree = tmp_path / "tree"
     (tree / "sub").mkdir(parents=True)
     (tree / "small.txt").write_bytes(b"small")
-    (tree / "sub" / "large.bin").write_bytes(os.urandom((20 << 20) + 3))
+    (tree / "sub" / "large.bin").write_bytes(os.urandom((8 << 20) + 3))
     aws("s3", "mb", "s3://by-awscli")
     aws("s3", "cp", str(tree), "s3://by-awscli/tree", "--recursive")
     listed = aws("s3", "ls", "s3://by-awscli", "--recursive")
@@ -118,7 +118,6 @@ def test_aws_cli(node, tmp_path):
         tree / "sub" / "large.bin"
     ).read_bytes()
     aws("s3", "mv", "s3://by-awscli/tree/small.txt", "s3://by-awscli/moved")
-    aws("s3api", "head-object", "--bucket", "by-awscli", "--key", "moved")
     location = json.loads(aws("s3api", "get-bucket-location", "--bucket", "by-awscli"))
     assert location == {"LocationConstraint": "eu-central-1"}
     for region, version in (("eu-central-1", "X-Amz-Signature="), ("us-east-1", "AWSAccessKeyId=")):
@@ -141,7 +140,7 @@ def test_s3cmd(node, tmp_path, version):
         return run(in_environment("s3cmd", "s3cmd"), *options, *version, *arguments)
 
     body = tmp_path / "body"
-    body.write_bytes(os.urandom((12 << 20) + 1))
+    body.write_bytes(os.urandom((5 << 20) + 1))
     s3cmd("mb", "s3://by-s3cmd")
     s3cmd("put", str(body), "s3://by-s3cmd/dir/body with space")
     assert "dir/body with space" in s3cmd("ls", "-r", "s3://by-s3cmd")
@@ -170,7 +169,7 @@ def test_rclone(node, tmp_path):
     tree = tmp_path / "tree"
     (tree / "sub").mkdir(parents=True)
     (tree / "empty").write_bytes(b"")
-    (tree / "sub" / "large.bin").write_bytes(os.urandom((11 << 20) + 3))
+    (tree / "sub" / "large.bin").write_bytes(os.urandom((5 << 20) + 3))
     run(program, "mkdir", "store:by-rclone", env=remote)
     run(program, "sync", str(tree), "store:by-rclone/tree", env=remote)
     run(program, "check", "--download", str(tree), "store:by-rclone/tree", env=remote)

@@ -138,6 +138,7 @@ def become(
     os.environ.clear()
     os.environ.update(environment)
     os.chdir(directory)
+    sys.path[1:1] = filter(None, environment.get("PYTHONPATH", "").split(os.pathsep))
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
     for number, path in enumerate((os.devnull, output, errors)):
         opened = os.open(path, flags if number else os.O_RDONLY, 0o600)
@@ -147,6 +148,7 @@ def become(
 
 
 if __name__ == "__main__":
+    gc.disable()  # loading makes little garbage, and many objects to search for it
     import cli.main
     from ext.loading import BUILT_IN_EXTENSIONS
 
@@ -155,6 +157,7 @@ if __name__ == "__main__":
         importlib.import_module(name.partition(":")[0])
 
     gc.freeze()
+    gc.enable()
     asked = serve()
     if asked is not None:
         try:

@@ -200,6 +200,7 @@ def running_node(
     arguments: tuple[str, ...] = (),
     wrapper: tuple[str, ...] = (),
     extensions: str = "",
+    settings: Mapping[str, str] = {},
 ) -> Iterator[NodeProcess]:
     """Yields a running node on new directories below `root`, and kills it afterwards."""
     node = NodeProcess(
@@ -208,7 +209,8 @@ def running_node(
         "AK" + secrets.token_hex(9).upper(),
         secrets.token_hex(20),
         arguments,
-        settings=NO_RESERVE | ({"STORECTL_NODE_EXTENSIONS": extensions} if extensions else {}),
+        settings={**NO_RESERVE, **settings}
+        | ({"STORECTL_NODE_EXTENSIONS": extensions} if extensions else {}),
         wrapper=wrapper,
     )
     for number in range(1, drives + 1):

@@ -10,9 +10,7 @@ import random
 from pathlib import Path
 from typing import Any
 
-import botocore.session
 import msgspec
-from botocore.config import Config
 
 from cli.client import call_node
 from cluster.admin.api.buckets import SetBucketDedup, SetBucketQuota
@@ -24,7 +22,7 @@ from ext.notifications.api import AddTarget, ListTargets, TargetSettings
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port
 from tests.support.e2e.commands import said
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
-from tests.support.identity.clients import policy_of, trusting
+from tests.support.identity.clients import aws_client, policy_of, trusting
 from tests.support.tier.processes import run
 from tests.support.waiting import block_until
 
@@ -50,11 +48,7 @@ def sample_node(root: Path, *arguments: str) -> NodeProcess:
 
 def connect_s3(node: NodeProcess, keys: tuple[str, str] = ROOT_KEYS):
     """Returns a client that does not retry, for use in a `with` statement."""
-    client = botocore.session.get_session().create_client(
-        "s3", "us-east-1", endpoint_url=node.endpoint, aws_access_key_id=keys[0], aws_secret_access_key=keys[1],
-        config=Config(retries={"total_max_attempts": 1}),
-    )  # fmt: skip
-    return contextlib.closing(client)
+    return contextlib.closing(aws_client("s3", node, *keys))
 
 
 def point_at_itself(node: NodeProcess) -> None:
