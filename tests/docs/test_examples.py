@@ -79,6 +79,7 @@ def test_every_example_is_listed_and_tested():
         assert [name for name in names if name not in text] == []
 
 
+@pytest.mark.long
 def test_aws_cli(run):
     assert run("sh", EXAMPLES / "aws_cli.sh").endswith("the copy is identical\n")
 
@@ -101,6 +102,7 @@ def test_a_large_file(run, tmp_path):
     assert run(*with_boto3("large_file.py"), "large") == "parts: 2\nthe copy is identical\n"
 
 
+@pytest.mark.long
 def test_a_browser_upload(node, start):
     url = read_first_line(*start(*with_boto3("browser_upload.py"), "0")).removeprefix("open ")
     with running_browser() as browser:
@@ -117,6 +119,7 @@ def test_a_browser_upload(node, start):
         assert client.ask("GET", f"/example-uploads/{key}")[2] == b"meow"
 
 
+@pytest.mark.long
 def test_an_event_consumer(run, start):
     program, port = EXAMPLES / "event_consumer.py", str(free_port())
     commands = re.findall(r"^    .*$", program.read_text().split('"""')[1], re.MULTILINE)

@@ -96,6 +96,7 @@ def test_the_story_of_one_node_is_true(clone):
         assert "the new drive has all its data" in output
 
 
+@pytest.mark.long
 def test_the_story_of_a_cluster_is_true(clone):
     start, *others = TUTORIAL[CLUSTER_BEGINS:]
     s3 = free_port(6)

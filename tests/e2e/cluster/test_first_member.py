@@ -44,7 +44,9 @@ def read_peer_address(node):
     return entry["address"]
 
 
-@pytest.mark.parametrize("command", [("node", "start"), ("server",)])
+@pytest.mark.parametrize(
+    "command", [("node", "start"), pytest.param(("server",), marks=pytest.mark.long)]
+)
 def test_one_directory_becomes_a_cluster_and_a_later_member_is_left_alone(tmp_path, command):
     with start(tmp_path, "first", ALONE, command=command) as first:
         assert (

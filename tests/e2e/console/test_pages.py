@@ -110,6 +110,7 @@ def test_the_logs_follow_requests_and_show_hostile_names_as_text(console, node):
     assert "TrustedHTML" in console.problems.pop()
 
 
+@pytest.mark.long
 def test_a_rule_sends_events_and_dead_letters_are_sent_again(console, node):
     page = console.page
     client = Client(node.endpoint, node.access_key, node.secret_key)
@@ -146,6 +147,7 @@ def test_a_rule_sends_events_and_dead_letters_are_sent_again(console, node):
         expect(page.get_by_text("There are no rules")).to_be_visible()
 
 
+@pytest.mark.long
 def test_the_settings_in_force_can_be_searched(console, node):
     page = console.page
     console.sign_in(node)
@@ -166,6 +168,7 @@ def test_the_settings_in_force_can_be_searched(console, node):
     console.check("grpc")
 
 
+@pytest.mark.long
 def test_a_scrub_shows_a_damaged_shard_among_the_errors_of_its_drive(console, node):
     with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
         client.ask("PUT", "/scrubbed")
@@ -188,6 +191,7 @@ def test_a_scrub_shows_a_damaged_shard_among_the_errors_of_its_drive(console, no
     expect(console.page.get_by_text("Failing")).to_have_count(0)
 
 
+@pytest.mark.long
 def test_the_scrub_window_is_set_and_removed(console, node):
     console.sign_in(node)
     console.visit("/nodes")
@@ -198,6 +202,7 @@ def test_the_scrub_window_is_set_and_removed(console, node):
         expect(console.page.get_by_text(shown, exact=True)).to_be_visible()
 
 
+@pytest.mark.long
 def test_the_table_of_nodes_shows_versions(console, node):
     console.sign_in(node)
     console.visit("/nodes?view=nodes")

@@ -412,6 +412,7 @@ def test_forms_write_the_settings_of_a_bucket(console, page, node):
     console.check("buckets")
 
 
+@pytest.mark.long
 def test_a_website_is_enabled_and_then_shown_by_the_browser(console, page, node):
     public = {"x-amz-acl": "public-read", "content-type": "text/html"}
     pages = {
@@ -444,6 +445,7 @@ def test_a_website_is_enabled_and_then_shown_by_the_browser(console, page, node)
     assert not len(read(node, "pages", logging="").xml())
 
 
+@pytest.mark.long
 def test_deduplication_is_turned_on_and_shows_its_savings(console, page, node):
     fill_bucket(node, "twins", {})
     console.visit("/buckets/twins/settings")

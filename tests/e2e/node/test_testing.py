@@ -53,6 +53,7 @@ def run(command, directory):
     return told.stdout + told.stderr
 
 
+@pytest.mark.long
 def test_the_example_for_pytest_works(tmp_path):
     conftest, test = example("pytest")
     (tmp_path / "conftest.py").write_text(conftest)

@@ -44,7 +44,7 @@ def session(name: str, node: NodeProcess, *more: str) -> None:
     [
         ("when_supported", "s3v4"),
         pytest.param("when_required", "s3v4", marks=pytest.mark.long),
-        ("when_supported", "s3"),
+        pytest.param("when_supported", "s3", marks=pytest.mark.long),
     ],
 )
 def test_boto3(node, checksums, signature):
@@ -88,6 +88,7 @@ def test_minio_py(node):
     session("minio", node)
 
 
+@pytest.mark.long
 def test_s3fs(node):
     session("s3fs", node)
 
@@ -127,7 +128,7 @@ def test_aws_cli(node, tmp_path):
     aws("s3", "rb", "s3://by-awscli", "--force")
 
 
-@pytest.mark.parametrize("version", [(), ("--signature-v2",)])
+@pytest.mark.parametrize("version", [pytest.param((), marks=pytest.mark.long), ("--signature-v2",)])
 def test_s3cmd(node, tmp_path, version):
     host = urllib.parse.urlsplit(node.endpoint).netloc
     options = [
