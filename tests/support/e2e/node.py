@@ -15,6 +15,9 @@ from typing import Any, TypeAlias
 
 import attrs
 
+from cli.client import send_request
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.status import InspectObject
 from tests.support.e2e.forking import ForkedProcess, run_forked
 from tests.support.waiting import block_until
 
@@ -123,11 +126,18 @@ class NodeProcess:
         A PUT does not wait for the slowest drive.
         """
         for path in paths:
-            deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
-            while '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout:
+            deadline = time.monotonic() + READY_SECONDS
+            while self._lacks_shards(path):
                 assert time.monotonic() < deadline
                 time.sleep(0.1)
         self.wait_caught_up()
+
+    def _lacks_shards(self, path: str) -> bool:
+        try:
+            placement = send_request(self.state, InspectObject(*path.split("/", 2)[1:]))
+        except (AdminError, OSError):  # such as for a deleted object
+            return False
+        return any(shard.state == "missing" for part in placement.parts for shard in part.shards)
 
     def wait_caught_up(self) -> None:
         """Waits until no drive is known to lack a shard or a row."""
