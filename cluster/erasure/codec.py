@@ -47,13 +47,13 @@ class Codec:
         self._driver = _driver_for(k, m) if m else None
         self._headers: dict[int, list[bytes]] = {}  # fragment headers by block length
 
-    def parity(self, plaintext: bytes) -> list[memoryview]:
+    def parity(self, plaintext: bytes | memoryview) -> list[memoryview]:
         """Returns the m parity blocks of a stripe. `plaintext` is k blocks of equal length, including padding."""
         if self._driver is None:
             return []
         assert len(plaintext) % self.k == 0
         _ENCODED.add(len(plaintext))
-        fragments = self._driver.encode(plaintext)
+        fragments = self._driver.encode(bytes(plaintext))
         self._keep_headers(len(plaintext) // self.k, fragments)
         return [memoryview(fragment)[_HEADER_BYTES:] for fragment in fragments[self.k :]]
 

@@ -71,10 +71,11 @@ def bodies_go_to(choose_set):
     """Within this block, a new body goes to the set `choose_set(context, ref)` instead of that of its register."""
     partition = None
 
-    async def store(context, ref, *arguments):
+    async def store(upload, head):
         nonlocal partition
+        context, ref = upload.context, upload.ref
         partition = context.partition_for(choose_set(context, ref), ref.row)
-        return await _store(context, ref, *arguments)  # chooses its target before it first waits
+        return await _store(upload, head)  # chooses its target before it first waits
 
     def choose_target(context, _, *arguments, **options):
         return TargetChoice(context, partition, *arguments, **options)

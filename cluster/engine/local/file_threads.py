@@ -72,7 +72,11 @@ class FileThreads:
     def fail(self, reason: str) -> None:
         """Makes all current and future calls of `run` raise DriveError."""
         self._failed = self._failed or reason
-        self._pool.interrupt(lambda: DriveError(self._failed))
+        self.interrupt(self._failed)
+
+    def interrupt(self, reason: str) -> None:
+        """Makes the current calls of `run` raise DriveError."""
+        self._pool.interrupt(lambda: DriveError(reason))
 
     def join(self) -> None:
         """Waits for all jobs to end and rejects new ones. This can hang, so call it from a worker thread."""

@@ -131,7 +131,7 @@ class LeasedStage:
     async def _run_step(self, writer: ShardWriter, step: _Step) -> None:
         if (state := self._node.state(self._drive)) not in _WRITABLE:
             raise (DriveFullError if state in FULL else DriveError)(f"the drive is {state.value}")
-        await self._files.run_in_thread(self._drive, partial(self._work, writer, step))
+        await self._files.threads_of(self._drive).run(partial(self._work, writer, step))
         self._require_open()
         if self._errno == errno.EEXIST and not self._has_file:
             self._writer, self._errno = None, 0
@@ -161,7 +161,7 @@ class LeasedStage:
 
         while self._writer is not None:
             with suppress(DriveError):
-                await self._files.run_in_thread(self._drive, partial(close, self._writer))
+                await self._files.threads_of(self._drive).run(partial(close, self._writer))
                 break
             await trio.sleep(_RETRY_SECONDS)
         self._files.tell(self._end_lease())

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
-from typing import TypeVar
 
 import attrs
 import trio
@@ -27,7 +26,6 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.node.gateways.messages import DriveActivity, FileReply, FileRequest, FileRequests
 from cluster.transport.base import TransportError
 
-_T = TypeVar("_T")
 _VERDICT_SECONDS = 5.0  # the time for the storage process to take a hung drive out of service
 _NO_ANSWER = "the storage process of this node does not answer"
 
@@ -103,15 +101,13 @@ class ShardFiles:
             return None
 
         self._work_of(drive).reads += 1
-        return await self.run_in_thread(drive, work)
+        return await self.threads_of(drive).run(work)
 
     # -- threads
 
-    async def run_in_thread(self, drive: DriveId, work: Callable[[], _T]) -> _T:
-        """Runs `work` as FileThreads.run does. Raises DriveError if it hangs."""
-        with trio.move_on_after(self._hung_seconds + _VERDICT_SECONDS):
-            return await self._work_of(drive).threads.run(work)
-        raise DriveError("a read, write or sync of a file hangs")
+    def threads_of(self, drive: DriveId) -> FileThreads:
+        """Returns the threads of a drive. If one of them hangs, `report_activity` makes their callers fail."""
+        return self._work_of(drive).threads
 
     def report_activity(self) -> None:
         """Tells the storage process what its throttles and its search for hung calls need. Call it periodically."""
@@ -120,6 +116,8 @@ class ShardFiles:
             if work.reads or seconds or work.was_busy:
                 self.tell(DriveActivity(drive, work.reads, seconds))
                 work.reads, work.was_busy = 0, seconds > 0
+            if seconds > self._hung_seconds + _VERDICT_SECONDS:
+                work.threads.interrupt("a read, write or sync of a file hangs")
 
     def inject_delays(self, delays: Mapping[DriveId, float]) -> None:
         """Delays the calls on each drive by so many seconds, as the storage process does for `storectl chaos`."""

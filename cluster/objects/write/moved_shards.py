@@ -13,7 +13,6 @@ from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import Layout
 from cluster.layout.partitions import Code, Partition, Position
-from cluster.layout.quorum import needed_shards
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.write.refused import give_up_body
@@ -34,21 +33,20 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
     running during a move would fail otherwise. Raises UnavailableError if that does not help.
     """
     owner, drives, before = owner_row(ref.row), target.drives, target.partition
-    needed = needed_shards(part.k, target.code.k, target.code.n, target.lost)
     while (partition := _partition_in(context.layout(), part, owner)) is not before:
         now = context.drives_for(part.set_id, owner)
         pairs = _pair_positions(part, before, partition)
         moved = [p for p, (old, new) in pairs if not _has_stayed(old, new)]
         staged = part.staged & ~sum(1 << position for position in moved)
         for position in moved:
-            if staged.bit_count() < needed and part.staged >> position & 1:
+            if staged.bit_count() < target.needed and part.staged >> position & 1:
                 with suppress(DriveError, trio.TooSlowError):
                     await _copy_shard(
                         context, owner, part, position, drives[position], now[position]
                     )
                     staged |= 1 << position
         part, drives, before = replace(part, staged=staged), now, partition
-        if moved and staged.bit_count() < needed:
+        if moved and staged.bit_count() < target.needed:
             give_up_body(context, ref, part)
             raise UnavailableError(_REPLACED)
         if not moved:

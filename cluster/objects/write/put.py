@@ -220,12 +220,7 @@ class _StagedBody:
             return await body.store(request, head)
         try:
             return await store_shards(
-                self._context,
-                self._ref,
-                request,
-                head,
-                number,
-                on_closing=self._prepare,
+                context, self._ref, request, head, number, on_closing=self._prepare
             )
         except BaseException:
             if self.early is not None:

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 
+import attrs
 import trio
 from msgspec.structs import replace
 
@@ -41,6 +42,19 @@ from cluster.register.records import Part
 _OnReceived = Callable[[int, BodySummary], Awaitable[None]] | None
 
 
+@attrs.define
+class _Upload:
+    """What all attempts to store one body have in common. See `store_shards`."""
+
+    context: StoreContext
+    ref: RegisterRef
+    request: PutRequest
+    number: int
+    on_closing: Callable[[], None]
+    on_received: _OnReceived = None
+    hashed: int = 0  # bytes, which a later attempt must not hash again
+
+
 async def store_shards(
     context: StoreContext,
     ref: RegisterRef,
@@ -62,9 +76,10 @@ async def store_shards(
         on_closing: Called when all blocks are queued, but not yet durable.
         on_received: Called just before that, with the size and the summary. If it raises, the shards are dropped.
     """
+    upload = _Upload(context, ref, request, number, on_closing, on_received)
     ticket, lacks_shards = context.stop_notices.begin_upload(), False
     try:
-        part, summary = await _store(context, ref, request, head, number, on_closing, on_received)
+        part, summary = await _store(upload, head)
         while not _is_admitted(context, ref, part):
             part = await _store_again(context, ref, part, on_closing)
         lacks_shards = part.staged.bit_count() < part.k + part.m
@@ -87,53 +102,46 @@ async def _store_again(
     try:
         async with aclosing(await body_source(context, ref, part)) as source:
             request = PutRequest(source=source, summarize=lambda _: summary)
-            copy, _ = await _store(
-                context, ref, request, bytearray(), part.number, on_closing, None
-            )
+            copy, _ = await _store(_Upload(context, ref, request, part.number, on_closing), b"")
     finally:
         give_up_body(context, ref, part)
     return copy
 
 
-async def _store(
-    context: StoreContext,
-    ref: RegisterRef,
-    request: PutRequest,
-    head: bytearray,
-    number: int,
-    on_closing: Callable[[], None],
-    on_received: _OnReceived,
-) -> tuple[Part, BodySummary]:
-    layout = context.layout()
-    partition, size = context.partition_for(ref.set_id, ref.row), request.source.size_hint
+async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySummary]:
+    context, ref, request = upload.context, upload.ref, upload.request
+    layout, size = context.layout(), request.source.size_hint
+    partition = context.partition_for(ref.set_id, ref.row)
     choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
-    hasher = _BodyHasher(request.digests)
     target = choice.first()
-    client_seconds = context.settings.client_seconds
     intake = Intake(context.buffers, context.slow_uploads, request.source, head)
     stripe = target.k * layout.block
-    window = ClientWindow(_first_stripes(request, stripe, layout), client_seconds)
+    # A body that fits into a chunk is received in full before any drive is asked.
+    stripes = -(-size // stripe) if size and size <= layout.chunk else 1
+    window = ClientWindow(stripes, context.settings.client_seconds)
     first = await intake.receive(stripe, target.code.m * layout.block, window)
-    lease, filled = first.lease, first.filled
+    size = first.filled if first.is_last else size
     try:
         while True:
-            codec = _choose_codec(layout, target, ref, number, filled if first.is_last else size)
-            body = _Body(context, ref, target, codec, request, hasher, on_closing, on_received)
+            body = _Body(upload, target, _choose_codec(layout, target, upload, size))
             try:
-                if first.is_last:
-                    return await body.store_whole(lease, filled, number)
-                intake.put_back(await body.store_first(lease, filled))
+                with body.staging:
+                    body.staging.open((size or 0) // target.k + 1)
+                    if first.is_last:
+                        await context.waits.measure(body.add(first.lease, first.filled))
+                        return await body.finish(context.settings.retry_seconds)
+                    intake.put_back(await context.waits.measure(body.store_first(first)))
                 break
             except (QuorumError, StorageFullError) as error:
-                target = choice.after_failure(body.failed, error)
+                target = choice.after_failure(body.staging.failed, error)
     finally:
-        lease.release()
-    return await body.store_rest(intake, number)
+        first.lease.release()
+    with body.staging:
+        await body.add_rest(intake)
+        return await body.finish(context.settings.stage_seconds)
 
 
-def _choose_codec(
-    layout: Layout, target: Target, ref: RegisterRef, number: int, size: int | None
-) -> str:
+def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | None) -> str:
     """Returns the name of a new body's codec, which includes its rotation.
 
     A body of one stripe is not rotated, because its shards are read together with its record (ADR 75).
@@ -141,27 +149,8 @@ def _choose_codec(
     is_small = size is not None and size <= target.k * layout.block
     if is_small or target.k == target.code.n or layout.feature_level < THIRD_LEVEL:
         return layout.codec
-    return rotate_codec(layout.codec, object_key(owner_row(ref.row)), number, target.code.n)
-
-
-def _first_stripes(request: PutRequest, stripe: int, layout: Layout) -> int:
-    """Returns how many stripes to receive before writing to drives: all if the body fits into a chunk, or else one."""
-    size = request.source.size_hint or 0
-    return max(1, -(-size // stripe)) if size <= layout.chunk else 1
-
-
-class _BodyHasher:
-    """The digests of one body. It ensures that each byte is hashed once, even if a later attempt stores it again."""
-
-    def __init__(self, digests: Sequence[Digest]) -> None:
-        self.digests = digests
-        self._size = 0  # bytes that were hashed
-
-    def take_new(self, data: memoryview, at: int) -> memoryview:
-        """Returns the unhashed tail of `data`, which starts at offset `at` of the body. The caller must hash it."""
-        new = data[self._size - at :]
-        self._size += len(new)
-        return new
+    key = object_key(owner_row(upload.ref.row))
+    return rotate_codec(layout.codec, key, upload.number, target.code.n)
 
 
 def _update(digests: Sequence[Digest], data: memoryview) -> None:
@@ -172,20 +161,10 @@ def _update(digests: Sequence[Digest], data: memoryview) -> None:
 class _Body:
     """One attempt to store a body, with one code."""
 
-    def __init__(
-        self,
-        context: StoreContext,
-        ref: RegisterRef,
-        target: Target,
-        codec: str,
-        request: PutRequest,
-        hasher: _BodyHasher,
-        on_closing: Callable[[], None],
-        on_received: _OnReceived,
-    ) -> None:
+    def __init__(self, upload: _Upload, target: Target, codec: str) -> None:
+        context, ref = upload.context, upload.ref
         layout, k, n = context.layout(), target.k, target.code.n
-        self._hasher, self._on_closing, self._on_received = hasher, on_closing, on_received
-        self._context, self._request, self._set_id = context, request, target.partition.set_id
+        self._context, self._upload, self._set_id = context, upload, target.partition.set_id
         self._header = ShardHeader(
             data_id=context.draw_data_id(), owner=owner_row(ref.row), position=0, k=k,
             m=n - k, block=layout.block, codec=codec,
@@ -197,68 +176,41 @@ class _Body:
         self._digests: list[bytes] = []
         self._size = 0
         self._ref, self._target, self._measure = ref, target, context.waits.measure
-        self._staging = Staging(context, layout, target, self._header)
+        self.staging = Staging(context, layout, target, self._header)
 
-    @property
-    def failed(self) -> Target:
-        """See Staging.failed."""
-        return self._staging.failed
-
-    async def store_whole(self, lease: Lease, filled: int, number: int) -> tuple[Part, BodySummary]:
-        """Stores a body that is entirely in one buffer."""
-        try:
-            self._staging.open(filled // self._header.k + 1)
-            await self._measure(self._add(lease, filled))
-            return await self._finish(number, is_last_attempt=False)
-        except BaseException:
-            self._staging.abort()
-            raise
-
-    async def store_first(self, lease: Lease, filled: int) -> bytes:
+    async def store_first(self, first: Received) -> bytes:
         """Writes the first stripes to enough drives. Returns the remaining bytes, which do not fill a stripe."""
-        hint = self._request.source.size_hint or 0
-        whole = filled // self._stripe * self._stripe
-        try:
-            self._staging.open(hint // self._header.k + 1)
-            await self._measure(self._add(lease, whole))
-            await self._measure(self._staging.wait_written())
-        except BaseException:
-            self._staging.abort()
-            raise
-        return bytes(lease.buffer[whole:filled])
+        whole = first.filled // self._stripe * self._stripe
+        await self.add(first.lease, whole)
+        await self.staging.wait_written()
+        return bytes(first.lease.buffer[whole : first.filled])
 
-    async def store_rest(self, intake: Intake, number: int) -> tuple[Part, BodySummary]:
-        """Stores everything after the first stripes."""
-        try:
-            send, receive = trio.open_memory_channel[Received](0)
-            await run_together(
-                partial(self._receive, send, intake), partial(self._add_all, receive)
-            )
-            return await self._finish(number, is_last_attempt=True)
-        except BaseException:
-            self._staging.abort()
-            raise
+    async def add_rest(self, intake: Intake) -> None:
+        """Receives and queues everything after the first stripes."""
+        send, receive = trio.open_memory_channel[Received](0)
+        await run_together(partial(self._receive, send, intake), partial(self._add_all, receive))
 
-    async def _finish(self, number: int, *, is_last_attempt: bool) -> tuple[Part, BodySummary]:
-        settings, header = self._context.settings, self._header
-        summary = self._request.summarize(self._size)
+    async def finish(self, limit_seconds: float) -> tuple[Part, BodySummary]:
+        """Makes the shards durable. See Staging.close."""
+        upload, header = self._upload, self._header
+        summary = upload.request.summarize(self._size)
         digests = b"".join(self._digests)
-        timeout = settings.stage_seconds if is_last_attempt else settings.retry_seconds
-        if self._on_received is not None:
-            await self._on_received(self._size, summary)
-        self._on_closing()
+        if upload.on_received is not None:
+            await upload.on_received(self._size, summary)
+        upload.on_closing()
         part = Part(
-            number=number, size=self._size, etag=summary.etag,
+            number=upload.number, size=self._size, etag=summary.etag,
             attributes=summary.attributes, data_id=header.data_id, intro=BALLOT_ZERO,
             codec=header.codec, set_id=self._set_id, k=header.k, m=header.m,
             block=header.block, staged=0, digest_root=digest_root(digests),
         )  # fmt: skip
         try:
-            part = replace(part, staged=await self._measure(self._staging.close(digests, timeout)))
+            staged = await self._measure(self.staging.close(digests, limit_seconds))
         except (QuorumError, StorageFullError):
             # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
             give_up_body(self._context, self._ref, part)
             raise
+        part = replace(part, staged=staged)
         return await follow_moves(self._context, self._ref, part, self._target), summary
 
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
@@ -288,32 +240,28 @@ class _Body:
         async with receive:
             async for chunk in receive:
                 try:
-                    await self._measure(self._add(chunk.lease, chunk.filled))
+                    await self._measure(self.add(chunk.lease, chunk.filled))
                 finally:
                     chunk.lease.release()
 
-    async def _add(self, lease: Lease, filled: int) -> None:
+    async def add(self, lease: Lease, filled: int) -> None:
         """Hashes and encodes whole stripes, and queues their blocks. Only the body's last stripe may be shorter."""
-        hasher, data = self._hasher, lease.buffer[:filled]
-        new = hasher.take_new(data, self._size)
+        upload, data = self._upload, lease.buffer[:filled]
+        new = data[upload.hashed - self._size :]
+        upload.hashed += len(new)
         self._size += filled
-        offload = self._context.runtime.offload
-        rest = hasher.digests[1:] if filled > MEDIUM_WORK else hasher.digests
+        offload, digests = self._context.runtime.offload, upload.request.digests
+        rest = digests[1:] if filled > MEDIUM_WORK else digests
 
         def work() -> list[list[Blob]]:
             _update(rest, new)
             return self._encode(data, lease.beside)
 
         async def store() -> None:
-            await self._staging.write(
-                work() if filled <= SMALL_WORK else await offload(work), lease
-            )
-
-        async def hash_slowest() -> None:
-            await offload(partial(_update, hasher.digests[:1], new))
+            await self.staging.write(work() if filled <= SMALL_WORK else await offload(work), lease)
 
         if filled > MEDIUM_WORK:
-            await run_together(hash_slowest, store)
+            await run_together(partial(offload, partial(_update, digests[:1], new)), store)
         else:
             await store()
 
@@ -329,8 +277,8 @@ class _Body:
             stripe = data[start : start + self._stripe]
             self._digests.append(stripe_digest(stripe))
             length = block_bytes(len(stripe), k)
-            plain = bytes(stripe).ljust(length * k, b"\0")
-            view = stripe if len(stripe) == len(plain) else memoryview(plain)
+            plain = stripe if len(stripe) == length * k else bytes(stripe).ljust(length * k, b"\0")
+            view = memoryview(plain)
             for at, position in enumerate(codec.data_positions):
                 blocks[position].append(view[at * length : (at + 1) * length])
             for position, parity in zip(codec.parity_positions, codec.parity(plain), strict=True):

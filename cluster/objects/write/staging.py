@@ -14,7 +14,7 @@ from cluster.base.errors import QuorumError, StorageFullError
 from cluster.drives.drive import ANSWERING, Blob, DriveError, DriveFullError, Stage
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import Layout
-from cluster.layout.quorum import data_shards, needed_shards
+from cluster.layout.quorum import data_shards
 from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.write.target_choice import Target
@@ -89,19 +89,21 @@ class _Shard:
 
 
 class Staging:
-    """The shard writes of one body, for one task. It must call `write` before `close`, and `abort` after any error."""
+    """The shard writes of one body, for one task. It must call `write` before `close`, within `with` blocks."""
 
     def __init__(
         self, context: StoreContext, layout: Layout, target: Target, header: ShardHeader
     ) -> None:
         self._context, self._layout, self._target, self._header = context, layout, target, header
-        self._needed = needed_shards(header.k, target.code.k, target.code.n, target.lost)
+        self._needed = target.needed
         self._size_hint = 0  # of a shard
         self._shards: list[_Shard] = []  # those that have not been dropped
         self._digests = b""
         self._active = self._written = self._durable = 0  # bitmaps of positions
         self._usable = 0  # positions that another attempt may use
         self._full = target.full  # positions that are out of space
+        # So many drives are full that the body would get fewer parity shards than the set's code has.
+        self._is_too_full = False
         self._first_at = 0.0  # when the first shard was durable
         self._changed = Waiter()
         self._is_over: Callable[[], bool] | None = None  # what the caller waits for
@@ -134,13 +136,9 @@ class Staging:
     def _can_succeed(self) -> bool:
         return self._needed <= len(self._shards) and not self._is_too_full
 
-    @property
-    def _is_too_full(self) -> bool:
-        """Whether so many drives are full that the body would get fewer parity shards than the set's code has."""
-        return self._header.k + self._full.bit_count() > self._target.code.k
-
     def _note_full(self, position: int) -> None:
         self._full |= 1 << position
+        self._is_too_full = self._header.k + self._full.bit_count() > self._target.code.k
         self._context.full_drives.note_refusal(self._target.drives[position], self._size_hint)
 
     def _is_spread(self) -> bool:
@@ -177,14 +175,17 @@ class Staging:
 
     async def _wait(self, is_over: Callable[[], bool], seconds: float) -> bool:
         """Waits at most `seconds` for a condition on the shards, and returns whether it holds."""
-        if not is_over():
+        if is_over():
+            return True
+        self._is_over = is_over
+        try:
             with trio.move_on_after(seconds):
-                self._is_over = is_over
-                try:
-                    while not is_over():
-                        await self._changed.sleep()
-                finally:
-                    self._is_over = None
+                while True:
+                    await self._changed.sleep()
+                    if is_over():
+                        return True
+        finally:
+            self._is_over = None
         return is_over()
 
     def _note_change(self) -> None:
@@ -250,10 +251,13 @@ class Staging:
             if k is not None or trio.current_time() >= give_up:
                 return
 
-    def abort(self) -> None:
-        """Drops all shards."""
-        for shard in self._shards:
-            self._drop(shard)
+    def __enter__(self) -> None:
+        """Begins a block in which any error drops all shards."""
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is not None:
+            for shard in self._shards:
+                self._drop(shard)
 
     def _drop(self, shard: _Shard) -> None:
         self._shards = [other for other in self._shards if other is not shard]

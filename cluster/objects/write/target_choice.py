@@ -13,7 +13,7 @@ from cluster.base.errors import QuorumError, StorageFullError, UnavailableError
 from cluster.base.ids import PartitionId
 from cluster.drives.drive import FULL, STAGING, Drive
 from cluster.layout.partitions import Code, Partition
-from cluster.layout.quorum import Quorum, data_shards
+from cluster.layout.quorum import Quorum, data_shards, needed_shards
 from cluster.objects.context import StoreContext
 
 
@@ -24,6 +24,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     drives: Sequence[Drive]  # one for each shard
     code: Code  # of the set
     k: int  # data shards of this body
+    needed: int  # shards that must be durable (I4)
     avoid: int  # positions that get no shard
     full: int  # avoided positions that are out of space, and so cannot be repaired later
     lost: int = 0  # the number of positions that a forced recovery has given up
@@ -103,8 +104,9 @@ class TargetChoice:
         if self._needs_all_drives and avoid:
             return None
         return Target(
-            partition=partition, drives=drives, code=code, k=k, avoid=avoid, full=full, lost=lost
-        )
+            partition=partition, drives=drives, code=code, k=k, avoid=avoid, full=full, lost=lost,
+            needed=needed_shards(k, code.k, code.n, lost),
+        )  # fmt: skip
 
     def _find_leaving(self) -> int:
         """Returns a bitmap of the positions whose nodes have announced a stop."""

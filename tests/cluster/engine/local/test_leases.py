@@ -1,6 +1,7 @@
 """A gateway writes shard files under leases, and the drive keeps its rows and its health (ADR 77)."""
 
 import errno
+import math
 import threading
 from random import Random
 
@@ -89,6 +90,23 @@ async def test_a_call_that_hangs_in_a_gateway_takes_the_drive_out_of_service(ben
         tools.may_end.set()
         await until(lambda: drive.files.report_activity() or not bench.drive._busy_gateways)
         await until(lambda: "Input/output error" in bench.drive.write_error)
+
+
+async def test_a_gateway_stops_waiting_for_a_call_that_hangs(bench):
+    async with bench.open() as drive:
+        tools = drive.files.ops = HangingSync()
+        drive.files._hung_seconds = -math.inf
+
+        async def report():
+            await until(tools.has_begun.is_set)
+            drive.files.report_activity()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(report)
+            with pytest.raises(DriveError, match="hangs"):
+                await stage(drive, header(1), BLOCKS)
+        tools.may_end.set()
+        await until(lambda: not file_of(bench).exists())
 
 
 async def test_a_shortage_of_descriptors_fails_only_the_shard(bench):
