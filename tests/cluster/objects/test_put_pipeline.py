@@ -58,6 +58,11 @@ async def test_a_slow_client_has_one_stripe_to_fill(tmp_path: Path) -> None:
         await local.store.put(bucket, b"slow", request_of(source))
         # A first chunk is a try; after it one stripe at a time.
         assert sum(size > STRIPE for size in source.asked) <= 4 * MI // (STRIPE // 4)
+
+
+async def test_a_fast_client_has_a_whole_chunk_to_fill(tmp_path: Path) -> None:
+    async with open_store(tmp_path, settings=ObjectSettings(client_seconds=600)) as local:
+        bucket = await local.store.create_bucket("bucket", "me", b"")
         source = Paced(size=3 * 16 * STRIPE, pause=0)
         await local.store.put(bucket, b"fast", request_of(source))
         assert max(source.asked) == 4 * MI
