@@ -1,8 +1,8 @@
 """Caches the records of objects and buckets without giving up linearizable reads.
 
 If this node has all drives of a register, a cached record is served until the node's write counters change (see
-cluster.objects.write_counts). Otherwise a read quorum is always asked, and the cache only saves the transfer of a hot
-object's inline data. When the budget is used up, only keys that are read repeatedly get an entry.
+cluster.objects.write_counts). Otherwise nothing is cached. When the budget is used up, only keys that are read
+repeatedly get an entry.
 """
 
 from collections import OrderedDict
@@ -33,8 +33,7 @@ class ReadRegister(Protocol):
 
 
 class _Entry(msgspec.Struct, frozen=True):
-    # The write counters from before the read; None: writes are not counted.
-    counters: WriteCounters | None
+    counters: WriteCounters  # from before the read
     reading: Reading
     cost: int
     lacks_shards: bool  # the newest version has small shards, and the read did not ask for them
@@ -68,19 +67,11 @@ class RecordCache:
         With `shards`, it usually has the shards of that version, too, if they are small.
         """
         counters, entry = self._counters_of(ref), self._find(ref.row)
-        if entry is not None and shards and entry.lacks_shards:
-            entry = None
-        if entry is not None and counters is not None and entry.counters == counters:
+        if entry is not None and entry.counters == counters and not (shards and entry.lacks_shards):
             return entry.reading
-        if entry is None or counters is not None:
-            reading = await self._read(ref, bodies=True, shards=shards)
-            if counters is not None or reading.bodies:
-                self._admit(ref.row, _new_entry(counters, reading, with_shards=shards))
-            return reading
-        reading = await self._read(ref)
-        if reading.ballot == entry.reading.ballot:
-            return entry.reading
-        self._put(ref.row, 0)  # the caller reads the new data if it needs it
+        reading = await self._read(ref, bodies=True, shards=shards)
+        if counters is not None:
+            self._admit(ref.row, _new_entry(counters, reading, with_shards=shards))
         return reading
 
     async def read_shared(self, ref: RegisterRef) -> Reading:
@@ -132,7 +123,7 @@ class RecordCache:
             self._put(row, entry)
             return
         self._put(row, known + 1)
-        if entry.counters is not None and _cost_of(row, entry) <= self._left:
+        if _cost_of(row, entry) <= self._left:
             self._put(row, entry)
             self._entries.move_to_end(row, last=False)  # the first to be evicted
 
@@ -145,9 +136,7 @@ class RecordCache:
             self._left += _cost_of(*self._entries.popitem(last=False))
 
 
-def _new_entry(
-    counters: WriteCounters | None, reading: Reading, *, with_shards: bool = False
-) -> _Entry:
+def _new_entry(counters: WriteCounters, reading: Reading, *, with_shards: bool = False) -> _Entry:
     state = reading.state
     cost = _VERSION_BYTES + sum(map(len, reading.bodies.values()))
     cost += sum(map(len, reading.shards.values()))

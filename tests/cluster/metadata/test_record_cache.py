@@ -103,14 +103,9 @@ async def test_the_budget_holds():
     assert [await nothing.read(b"key") for _ in range(10)] == [True] * 10
 
 
-async def test_where_other_nodes_write_only_the_bytes_of_hot_keys_are_kept():
-    memory, ref = Memory(100_000, version_ballot=None), RegisterRef(RowKey(b"key"), 0)
-    for _ in range(5):
-        assert (await memory.reads.read_object(ref)).bodies
-    assert memory.asked == [True, True, True, False, False]  # a quorum is asked each time
-    memory.value += 1
-    changed = await memory.reads.read_object(ref)
-    assert (changed.ballot.hlc, changed.bodies) == (2, {})
+async def test_nothing_is_cached_where_other_nodes_write():
+    memory = Memory(100_000, version_ballot=None)
+    assert [await memory.read(b"key") for _ in range(5)] == [True] * 5
 
 
 async def test_no_caller_misses_a_write_from_before_its_call(autojump_clock):
@@ -164,9 +159,5 @@ def test_a_hot_key_that_another_node_has_written_to_is_read_anew():
                 await here.put(bucket, b"key", put_request(data))
                 for _ in range(2 * HOT):
                     assert await read_all(there, bucket, b"key") == data
-            known = there.context.records._entries[
-                there.context.key_ref(bucket, b"key").row
-            ].reading
-            assert list(known.bodies.values()) == [b"third"]
 
     simulate(main, seed=1)
