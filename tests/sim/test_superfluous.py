@@ -12,7 +12,7 @@ from cluster.engine.rows.queues import reference_checks
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import ShardHeader
-from cluster.healing.gc import reference_checks as healing_checks
+from cluster.healing import due_checks
 from cluster.healing.settings import HealingSettings
 from cluster.objects.buckets import deletion as bucket_deletion
 from cluster.objects.model import BodySummary, PartChoice
@@ -150,7 +150,7 @@ def test_a_repair_entry_for_an_unreferenced_body_is_dropped_even_if_only_one_dri
 def test_all_pages_of_due_reference_checks_are_processed_in_one_period(monkeypatch):
     """With one page in each period, a client that overwrites faster would fill the set."""
     monkeypatch.setattr(reference_checks, "CHECKS_AT_A_TIME", 4)
-    monkeypatch.setattr(healing_checks, "CHECKS_AT_A_TIME", 4)
+    monkeypatch.setattr(due_checks, "CHECKS_AT_A_TIME", 4)
     monkeypatch.setattr(ReferenceChecks.due, "__defaults__", (4,))
 
     async def work(world):
