@@ -86,34 +86,37 @@ def attempts(layout, numbers):
     yield "back", partial(cancel_system_change, layout)
 
 
-def allowed(layout, numbers):
-    """The results of the changes that are not refused, by name. A refusal must say what is wrong, and what to do."""
-    found = {}
+def random_change(layout, numbers, random):
+    """Returns the result of a change that is not refused, or None. All kinds that are possible are equally likely.
+
+    A refusal must say what is wrong, and what to do.
+    """
+    kinds = {}
     for name, attempt in attempts(layout, numbers):
-        try:
-            changed = attempt()
-        except LayoutRefusedError as refusal:
-            message = str(refusal)
-            if ": " not in message:
-                raise AssertionError(message) from refusal
-        else:
-            found.setdefault(name, []).append(changed)
-    return found
+        kinds.setdefault(name, []).append(attempt)
+    for kind in random.sample(list(kinds.values()), len(kinds)):
+        for attempt in random.sample(kind, len(kind)):
+            try:
+                return attempt()
+            except LayoutRefusedError as refusal:
+                message = str(refusal)
+                if ": " not in message:
+                    raise AssertionError(message) from refusal
+    return None
 
 
 @settings(max_examples=150)
-@given(st.data())
-def test_quorums_of_consecutive_epochs_always_meet(data):
+@given(st.data(), st.randoms(use_true_random=True))
+def test_quorums_of_consecutive_epochs_always_meet(data, random):
     k, m = data.draw(st.sampled_from([(1, 0), (1, 1), (2, 1), (2, 2), (3, 2)]))
     layout = make_layout(
         3, 3, k, m, system=data.draw(st.sampled_from([s for s in (0, 1, 3) if s <= k + m]))
     )
     numbers = iter(range(100, 100_000))
     for _ in range(data.draw(st.integers(1, 15))):
-        possible = allowed(layout, numbers)
-        if not possible:
+        changed = random_change(layout, numbers, random)
+        if changed is None:
             break
-        changed = data.draw(st.sampled_from(possible[data.draw(st.sampled_from(sorted(possible)))]))
         assert changed.epoch == layout.epoch + 1
         check_layout(changed)
         assert decode_layout(encode_layout(changed)) == changed

@@ -44,14 +44,15 @@ class _Lax:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("name", "mutant"),
+    ("mutant", "first"),
     [
-        ("Quorum", lambda n: _Lax(n, read_less=1)),  # synced from one too few
-        ("Quorum", lambda n: _Lax(n, accept_less=1)),  # adopted by one too few
+        (lambda n: _Lax(n, read_less=1), 0),  # synced from one too few
+        (lambda n: _Lax(n, accept_less=1), 1265),  # adopted by one too few
     ],
     ids=["sync", "activation"],
 )
-def test_without_a_rule_a_read_is_stale(monkeypatch, name, mutant):
+def test_without_a_rule_a_read_is_stale(monkeypatch, mutant, first):
+    """The search begins near a seed that is known to show the fault, and tries all others if it no longer does."""
     for module in (changes, version_1):
-        monkeypatch.setattr(module, name, mutant)
-    assert stale(range(HISTORIES)) is not None
+        monkeypatch.setattr(module, "Quorum", mutant)
+    assert stale([*range(first, HISTORIES), *range(first)]) is not None
