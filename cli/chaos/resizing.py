@@ -26,22 +26,22 @@ def grow_and_shrink(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     """Lets a fourth node take its share and then retires it. A node is killed during each of the two moves."""
     host, token = drive.node, drive.node.root / "token"
     s3, peers = (f"127.0.0.1:{port}" for port in reserve_ports(2))
-    guest = attrs.evolve(host, number=NODES + 1, s3=s3, peers=peers, admin="", process=None)
-    name = f"node{guest.number}"
+    extra = attrs.evolve(host, number=NODES + 1, s3=s3, peers=peers, admin="", process=None)
+    name = f"node{extra.number}"
 
     def has_share(layout: LayoutInfo) -> bool:
         return any(p.node_name == name for one in layout.sets for p in one.positions)
 
     try:
         write_private(token, send_request(host.state, CreateJoinToken(1, 3600)).token.encode())
-        guest.start("--seed", host.peers, "--token-file", str(token))
+        extra.start("--seed", host.peers, "--token-file", str(token))
         _wait(cluster, host, "no data moves to it", has_share)
-        _crash(cluster, cluster.rng.choice([guest, *cluster.nodes]))
+        _crash(cluster, cluster.rng.choice([extra, *cluster.nodes]))
         _wait(cluster, host, "the move to it does not end", _is_settled)
 
         send_request(host.state, RetireNode(name))
         _wait(cluster, host, "no data leaves it", lambda layout: not _is_settled(layout))
-        _crash(cluster, cluster.rng.choice([guest, *cluster.nodes]))
+        _crash(cluster, cluster.rng.choice([extra, *cluster.nodes]))
         _wait(
             cluster,
             host,
@@ -50,12 +50,12 @@ def grow_and_shrink(cluster: ChaosCluster, drive: ChaosDrive) -> None:
         )
         send_request(host.state, RemoveNode(name))
     except (_StalledError, AdminError) as error:
-        cluster.wrong.append(Wrong(f"node {guest.number}", str(error)))
+        cluster.wrong.append(Wrong(f"node {extra.number}", str(error)))
         return
     finally:
-        stop_cluster([guest])
+        stop_cluster([extra])
         token.unlink(missing_ok=True)
-    shutil.rmtree(guest.directory)
+    shutil.rmtree(extra.directory)
 
 
 def _is_settled(layout: LayoutInfo) -> bool:

@@ -88,7 +88,7 @@ def whoami(*, state: Path | None, as_json: bool) -> None:
     """Show who you are to a node, and which admin actions you may use."""
     if state is None:
         caller = call_node(None, GetCaller())
-    else:  # whoever can open the admin socket may do everything
+    else:  # any user who can open the admin socket may do everything
         caller = CallerInfo(
             name="local", user="", account="", kind="socket", expires_ms=None, actions=["admin:*"],
             has_quorum=call_node(state, GetClusterStatus()).ready,

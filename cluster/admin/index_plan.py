@@ -47,12 +47,12 @@ def choose_targets(
     for drive in chosen:
         targets.setdefault(drive, min(places, key=count_indexes))
     while chosen:
-        crowded = max(chosen, key=lambda drive: count_indexes(targets[drive]))
+        fullest = max(chosen, key=lambda drive: count_indexes(targets[drive]))
         emptiest = min(places, key=count_indexes)
-        if count_indexes(targets[crowded])[0] <= count_indexes(emptiest)[0] + 1:
+        if count_indexes(targets[fullest])[0] <= count_indexes(emptiest)[0] + 1:
             break
-        del targets[crowded]
-        targets[crowded] = emptiest
+        del targets[fullest]
+        targets[fullest] = emptiest
     return {drive: place for drive, place in targets.items() if drive in chosen}
 
 

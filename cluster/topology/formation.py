@@ -44,7 +44,7 @@ def first_layout(
         profile = next(iter(_find_codes(sizes, usual)), usual)
     require_drives(len(refs), profile)
     if len(sizes) > 1 and not _survives_a_machine(sizes, profile):
-        raise ConfigError(_explain_crowding(sizes, profile))
+        raise ConfigError(_explain_uneven_spread(sizes, profile))
     layout = Layout(
         epoch=1,
         cluster=cluster,
@@ -93,7 +93,7 @@ def _find_codes(sizes: Counter[str], wanted: Profile) -> list[Profile]:
     )
 
 
-def _explain_crowding(sizes: Counter[str], profile: Profile) -> str:
+def _explain_uneven_spread(sizes: Counter[str], profile: Profile) -> str:
     ways = []
     if profile.m:
         enough = -(-profile.n // profile.m)

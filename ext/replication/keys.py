@@ -110,8 +110,8 @@ class ReplicationRoute:
             is_wanted = request.with_replicas
         else:
             is_recorded = replica_state(meta, known_as) is not None
-            is_owed = self.replication.is_owed(rule, key.decode(), version, meta)
-            is_wanted = is_recorded or is_owed or request.has_announced(version, rule)
+            is_pending = self.replication.is_pending(rule, key.decode(), version, meta)
+            is_wanted = is_recorded or is_pending or request.has_announced(version, rule)
         if not is_wanted:
             return None
         return SourceVersion(

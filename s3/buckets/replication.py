@@ -110,7 +110,9 @@ class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
             return None
         return None if meta.encryption.algorithm == KMS and rule.kms_objects is False else rule
 
-    def is_owed(self, rule: ReplicationRule, key: str, version: Version, meta: ObjectMeta) -> bool:
+    def is_pending(
+        self, rule: ReplicationRule, key: str, version: Version, meta: ObjectMeta
+    ) -> bool:
         """Returns whether the result of `rule_for` covers a version, or has inherited it from the former rules."""
         if rule.covers(version):
             return True
@@ -151,7 +153,7 @@ def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
     for destination in replication.destinations:
         rule = replication.rule_for(destination, key.decode(), version, meta)
         state = replica_state(meta, replication.destination_id(destination))
-        if rule is None or not (state or replication.is_owed(rule, key.decode(), version, meta)):
+        if rule is None or not (state or replication.is_pending(rule, key.decode(), version, meta)):
             continue
         if meta.encryption.algorithm == CUSTOMER or (state is not None and state.has_failed):
             return FAILED

@@ -16,7 +16,7 @@ _BESIDE_SHARDS = {"p99_ms": 15}
 _FLAT = {"ratio": 0.5, **_WORKER_RSS}
 _REQUESTS = ("start", "crash", "list", "prefixes", "get", "put", "status", "some-buckets", "browse")
 _OF_ALL_BUCKETS = ("first-buckets", "buckets", "usage", "scrape", "overview", "bucket-page")
-_UPKEEP = ("settings-page", "idle", "replace", "scrub")
+_BACKGROUND_WORK = ("settings-page", "idle", "replace", "scrub")
 
 Aim = Mapping[str, float]
 AIMS: Mapping[str, Aim] = {
@@ -57,9 +57,11 @@ AIMS: Mapping[str, Aim] = {
     "return.loaded": {"seconds": 60},
     "space.used": {"ratio": 0.91, "seconds": 3600},  # at most a tenth more
     "deletions.gone": {"seconds": 3600},
-    **{f"scale.objects-{name}": _FLAT for name in (*_REQUESTS, *_OF_ALL_BUCKETS, *_UPKEEP)},
+    **{
+        f"scale.objects-{name}": _FLAT for name in (*_REQUESTS, *_OF_ALL_BUCKETS, *_BACKGROUND_WORK)
+    },
     **{f"scale.buckets-{name}": _FLAT for name in _REQUESTS},
-    **{f"scale.buckets-{name}": {} for name in (*_OF_ALL_BUCKETS, *_UPKEEP)},
+    **{f"scale.buckets-{name}": {} for name in (*_OF_ALL_BUCKETS, *_BACKGROUND_WORK)},
     "restart.stopped": _START,
     "restart.killed": _START,
     "restart.list": _PAGE,

@@ -152,7 +152,7 @@ class AwayWorld(Spread):
 
     # -- faults and cleanup
 
-    async def change_room(self) -> None:
+    async def vary_free_space(self) -> None:
         """Keeps the registers' set full most of the time, so that new bodies go to either set."""
         while True:
             for set_id, drives in enumerate(self.bare):
@@ -187,7 +187,7 @@ class AwayWorld(Spread):
                     self.say("power of one drive")
                     self.rng.choice(self.drives_on(node)).crash()
 
-    async def calm(self) -> None:
+    async def end_faults(self) -> None:
         self.network.heal()
         for node in self.nodes:
             if self.lives[node].died.is_set():
@@ -278,9 +278,11 @@ class AwayWorld(Spread):
             if len(held) < part.k:
                 raise ViolationError(f"{data_id.hex()}: {len(held)} of {part.k} shards are left")
             for position, drive in enumerate(self.bare[set_id]):
-                owed = (data_id, position) in drive.disk.index.heal
-                if position not in held and not owed:
-                    raise ViolationError(f"{data_id.hex()}: nobody owes the shard at {position}")
+                is_queued = (data_id, position) in drive.disk.index.heal
+                if position not in held and not is_queued:
+                    raise ViolationError(
+                        f"{data_id.hex()}: no repair is queued for the shard at {position}"
+                    )
         for set_id, drives in enumerate(self.bare):
             for drive in drives:
                 index = drive.disk.index
@@ -291,7 +293,9 @@ class AwayWorld(Spread):
                     if not is_away and (set_id, data_id) in referred:
                         _, home = referred[set_id, data_id]
                         if home != set_id:
-                            raise ViolationError(f"{data_id.hex()} does not know its home")
+                            raise ViolationError(
+                                f"{data_id.hex()} does not name the set of its register"
+                            )
 
 
 async def scenario(rng, trace, *, turns=8):
@@ -299,7 +303,7 @@ async def scenario(rng, trace, *, turns=8):
     async with trio.open_nursery() as nursery:
         world = AwayWorld(rng, nursery, trace.say)
         await world.settle()
-        nursery.start_soon(world.upkeep)
+        nursery.start_soon(world.run_cleanup)
         await persist(lambda: world.lives[world.nodes[0]].store.create_bucket("sim", "root", b""))
         with bodies_leave_weak_sets(), trio.CancelScope() as faults:
             async with trio.open_nursery() as clients:
@@ -312,8 +316,8 @@ async def scenario(rng, trace, *, turns=8):
 
                 clients.start_soon(run_clients)
                 clients.start_soon(world.chaos)
-                clients.start_soon(world.change_room)
-        await world.calm()
+                clients.start_soon(world.vary_free_space)
+        await world.end_faults()
         await world.close_uploads()
         await trio.sleep(9)
         await world.last_writes()

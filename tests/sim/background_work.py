@@ -7,7 +7,7 @@ import trio
 from cluster.drives.drive import DriveError
 
 
-async def upkeep(world):
+async def run_cleanup(world):
     while True:
         await trio.sleep(1)
         for drive in [drive for drives in world.bare for drive in drives]:

@@ -70,7 +70,7 @@ def _step(in_force, op):
 
 class _World(GatewayWorld):
     shares = (0.0,)  # with extreme settings, few changes would reach their fence
-    harms_drives = False
+    damages_drives = False
 
 
 @attrs.define
@@ -152,7 +152,7 @@ async def scenario(rng, trace):
     """Runs two clients that replace the policy and three that depend on it, under faults."""
     async with trio.open_nursery() as nursery:
         world = _World(rng, nursery, trace)
-        with world.nasty.applied():
+        with world.extremes.applied():
             await world.settle()
             store, clients = world.processes[world.nodes[0]].store, _Clients(world, rng)
             for target in ("/sim", *(f"/sim/{number}/key" for number in range(POLICIES + 1))):
@@ -168,7 +168,7 @@ async def scenario(rng, trace):
                     for client in [clients.change] * 2 + [clients.use] * 3:
                         running.start_soon(client)
                 faults.cancel_scope.cancel()
-            world.calm()
+            world.end_faults()
             await world.settle()
             await trio.sleep(4)
             await clients.check(world.processes[world.nodes[0]].store)

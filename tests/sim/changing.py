@@ -29,13 +29,13 @@ from cluster.topology.changes.positions import (
 from cluster.topology.changes.system_set import begin_system_change, cancel_system_change
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.sim.checkers import ViolationError
-from tests.support.sim.cluster import NODES, ClusterWorld, LocalFace
+from tests.support.sim.cluster import NODES, ClusterWorld, LocalDriveProxy
 from tests.support.sim.oracle import Oracle
 from tests.support.sim.shapes import Shape
 from tests.support.version_1 import add_pool, begin_move, bodies_leave_weak_sets
 
-GUEST = NodeId(4)
-CHANGES = ("replace", "replace", "move", "system", "cancel", "guest", "guest", "pool")
+EXTRA_NODE = NodeId(4)
+CHANGES = ("replace", "replace", "move", "system", "cancel", "extra node", "extra node", "pool")
 MOST_SETS = 2
 
 
@@ -47,7 +47,7 @@ class ChangingWorld(ClusterWorld):
 
     shapes, feature_level, make_oracle = (Shape(),), FIRST_LEVEL, Oracle
     checks_space = True
-    harms_drives = False  # the operator already destroys one drive at a time
+    damages_drives = False  # the operator already destroys one drive at a time
 
     def __init__(self, rng, nursery, trace, mutate=None):
         self._homes = {}
@@ -94,13 +94,13 @@ class ChangingWorld(ClusterWorld):
         self._homes[drive_id] = node
         bare = MemoryDrive(
             drive_id, self.runtime, self._nursery, set_id=place.set_id, position=place.position,
-            limits=self.nasty.limits, grace_ms=self.nasty.grace_ms, cache_bytes=self.nasty.cache_bytes,
+            limits=self.extremes.limits, grace_ms=self.extremes.grace_ms, cache_bytes=self.extremes.cache_bytes,
         )  # fmt: skip
         drive = self.oracle.watch(bare, bare)
         self.hosted.append(drive)
         process = self.processes.get(node)
         if process is not None and not process.died.is_set():
-            process.own = process.own | {drive_id: LocalFace(drive, process.died)}
+            process.own = process.own | {drive_id: LocalDriveProxy(drive, process.died)}
         return drive
 
     def discard(self, drive):
@@ -179,7 +179,7 @@ class ChangingWorld(ClusterWorld):
             p.drive in present and p.voting and p.data_complete and p.learner is None
             for p in positions
         )
-        return settled and not any(self.owes(drive) for drive in self.drives)
+        return settled and not any(self.has_queued_repairs(drive) for drive in self.drives)
 
     async def operate(self):
         """Makes layout changes of every kind in random order, until cancelled."""
@@ -202,8 +202,8 @@ class ChangingWorld(ClusterWorld):
             elif what == "cancel":
                 await self.change("cancel-system", cancel_system_change)
                 await self.change("cancel-move", lambda now, place=place: cancel_move(now, place))
-            elif what == "guest":
-                await self.guest()
+            elif what == "extra node":
+                await self.toggle_extra_node()
             elif what == "pool" and self.is_whole and len(layout.partitions) < MOST_SETS:
                 await self.pool()
 
@@ -271,15 +271,15 @@ class ChangingWorld(ClusterWorld):
             drives_of[node].append(new.drive_id)
         await self.change("pool", lambda now: add_pool(now, "second", drives_of))
 
-    async def guest(self):
+    async def toggle_extra_node(self):
         """Adds the fourth node, or tries to remove it. It keeps running after its removal."""
         members = {node.node for node in self.newest_layout.nodes}
-        if GUEST not in members:
-            if GUEST not in self.processes:
-                self.start(GUEST)
-            await self.change("join", lambda now: add_node(now, NodeEntry(GUEST, "n4")))
+        if EXTRA_NODE not in members:
+            if EXTRA_NODE not in self.processes:
+                self.start(EXTRA_NODE)
+            await self.change("join", lambda now: add_node(now, NodeEntry(EXTRA_NODE, "n4")))
         else:
-            await self.change("leave", lambda now: remove_node(now, GUEST))
+            await self.change("leave", lambda now: remove_node(now, EXTRA_NODE))
 
     async def finish(self):
         """Replaces lost drives until cancelled. The nodes finish all other changes themselves."""
@@ -293,7 +293,7 @@ class ChangingWorld(ClusterWorld):
                 if all(position.drive != drive.drive_id for drive in self.hosted):
                     await self.put_another(place, position.drive)
 
-    async def come_to_rest(self):
+    async def wait_converged(self):
         """Waits until all layout changes are complete, after the faults have ended."""
         async with trio.open_nursery() as operator:
             operator.start_soon(self.finish)
@@ -315,13 +315,17 @@ class ChangingWorld(ClusterWorld):
             ):
                 await trio.sleep(0.5)
             return
-        owing = [place for place in places_of(self.newest_layout) if self.owes(self.at(place))]
+        unrepaired = [
+            place
+            for place in places_of(self.newest_layout)
+            if self.has_queued_repairs(self.at(place))
+        ]
         epochs = {
             node: [face.layout.epoch for face in process.own.values()]
             for node, process in self.processes.items()
         }
         raise ViolationError(
-            f"the layout does not come to rest: {owing=}, {epochs=}, {self.newest_layout}"
+            f"the layout does not converge: {unrepaired=}, {epochs=}, {self.newest_layout}"
         )
 
     def pick(self):
@@ -355,13 +359,13 @@ async def scenario(rng, trace, *, mutate=None, make_world=ChangingWorld):
     async with trio.open_nursery() as nursery:
         world = make_world(rng, nursery, trace, mutate)
         trace.say("links", world.links)
-        trace.say("nasty", *world.nasty.turned)
-        with world.nasty.applied(), bodies_leave_weak_sets():
+        trace.say("extremes", *world.extremes.turned)
+        with world.extremes.applied(), bodies_leave_weak_sets():
             await world.settle()
-            await world.live_through(
+            await world.run_workload(
                 world.chaos, world.operate, world.finish, world.collect, world.look, world.pass_days
             )
-            await world.come_to_rest()
+            await world.wait_converged()
             await trio.sleep(4)
             await world.check(world.processes[rng.choice(NODES)].store)
             nursery.cancel_scope.cancel()

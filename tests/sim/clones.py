@@ -110,7 +110,7 @@ class ClaimingProcess(Process):
 class CloneWorld(ClusterWorld):
     """A cluster in which an operator rehearses restores without forking the copies."""
 
-    harms_drives = False
+    damages_drives = False
 
     def __init__(self, rng, nursery, trace, mutate=None) -> None:
         self.at_endpoint: dict[int, ClaimingProcess] = {}
@@ -135,7 +135,7 @@ class CloneWorld(ClusterWorld):
         for drive in self.drives_of(node):
             new = MemoryDrive(
                 drive.drive_id, self.runtime, self._nursery, position=self.drives.index(drive),
-                limits=self.nasty.limits, grace_ms=self.nasty.grace_ms, capacity=drive.capacity,
+                limits=self.extremes.limits, grace_ms=self.extremes.grace_ms, capacity=drive.capacity,
             )  # fmt: skip
             new.disk, new._starts = copy.deepcopy(drive.disk), COPIED_INCARNATIONS
             new.crash()
@@ -217,9 +217,9 @@ async def scenario(rng, trace):
     """Runs clients and copies of a node under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = CloneWorld(rng, nursery, trace)
-        with world.nasty.applied():
+        with world.extremes.applied():
             await world.settle()
-            await world.live_through(world.chaos, world.collect, world.look)
+            await world.run_workload(world.chaos, world.collect, world.look)
             await trio.sleep(4)
             if any(drive.state is not DriveState.ACTIVE for drive in world.drives):
                 raise ViolationError("I30: a drive of the original was condemned")

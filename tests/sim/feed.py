@@ -33,8 +33,11 @@ from tests.support.sim.network import LinkSettings
 from tests.support.sim.world import persist
 
 PREFIX = "sim:"
-STEADY, MOODY = "sim:steady", "sim:moody"  # the second one is often down, and defers changes
-SUBSCRIBE = Resubscribe(PREFIX, (Subscription(STEADY), Subscription(MOODY)))
+STEADY, UNRELIABLE = (
+    "sim:steady",
+    "sim:unreliable",
+)  # the second one is often down, and defers changes
+SUBSCRIBE = Resubscribe(PREFIX, (Subscription(STEADY), Subscription(UNRELIABLE)))
 DRAIN_SECONDS = 150
 TURNS = {"put": 8, "create": 2, "delete": 4, "remove": 3, "tag": 2, "burst": 1, "temporary": 1}
 
@@ -60,7 +63,7 @@ class FeedClients:
         self.done_at = defaultdict(dict)  # for each subscriber, when it first processed each write
         self.deliveries = 0
         self.marks = []  # (when it was asked for, when it was answered, the backlog)
-        self.is_moody = True
+        self.is_unreliable = True
         self._numbers = count(1)
         self._versions = []  # (bucket name, key, version id)
         self.buckets = {}
@@ -142,11 +145,11 @@ class FeedClients:
     # -- subscribers
 
     async def deliver(self, subscriber, changes):
-        await trio.sleep(self.rng.choice([0, 0, 0.01, 0.3]) if self.is_moody else 0)
-        is_moody = self.is_moody and subscriber == MOODY
-        if is_moody and self.rng.random() < 0.5:
+        await trio.sleep(self.rng.choice([0, 0, 0.01, 0.3]) if self.is_unreliable else 0)
+        is_unreliable = self.is_unreliable and subscriber == UNRELIABLE
+        if is_unreliable and self.rng.random() < 0.5:
             raise SubscriberUnavailableError
-        left = [change for change in changes if is_moody and self.rng.random() < 0.3]
+        left = [change for change in changes if is_unreliable and self.rng.random() < 0.3]
         for change in changes:
             number = int(change.details)
             if self.changes.setdefault(number, change) != change:
@@ -167,7 +170,7 @@ class FeedClients:
 
     def check_deliveries(self):
         for number, write in self.writes.items():
-            seen = [number in self.done_at[subscriber] for subscriber in (STEADY, MOODY)]
+            seen = [number in self.done_at[subscriber] for subscriber in (STEADY, UNRELIABLE)]
             if write.outcome == "nothing" and number in self.changes:
                 raise ViolationError(f"I22: write {number} failed, and has a change")
             if (write.outcome == "changed" or number in self.changes) and not all(seen):
@@ -240,11 +243,11 @@ class WithFeed:
             await process.died.wait()
             nursery.cancel_scope.cancel()
 
-    async def live_through(self, *around):
+    async def run_workload(self, *around):
         self.network.use(LinkSettings())  # with some seeds, almost no commit would succeed
         await self.clients.set_up(self.processes[self.nodes[0]].store)
         self.network.use(cluster.LINKS[self.links])
-        await super().live_through(*around, self._ask_for_marks)
+        await super().run_workload(*around, self._ask_for_marks)
 
     async def _ask_for_marks(self):
         while True:
@@ -259,7 +262,7 @@ class WithFeed:
 
     async def drain(self):
         """Waits until all outboxes and all queues of subscribers are empty."""
-        self.clients.is_moody = False
+        self.clients.is_unreliable = False
         feed = self.processes[self.nodes[0]].core.feed
         with trio.move_on_after(DRAIN_SECONDS):
             while self.outbox_rows() or (await persist(partial(feed.backlog, ""))).subscribers:

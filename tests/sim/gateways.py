@@ -15,7 +15,7 @@ from tests.support.sim.cluster import ClusterWorld, Process, ProcessTransport, s
 GATEWAYS = 2  # of each node
 
 
-class GatewayLife:
+class GatewayIncarnation:
     """One gateway process, from its start to its crash, after which its tasks have no effect."""
 
     def __init__(self, storage: Process) -> None:
@@ -91,7 +91,7 @@ class GatewayWorld(ClusterWorld):
     """Clients go through any process of a node. Gateways die with their node, and on their own."""
 
     def __init__(self, *arguments) -> None:
-        self.gateways: dict[tuple[int, int], GatewayLife] = {}
+        self.gateways: dict[tuple[int, int], GatewayIncarnation] = {}
         super().__init__(*arguments)
 
     def start(self, node) -> None:
@@ -100,8 +100,8 @@ class GatewayWorld(ClusterWorld):
         for number in range(GATEWAYS):
             self.start_gateway(node, number)
 
-    def start_gateway(self, node, number) -> GatewayLife:
-        life = self.gateways[node, number] = GatewayLife(self.processes[node])
+    def start_gateway(self, node, number) -> GatewayIncarnation:
+        life = self.gateways[node, number] = GatewayIncarnation(self.processes[node])
         self._nursery.start_soon(life.run)
         return life
 

@@ -105,7 +105,7 @@ class GrowingWorld(ChangingWorld):
         new = self.add_drive(node, place)
         await self.change("move", lambda now: begin_move(now, place, DriveRef(new.drive_id, node)))
 
-    async def come_to_rest(self):
+    async def wait_converged(self):
         """Finishes the growth, and checks that reads and writes work without the first node."""
         with trio.move_on_after(120):
             async with trio.open_nursery() as operator:
@@ -114,8 +114,8 @@ class GrowingWorld(ChangingWorld):
                 await self.grow()
                 operator.cancel_scope.cancel()
         if self.is_growing:
-            raise ViolationError(f"it does not grow: {self.newest_layout}")
-        await super().come_to_rest()
+            raise ViolationError(f"the store does not grow: {self.newest_layout}")
+        await super().wait_converged()
         self.processes[FIRST].die()
         await self.use_everything(self.processes[NODES[1]].store)
         self.start(FIRST)

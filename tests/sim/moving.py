@@ -22,7 +22,7 @@ from cluster.topology.changes.drive_list import set_drive_state, usable_drives
 from cluster.topology.changes.members import add_node, raise_feature_level, set_node_state
 from cluster.topology.changes.positions import PositionRef
 from cluster.topology.planner import assignment
-from tests.sim.changing import GUEST, ChangingWorld
+from tests.sim.changing import EXTRA_NODE, ChangingWorld
 from tests.support.objects.local_store import read_all
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.cluster import LINKS, NODES
@@ -109,7 +109,7 @@ class MovingWorld(ChangingWorld):
         """Fills the still bucket, and then upgrades a store of version 1.0."""
         self.network.use(LinkSettings())
         rates = [face.rate for face in self.faces]
-        self.calm()
+        self.end_faults()
         await self.settle()
         while has_two_sets and len(self.follow().by_set) == 1:
             await self.pool()
@@ -194,7 +194,7 @@ class MovingWorld(ChangingWorld):
         )
 
     @property
-    def harms_drives(self):
+    def damages_drives(self):
         return self.may_harm and self._survives_a_loss(self.follow())
 
     async def add(self, layout):
@@ -221,13 +221,13 @@ class MovingWorld(ChangingWorld):
             await self.set_state(self.rng.choice(retiring), "active")
 
     async def join(self, layout):
-        if GUEST not in self.processes:
-            self.start(GUEST)
-        if GUEST not in layout.members:
-            entry = NodeEntry(GUEST, "n4", supported_level=SUPPORTED_LEVEL)
+        if EXTRA_NODE not in self.processes:
+            self.start(EXTRA_NODE)
+        if EXTRA_NODE not in layout.members:
+            entry = NodeEntry(EXTRA_NODE, "n4", supported_level=SUPPORTED_LEVEL)
             if await self.change("join", lambda now: add_node(now, entry)):
-                self.nodes = (*NODES, GUEST)
-                self.add_drive(GUEST)
+                self.nodes = (*NODES, EXTRA_NODE)
+                self.add_drive(EXTRA_NODE)
 
     async def empty(self, layout):
         node = self.rng.choice(layout.members)
@@ -288,7 +288,9 @@ class MovingWorld(ChangingWorld):
                 await trio.sleep(3)
                 self.oracle.look()
             return
-        raise ViolationError(f"no rest in epoch {self.newest_layout.epoch}: {self.unfinished()}")
+        raise ViolationError(
+            f"no convergence in epoch {self.newest_layout.epoch}: {self.unfinished()}"
+        )
 
     def check_storage(self):
         self.oracle.look()
@@ -301,16 +303,19 @@ async def scenario(rng, trace, *, make_world=MovingWorld):
         has_two_sets = world.feature_level < SUPPORTED_LEVEL and rng.random() < 0.6
         positions = rng.choice([2, 4, 8])
         trace.say("code", world.profile, "two sets" if has_two_sets else "one set", world.links)
-        trace.say("nasty", *world.nasty.turned)
-        with world.nasty.applied(), replaced(assignment, "POSITIONS_PER_DISK", lambda _: positions):
+        trace.say("extremes", *world.extremes.turned)
+        with (
+            world.extremes.applied(),
+            replaced(assignment, "POSITIONS_PER_DISK", lambda _: positions),
+        ):
             await world.prepare(has_two_sets=has_two_sets)
-            await world.live_through(
+            await world.run_workload(
                 world.chaos, world.operate, world.finish, world.collect, world.look, world.pass_days,
                 world.watch_still,
             )  # fmt: skip
             async with trio.open_nursery() as watcher:
                 watcher.start_soon(world.watch_still)
-                await world.come_to_rest()
+                await world.wait_converged()
                 watcher.cancel_scope.cancel()
             store = world.processes[rng.choice(NODES)].store
             await persist(partial(world.check_still, store, STILL))

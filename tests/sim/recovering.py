@@ -63,7 +63,7 @@ class Recovering(Spread):
 
     async def open(self):
         await self.settle()
-        self.nursery.start_soon(self.upkeep)
+        self.nursery.start_soon(self.run_cleanup)
         core = self.core
         await core.registers.write_document(b"layout", core.agreement.encoded)
         while core.layout.feature_level > FIRST_LEVEL and not core.layout.drives:

@@ -217,7 +217,7 @@ async def scenario(rng, trace, *, turns=12):
                 faults.cancel_scope.cancel()
             for side in sides:
                 side.is_calm = True
-                side.world.calm()
+                side.world.end_faults()
             await trio.sleep(3)
             await compare(rng, a, b)
             nursery.cancel_scope.cancel()

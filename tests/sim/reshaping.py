@@ -40,7 +40,7 @@ from tests.sim.tolerance_oracle import measure_tolerance
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.objects.local_store import read_all
 from tests.support.sim.checkers import ViolationError
-from tests.support.sim.cluster import CLUSTER, LocalFace, Process
+from tests.support.sim.cluster import CLUSTER, LocalDriveProxy, Process
 from tests.support.sim.content import content, put_request
 from tests.support.sim.mutants import replaced
 from tests.support.sim.network import LinkSettings, SimNetwork
@@ -99,7 +99,7 @@ class ReshapingWorld:
         self.hosted.append(drive)
         self._hosts[drive.drive_id] = node
         if (process := self.processes.get(node)) is not None:
-            process.own = process.own | {drive.drive_id: LocalFace(drive, process.died)}
+            process.own = process.own | {drive.drive_id: LocalDriveProxy(drive, process.died)}
         return drive.drive_id
 
     def node_of(self, drive):
@@ -175,7 +175,7 @@ class ReshapingWorld:
                 with suppress(DriveError):
                     await drive.collect()
 
-    async def come_to_rest(self):
+    async def wait_converged(self):
         with trio.move_on_after(REST_SECONDS):
             while True:
                 layout = self.follow()
@@ -188,7 +188,7 @@ class ReshapingWorld:
                 is_emptied = usable.issuperset(ref.drive for ref in layout.all_drives())
                 if layout.epoch == self.follow().epoch and is_emptied and not is_busy:
                     return
-        raise ViolationError(f"the store does not come to rest in epoch {self.layout.epoch}")
+        raise ViolationError(f"the store does not converge in epoch {self.layout.epoch}")
 
 
 @attrs.define
@@ -216,11 +216,11 @@ class Episode:
                     asdict(tolerates(expect_layout(layout, plan_final_spaces(layout, {}))))
                 )
                 await trio.sleep(world.rng.choice([0, 0.5, 2, 5]))
-            await world.come_to_rest()
+            await world.wait_converged()
             nursery.cancel_scope.cancel()
         after, claim = world.measure(), asdict(await world.ask_status())
         if not after.items() <= claim.items():
-            raise ViolationError(f"at rest, the status says {claim} instead of {after}")
+            raise ViolationError(f"after convergence, the status says {claim} instead of {after}")
         for name, value in before.items():
             floor = min(value, *(goal[name] for goal in (after, *self._goals)))
             if (lowest := min(seen[name] for seen in (before, *self._seen))) < floor:
@@ -368,7 +368,7 @@ async def scenario(rng, trace, *, shape=None, episodes=None):
             await trio.sleep(2)
             world.bucket = await world.pick().store.create_bucket("sim", "root", b"")
             await world.write(16)
-            await world.come_to_rest()
+            await world.wait_converged()
             for commands in episodes:
                 await Episode(world).run(commands)
             await world.read()

@@ -9,7 +9,7 @@ from tests.support.sim.cluster import ClusterWorld
 class ReturningWorld(ClusterWorld):
     """A cluster whose disks keep synced data, so that every failed drive can be reopened."""
 
-    harms_drives = False
+    damages_drives = False
     returned = 0
 
     async def outages(self):
@@ -37,9 +37,9 @@ async def scenario(rng, trace):
     """Runs clients under faults and drive outages, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = ReturningWorld(rng, nursery, trace)
-        with world.nasty.applied():
+        with world.extremes.applied():
             await world.settle()
-            await world.live_through(world.chaos, world.outages, world.collect, world.look)
+            await world.run_workload(world.chaos, world.outages, world.collect, world.look)
             await trio.sleep(4)
             assert all(drive.state is DriveState.ACTIVE for drive in world.drives)
             await world.check(world.processes[rng.choice(world.nodes)].store)

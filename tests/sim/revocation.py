@@ -58,7 +58,7 @@ def check_lookup(lookup: Lookup, changes: list[Change], behind: float) -> None:
     if since <= high:
         seen |= possible
     if lookup.disabled not in seen:
-        raise ViolationError(f"{lookup} is true at no moment from {low:.3f} on")
+        raise ViolationError(f"{lookup} matches no state from {low:.3f} on")
 
 
 class AccessWorld(ClusterWorld):
@@ -212,7 +212,7 @@ async def revocations(rng, trace, *, mutate=None, turns=6):
                     clients.start_soon(world.chaos)
                 if rng.random() < 0.4:
                     clients.start_soon(world.reshape)
-        world.calm()
+        world.end_faults()
         await world.settle()
         await trio.sleep(10)
         last = rng.random() < 0.5
@@ -220,7 +220,7 @@ async def revocations(rng, trace, *, mutate=None, turns=6):
         await trio.sleep(world.lease_settings.lease + 1e-3)
         for node in NODES:
             if await world.look(node, key) is last:
-                raise ViolationError(f"node {node} has not heard the last word")
+                raise ViolationError(f"node {node} has not seen the last change")
         world.check_lookups()
         nursery.cancel_scope.cancel()
     return world

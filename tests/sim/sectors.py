@@ -39,8 +39,8 @@ class LosesLeaves:
         read = voters_of(self.newest_layout, SYSTEM).electorate.read
         return read.members.bit_count() > read.needed
 
-    async def live_through(self, *around):
-        await super().live_through(*around, self.lose_leaves)
+    async def run_workload(self, *around):
+        await super().run_workload(*around, self.lose_leaves)
 
     async def lose_leaves(self):
         while True:
@@ -83,7 +83,7 @@ class MovingSectorWorld(LosesLeaves, MovingWorld):
     """A store whose partitions move. With 4+2, half of the seeds also destroy drives, but spare the system rows."""
 
     profiles = (Profile(4, 2), Profile(4, 2), Profile(2, 1))
-    most_losers, harms_drives = 1, False
+    most_losers, damages_drives = 1, False
 
     def __init__(self, rng, nursery, trace, mutate=None):
         super().__init__(rng, nursery, trace, mutate)

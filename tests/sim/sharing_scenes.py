@@ -71,7 +71,7 @@ async def scene(rng, trace, *, sets=1, checks=True, limits=LIMITS):
         async with trio.open_nursery() as nursery:
             world = Scene(rng, nursery, plan, trace.say)
             await world.settle()
-            nursery.start_soon(world.upkeep)
+            nursery.start_soon(world.run_cleanup)
             world.bucket = await create_sharing_bucket(world.store, "sim")
             yield world
             nursery.cancel_scope.cancel()

@@ -187,7 +187,7 @@ async def scenario(rng, trace, *, turns=10):
     async with trio.open_nursery() as nursery:
         world = SharingWorld(rng, nursery, trace.say, rng.choice(SHAPES))
         await world.settle()
-        nursery.start_soon(world.upkeep)
+        nursery.start_soon(world.run_cleanup)
         await create_sharing_bucket(world.lives[world.nodes[0]].store, "sim")
         async with trio.open_nursery() as faults:
             faults.start_soon(world.chaos)
@@ -197,7 +197,7 @@ async def scenario(rng, trace, *, turns=10):
                 for _ in range(rng.randint(2, 4)):
                     clients.start_soon(world.client, turns)
             faults.cancel_scope.cancel()
-        await world.calm()
+        await world.end_faults()
         await world.close_uploads()
         await world.drop_brief_bucket()
         await trio.sleep(9)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.healing.gc import reference_checks
 from cluster.healing.version_1_0.check_delivery import CheckDelivery
 from cluster.register.remote_bodies import BodyVerdict
@@ -35,14 +36,14 @@ def test_a_hint_that_is_forgotten_before_it_is_delivered_is_noticed(monkeypatch)
     async def forget(*_):
         """Drops the hint."""
 
-    mark_sent = reference_checks.ReferenceChecks.mark_sent
+    mark_sent = ReferenceChecks.mark_sent
     monkeypatch.setattr(CheckDelivery, "_deliver_to", forget)
     monkeypatch.setattr(
-        reference_checks.ReferenceChecks,
+        ReferenceChecks,
         "mark_sent",
         lambda self, due, _, again_ms: mark_sent(self, due, -1, again_ms),
     )
-    find_violation(scenario, range(TRIES), "nobody owes the shard")
+    find_violation(scenario, range(TRIES), "no repair is queued for the shard")
 
 
 @pytest.mark.long

@@ -37,7 +37,7 @@ async def quiet_world(rng, trace):
     async with trio.open_nursery() as nursery:
         world = ThreeNodes(rng, nursery, trace)
         world.network.use(LinkSettings())
-        world.calm()
+        world.end_faults()
         await world.settle()
         await trio.sleep(3)
         yield world

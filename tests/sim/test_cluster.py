@@ -8,10 +8,10 @@ from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
 from cluster.membership.monitor import PeerChanged
 from tests.sim.seeds import find_violation, see_all
 from tests.support.sim.cluster import FAULTS, LASTING, LINKS, PROFILE, scenario
+from tests.support.sim.extremes import Extremes
 from tests.support.sim.mutants import Forgetful
-from tests.support.sim.nasty import Nasty
 from tests.support.sim.run import simulate
-from tests.support.sim.workload import Habits
+from tests.support.sim.workload import WorkloadProfile
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 WATCHED = 90  # the number of seeds within which every fault must occur
@@ -52,8 +52,10 @@ def test_the_workload_covers_all_boundary_sizes():
     drawn = set()
     for seed in range(100):
         rng = Random(seed)
-        nasty = Nasty.draw(rng, round_seconds=1.0, hedge_seconds=0.05, grace_ms=5_000)
-        drawn.update(Habits.draw(rng, PROFILE.k, nasty.block, nasty.chunk, (0,)).sizes)
+        extremes = Extremes.draw(rng, round_seconds=1.0, hedge_seconds=0.05, grace_ms=5_000)
+        drawn.update(
+            WorkloadProfile.draw(rng, PROFILE.k, extremes.block, extremes.chunk, (0,)).sizes
+        )
     assert drawn >= wanted, wanted - drawn
 
 

@@ -28,7 +28,7 @@ from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.sim.timed_puts import holders, timed_put
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.sim.content import content, part_request, put_request
-from tests.support.sim.spread import Face, Plan
+from tests.support.sim.spread import DriveProxy, Plan
 from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
@@ -185,7 +185,7 @@ def test_a_replacement_drive_queues_the_shards_of_remote_bodies_for_repair():
         new = MemoryDrive(
             DriveId(b"N" * 16), world.runtime, world.nursery, set_id=1, position=2, limits=limits
         )
-        world.lives[node].core._own()[new.drive_id] = Face(new, world.lives[node].died)
+        world.lives[node].core._own()[new.drive_id] = DriveProxy(new, world.lives[node].died)
         replace = partial(begin_replacement, target=place, new=DriveRef(new.drive_id, node))
         await life.core.agreement.propose(life.core.registers, replace)
         old.vanish()
@@ -193,8 +193,8 @@ def test_a_replacement_drive_queues_the_shards_of_remote_bodies_for_repair():
             while not position_at(life.core.layout, place).voting:
                 await life.core.agreement.wait_changed()
         await trio.sleep(10)
-        owed_or_repaired = {data_id for data_id, _ in (*new.disk.index.heal, *new.disk.shards)}
-        assert owed_or_repaired == {version.parts[0].data_id for version in versions}
+        queued_or_repaired = {data_id for data_id, _ in (*new.disk.index.heal, *new.disk.shards)}
+        assert queued_or_repaired == {version.parts[0].data_id for version in versions}
 
     healing = HealingSettings(
         limits=limits, reference_seconds=1.0, reference_again_ms=1_000, reference_later_ms=2_000

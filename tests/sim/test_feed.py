@@ -23,7 +23,7 @@ from cluster.register.keys import AFTER_SYSTEM, is_segment, object_row
 from cluster.register.messages import Accept, Failed, Scan
 from cluster.register.records import decode_state
 from cluster.topology.changes.positions import PositionRef, begin_replacement
-from tests.sim.feed import MOODY, PREFIX, STEADY, SUBSCRIBE, WithFeed
+from tests.sim.feed import PREFIX, STEADY, SUBSCRIBE, UNRELIABLE, WithFeed
 from tests.sim.quiet_changes import QuietChanges
 from tests.sim.seeds import find_violation
 from tests.support.drives.memory.drive import MemoryDrive
@@ -50,7 +50,7 @@ async def subscribed(rng, trace):
         _,
     ):
         clients, store = world.clients, world.processes[SECOND].store
-        clients.is_moody, clients.habits.patience = False, (60,)
+        clients.is_unreliable, clients.habits.patience = False, (60,)
         await clients.set_up(store)
         yield world, clients, store, clients.buckets["plain"]
         await world.check(store)
@@ -125,12 +125,12 @@ async def a_hot_key_while_a_subscriber_is_down(rng, trace):
     async with subscribed(rng, trace) as (world, clients, store, bucket):
         deliver, longest = clients.deliver, 0
 
-        async def refuse_moody(subscriber, changes):
-            if subscriber == MOODY:
+        async def refuse_unreliable(subscriber, changes):
+            if subscriber == UNRELIABLE:
                 raise SubscriberUnavailableError
             return await deliver(subscriber, changes)
 
-        clients.deliver = refuse_moody
+        clients.deliver = refuse_unreliable
         await world.crash(LEADER, 0.1)  # it now serves with that function
         await trio.sleep(3)
         for _ in range(60):
@@ -143,8 +143,8 @@ async def a_hot_key_while_a_subscriber_is_down(rng, trace):
         assert len(clients.done_at[STEADY]) == clients.deliveries == 60
         assert not world.outbox_rows()
         pending = await world.processes[THIRD].core.feed.backlog(PREFIX)
-        assert {name: one.changes for name, one in pending.subscribers.items()} == {MOODY: 60}
-        assert pending.high_water_ms(MOODY) == min(c.time_ms for c in clients.changes.values())
+        assert {name: one.changes for name, one in pending.subscribers.items()} == {UNRELIABLE: 60}
+        assert pending.high_water_ms(UNRELIABLE) == min(c.time_ms for c in clients.changes.values())
         assert pending.high_water_ms(STEADY) == pending.as_of_ms
         clients.deliver = deliver
         await world.crash(LEADER, 0.1)

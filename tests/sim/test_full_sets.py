@@ -18,7 +18,7 @@ pytestmark = pytest.mark.sim
 SMALL, LARGE = 1_000, 200_000
 
 
-async def crowd(world, set_id, count=6):
+async def fill_set(world, set_id, count=6):
     for drive in world.bare[set_id][:count]:
         drive.faults.out_of_space = True
     await trio.sleep(2)  # until every node has heard of it
@@ -52,7 +52,7 @@ def test_drives_that_are_out_of_space_refuse_new_objects_but_allow_deletions(set
         part = await store.put_part(
             bucket, uploading, upload, 1, part_request(b"x" * SMALL, Random(1))
         )
-        await crowd(world, 0)
+        await fill_set(world, 0)
         staged = sum(len(drive.disk.shards) for drives in world.bare for drive in drives)
         for size in (0, SMALL, LARGE):
             with pytest.raises(StorageFullError, match="nearly out of space"):
@@ -85,7 +85,7 @@ def test_a_minority_of_drives_out_of_space_gets_records_without_inline_bodies():
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
-        await crowd(world, 0, 2)
+        await fill_set(world, 0, 2)
         name = key()
         version = await store.put(bucket, name, put_request((1, SMALL), Random(1)))
         assert (version.body, version.parts[0].k) == (None, 2)
@@ -100,12 +100,12 @@ def test_a_minority_of_drives_out_of_space_gets_records_without_inline_bodies():
 def test_a_new_bucket_leaves_out_sets_that_take_no_records():
     async def work(world):
         store = world.lives[world.nodes[0]].store
-        await crowd(world, 0)
+        await fill_set(world, 0)
         bucket = await store.create_bucket("new", "me", b"")
         assert bucket.placement_sets == (1,)
         for number in range(10):
             await store.put(bucket, b"%d" % number, put_request((1, SMALL), Random(1)))
-        await crowd(world, 1)
+        await fill_set(world, 1)
         assert (await store.create_bucket("newer", "me", b"")).placement_sets == (0, 1)
 
     run(work)
@@ -118,13 +118,13 @@ def test_a_put_succeeds_if_its_home_set_runs_out_of_space_after_staging(monkeypa
         store, bucket, key = await bucket_in_the_first_set(world)
         store_shards = put.store_shards
 
-        async def store_and_crowd(*args, **options):
+        async def store_and_fill(*args, **options):
             stored = await store_shards(*args, **options)
             for drive in world.bare[0]:
                 drive.faults.out_of_space = True
             return stored
 
-        monkeypatch.setattr(put, "store_shards", store_and_crowd)
+        monkeypatch.setattr(put, "store_shards", store_and_fill)
         name = key()
         await store.put(bucket, name, put_request((1, LARGE), Random(1)))
         assert world.bare[0][0].state is DriveState.OUT_OF_SPACE

@@ -19,7 +19,7 @@ from tests.support.sim.spread import Plan, in_a_spread
 pytestmark = pytest.mark.sim
 
 
-def overhear(world, note):
+def observe_replies(world, note):
     """Calls `note` with the drive, the request and the reply of every exchange."""
 
     def submit(drive, inner, request, reply):
@@ -39,7 +39,9 @@ def test_a_page_of_a_listing_asks_each_of_24_drives_at_most_once():
     async def work(world):
         bucket, asked, keys = await fill(world, 60, 10), Counter(), []
         assert len(world.layout.partitions) >= 4
-        overhear(world, lambda drive, request, _: asked.update([drive] * isinstance(request, Scan)))
+        observe_replies(
+            world, lambda drive, request, _: asked.update([drive] * isinstance(request, Scan))
+        )
         await trio.sleep(2)
         while len(keys) < 60:
             asked.clear()
@@ -65,7 +67,7 @@ def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
                 passes[drive] += reply.next is None
                 moved[drive] = len(request.partitions)
 
-        overhear(world, note)
+        observe_replies(world, note)
         await wait_until(lambda: core.layout.has_moves)
         await core.background.change(partial(replace, is_paused=False))
         await wait_until(lambda: not core.layout.has_moves)

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from cluster.objects.model import Versioning
-from tests.sim.background_work import upkeep
+from tests.sim.background_work import run_cleanup
 from tests.sim.quiet_moves import put_upload
 from tests.sim.reading import read
 from tests.sim.several_sets import SIZE, bucket_in_the_first_set, run
@@ -29,7 +29,7 @@ async def parts_of(store, bucket, key, version_id=None):
 def test_moved_bodies_are_read_from_their_new_set_and_collected_in_the_old_one():
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
-        world.nursery.start_soon(upkeep, world)
+        world.nursery.start_soon(run_cleanup, world)
         single, upload, small = key(), key(), key()
         before = await store.put(bucket, single, put_request((1, SIZE), Random(1)))
         await put_upload(store, bucket, upload, SIZE)
@@ -58,7 +58,7 @@ def test_an_object_with_a_long_part_list_moves_under_its_readers_and_leaves_noth
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
-        world.nursery.start_soon(upkeep, world)
+        world.nursery.start_soon(run_cleanup, world)
         name = key()
         await put_upload(store, bucket, name, size, 40)
         old, found = await parts_of(store, bucket, name), await store.get(bucket, name)
@@ -105,7 +105,7 @@ def test_a_download_goes_on_when_its_object_has_moved(newer_versions):
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
-        world.nursery.start_soon(upkeep, world)
+        world.nursery.start_soon(run_cleanup, world)
         bucket, name = await store.set_versioning(bucket, Versioning.ENABLED), key()
         version = await store.put(bucket, name, put_request((1, size), Random(1)))
         reader = await (await store.get(bucket, name)).open(0, size)

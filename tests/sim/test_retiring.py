@@ -9,7 +9,7 @@ from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.topology.changes.members import add_node, is_in_use, remove_node, set_node_state
 from cluster.topology.changes.positions import PositionRef
-from tests.sim.changing import GUEST
+from tests.sim.changing import EXTRA_NODE
 from tests.sim.moving import upgraded
 from tests.sim.quiet_changes import QuietChanges
 from tests.support.objects.local_store import read_all
@@ -21,7 +21,7 @@ from tests.support.topology.layouts import list_positions
 
 pytestmark = pytest.mark.sim
 FIRST, SECOND, THIRD = NODES
-GUEST_ENTRY = NodeEntry(GUEST, "n4", supported_level=SUPPORTED_LEVEL)
+EXTRA_ENTRY = NodeEntry(EXTRA_NODE, "n4", supported_level=SUPPORTED_LEVEL)
 VALUES = [(number, size) for number, size in enumerate((100, 70_000, 300_000) * 4)]
 
 
@@ -46,10 +46,10 @@ async def retire(rng, trace, *, is_dead):
         for value in VALUES:
             await store.put(bucket, b"%d" % value[0], put_request(value, rng))
         await world.propose(upgraded)
-        world.start(GUEST)
-        await world.propose(lambda now: add_node(now, GUEST_ENTRY))
+        world.start(EXTRA_NODE)
+        await world.propose(lambda now: add_node(now, EXTRA_ENTRY))
         for position in range(2):
-            world.add_drive(GUEST, PositionRef(0, position))
+            world.add_drive(EXTRA_NODE, PositionRef(0, position))
         if is_dead:
             world.processes[THIRD].die()
         await world.propose(lambda now: set_node_state(now, THIRD, "draining"))
@@ -69,7 +69,7 @@ def test_a_node_is_emptied_while_clients_go_on(is_dead):
     simulate(lambda rng, trace: retire(rng, trace, is_dead=is_dead), seed=1)
 
 
-def is_at_rest(layout):
+def has_converged(layout):
     return all(one.is_settled and not one.learner for _, one in list_positions(layout))
 
 
@@ -82,10 +82,10 @@ async def stop_a_retirement(rng, trace):
 
         kept = {one.drive for one in own_positions()}
         await world.propose(upgraded)
-        world.start(GUEST)
-        await world.propose(lambda now: add_node(now, GUEST_ENTRY))
+        world.start(EXTRA_NODE)
+        await world.propose(lambda now: add_node(now, EXTRA_ENTRY))
         for position in range(2):
-            world.add_drive(GUEST, PositionRef(0, position))
+            world.add_drive(EXTRA_NODE, PositionRef(0, position))
         await world.propose(lambda now: set_node_state(now, THIRD, "draining"))
         with trio.fail_after(300):
             while not any(one.handover for one in own_positions()):  # noqa: ASYNC110 - a simulator may poll
@@ -96,7 +96,7 @@ async def stop_a_retirement(rng, trace):
         )
         assert own_positions()
         with trio.fail_after(300):
-            while not world.newest_layout.masks or not is_at_rest(world.newest_layout):
+            while not world.newest_layout.masks or not has_converged(world.newest_layout):
                 await trio.sleep(0.5)
                 for drive in world.hosted:  # moves wait for their cleanup
                     await drive.collect()

@@ -29,7 +29,7 @@ def in_world(**options):
             async def main(rng, trace):
                 async with trio.open_nursery() as nursery:
                     world = ThreeNodes(rng, nursery, trace, **options)
-                    world.calm()
+                    world.end_faults()
                     await world.settle()
                     key = await world.new_key()
                     for node in NODES:
@@ -179,7 +179,7 @@ def test_without_a_safeguard_the_checker_notices(mutant):
     async def run(rng, trace):
         await revocations(rng, trace, mutate=mutant)
 
-    find_violation(run, range(50), "is true at no moment")
+    find_violation(run, range(50), "matches no state")
 
 
 @in_world(push=False, mutate=never_runs_out)

@@ -23,7 +23,7 @@ from tests.support.sim.run import simulate
 from tests.support.sim.spread import Plan, in_a_spread
 
 pytestmark = pytest.mark.sim
-KEYS = [b"%02d/%d" % (folder, number) for folder in range(30) for number in range(2)]
+KEYS = [b"%02d/%d" % (prefix, number) for prefix in range(30) for number in range(2)]
 
 
 def run(work, keys=KEYS, **plan):
@@ -178,7 +178,7 @@ def test_abandoned_scans_are_dropped(nodes):
 def test_the_common_prefixes_of_a_bucket_cost_a_few_rows_each():
     async def work(world, store, bucket):
         set_faults(world.drives(), row_seconds=0.0001)
-        assert await list_keys(store, bucket, b"/") == [b"%d/" % folder for folder in range(8)]
+        assert await list_keys(store, bucket, b"/") == [b"%d/" % prefix for prefix in range(8)]
         assert rows_scanned(world) <= 3 * 8 * 8
 
     run(work, [b"%d/%d" % (number % 8, number) for number in range(200)], nodes=1)

@@ -20,7 +20,7 @@ from cluster.register.age_rule import Limits
 from cluster.register.eras import EVERY_BUCKET
 from cluster.register.keys import object_row
 from cluster.register.remote_bodies import ReferenceCheck
-from tests.sim.background_work import upkeep
+from tests.sim.background_work import run_cleanup
 from tests.sim.reading import read
 from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.support.sim.content import content, part_request, put_request
@@ -48,7 +48,7 @@ async def bucket_of_before_the_pool(world, store):
 
 async def object_of_a_long_list_away(world):
     """Stores an object with remote bodies and a separate part list. Returns store and bucket."""
-    world.nursery.start_soon(upkeep, world)
+    world.nursery.start_soon(run_cleanup, world)
     life = world.lives[world.nodes[0]]
     bucket = await bucket_of_before_the_pool(world, life.store)
     fill_up(world, 0)
@@ -154,7 +154,7 @@ def test_all_pages_of_due_reference_checks_are_processed_in_one_period(monkeypat
     monkeypatch.setattr(ReferenceChecks.due, "__defaults__", (4,))
 
     async def work(world):
-        world.nursery.start_soon(upkeep, world)
+        world.nursery.start_soon(run_cleanup, world)
         store, bucket, key = await bucket_in_the_first_set(world)
         fill_up(world, 0)
         await trio.sleep(2)
@@ -212,7 +212,7 @@ def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage
                 await trio.sleep_forever()
             return await fence_set(members, fence, watch)
 
-        world.nursery.start_soon(upkeep, world)
+        world.nursery.start_soon(run_cleanup, world)
         stores = [world.lives[node].store for node in world.nodes]
         bucket = await stores[0].create_bucket("sim", "me", b"")
         alive = await stores[0].create_bucket("alive", "me", b"")
@@ -250,7 +250,7 @@ def test_stale_bucket_records_are_refused_after_their_fences_are_removed():
     )
 
     async def work(world):
-        world.nursery.start_soon(upkeep, world)
+        world.nursery.start_soon(run_cleanup, world)
         stores = [world.lives[node].store for node in world.nodes]
         standing = await stores[0].create_bucket("standing", "me", b"")
         old = [await stores[0].create_bucket(f"old-{number}", "me", b"") for number in range(9)]

@@ -83,7 +83,7 @@ class Key:
 async def open_key(rng, trace, versioning):
     async with trio.open_nursery() as nursery:
         world = SingleNode(rng, nursery, trace)
-        world.calm()
+        world.end_faults()
         slow, other = world.coordinator(nursery), world.coordinator(nursery)
         yield Key(rng, slow, other, await other.create_bucket("sim", "root", b"", versioning))
         nursery.cancel_scope.cancel()

@@ -64,7 +64,7 @@ async def write_with_a_stale_bucket(rng, trace):
     async with trio.open_nursery() as nursery:
         world = VersionedNode(rng, nursery, trace)
         first, second = world.coordinator(nursery), world.coordinator(nursery)
-        world.calm()
+        world.end_faults()
         stale = await first.create_bucket("sim", "root", b"")
         await world.clients.change(second, Versioning.ENABLED)
         for _ in range(12):

@@ -89,7 +89,7 @@ def test_stores_of_version_1_get_at_most_a_tenth_of_the_time():
 
 
 def test_scripted_clusters_have_the_current_level():
-    scenario = in_a_spread(Plan(), Spread.upkeep, 0)
+    scenario = in_a_spread(Plan(), Spread.run_cleanup, 0)
     assert find_first_layout(scenario, 0).feature_level == SUPPORTED_LEVEL
 
 

@@ -54,14 +54,14 @@ async def grow(world, *, names_zones_last):
                 world.add_drive(node)
             if not names_zones_last:
                 await propose(core, partial(change_node, node=node, zone=zone))
-        await world.come_to_rest()
+        await world.wait_converged()
     if names_zones_last:
         assert await count_tolerated_zones(core) is None
         for zone, nodes in ZONES.items():
             for node in nodes:
                 await propose(core, partial(change_node, node=node, zone=zone))
         assert await count_tolerated_zones(core) == 0  # nothing has moved yet
-        await world.come_to_rest()
+        await world.wait_converged()
 
 
 async def lose(world, zone):

@@ -161,7 +161,7 @@ class TierWorld(AwayWorld):
                         return
         self.done.append(kind)
 
-    async def upset_tiers(self) -> None:
+    async def inject_tier_faults(self) -> None:
         while True:
             await trio.sleep(self.rng.uniform(1, 6))
             fault = self.rng.choice(["is_down", "corrupts", "loses_answers"])
@@ -172,9 +172,9 @@ class TierWorld(AwayWorld):
 
     # -- final checks
 
-    async def calm(self) -> None:
+    async def end_faults(self) -> None:
         self.tiers.is_down = self.tiers.corrupts = self.tiers.loses_answers = False
-        await super().calm()
+        await super().end_faults()
 
     async def check(self) -> None:
         """Waits until the tasks are done. Every version must be readable, and nothing else be stored."""
@@ -231,10 +231,10 @@ async def tier_world(rng, trace, versioning=Versioning.ENABLED, *, spills=False,
         async with trio.open_nursery() as nursery:
             world = TierWorld(rng, nursery, trace.say, shape)
             await world.settle()
-            nursery.start_soon(world.upkeep)
+            nursery.start_soon(world.run_cleanup)
             create = partial(world.store.create_bucket, "sim", "root", b"", versioning)
             yield world, await persist(create)
-            await world.calm()
+            await world.end_faults()
             await world.check()
             nursery.cancel_scope.cancel()
 
@@ -245,13 +245,17 @@ async def scenario(rng, trace, *, turns=12):
     spills, shape = rng.random() < 0.5, rng.choice(SHAPES)
     async with tier_world(rng, trace, versioning, spills=spills, shape=shape) as (world, bucket):
         async with trio.open_nursery() as faults:
-            for fault in (world.chaos, world.upset_tiers, *[world.fill_drives] * rng.randrange(2)):
+            for fault in (
+                world.chaos,
+                world.inject_tier_faults,
+                *[world.fill_drives] * rng.randrange(2),
+            ):
                 faults.start_soon(fault)
             async with trio.open_nursery() as clients:
                 for _ in range(rng.randint(2, 4)):
                     clients.start_soon(world.client, turns)
             faults.cancel_scope.cancel()
-        await world.calm()
+        await world.end_faults()
         await trio.sleep(5)  # requests of dead processes have ended
         await world.close_uploads()
         if rng.random() < 0.25:

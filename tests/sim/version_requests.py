@@ -124,7 +124,7 @@ async def run_clients(world, any_store, turns):
                 for number in range(CLIENTS):
                     clients.start_soon(world.client, any_store(), f"client-{number}")
             faults.cancel_scope.cancel()
-    world.calm()
+    world.end_faults()
 
 
 async def scenario(rng, trace, *, turns=30):

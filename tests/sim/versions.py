@@ -43,7 +43,7 @@ KINDS = {
 WRITES = {"put", "create", "upload"}
 
 
-class Deaf:
+class DropsLearns:
     """A drive that drops most LEARN messages, so that readers must confirm its states."""
 
     def __init__(self, drive, rng):
@@ -288,7 +288,9 @@ class VersionedNode(SingleNode):
 
     def __init__(self, rng, nursery, trace):
         deaf = rng.random() < 0.5
-        super().__init__(rng, nursery, trace, (lambda drive: Deaf(drive, rng)) if deaf else None)
+        super().__init__(
+            rng, nursery, trace, (lambda drive: DropsLearns(drive, rng)) if deaf else None
+        )
 
     async def check(self, store):
         await self.clients.check(store)
@@ -316,7 +318,7 @@ async def scenario(rng, trace, *, turns=14):
                 clients.start_soon(run_clients, world, faults, lambda: rng.choice(stores), turns)
                 clients.start_soon(world.chaos)
                 clients.start_soon(world.collect)
-        world.calm()
+        world.end_faults()
         await trio.sleep(2)
         await world.check(stores[0])
         nursery.cancel_scope.cancel()
@@ -347,7 +349,7 @@ async def cluster_scenario(rng, trace, *, turns=14):
                 clients.start_soon(run_clients, world, faults, any_store, turns)
                 clients.start_soon(world.chaos)
                 clients.start_soon(world.collect)
-        world.calm()
+        world.end_faults()
         await world.settle()
         world.calendar.leap(100)  # makes unreferenced data old enough to be collected
         with trio.move_on_after(12):

@@ -63,12 +63,12 @@ async def scenario(rng, trace):
     """Runs clients with wrong clocks and faults, then corrects the clocks and checks the store."""
     async with trio.open_nursery() as nursery:
         world = WrongClocksWorld(rng, nursery, trace)
-        world.checks_space, world.harms_drives = True, False
-        trace.say("nasty", *world.nasty.turned)
-        with world.nasty.applied():
+        world.checks_space, world.damages_drives = True, False
+        trace.say("extremes", *world.extremes.turned)
+        with world.extremes.applied():
             await world.settle()
             faults = [world.mislead_clocks, *[world.chaos] * rng.choice([0, 1])]
-            await world.live_through(*faults, world.collect, world.look)
+            await world.run_workload(*faults, world.collect, world.look)
             world.set_clocks(world.nodes, 0)
             if rng.random() < 0.5:
                 await world.restart(world.nodes)

@@ -11,15 +11,15 @@ async def test_the_status_omits_missing_shards_of_unreferenced_bodies(kind, tmp_
     bench = LocalBench(tmp_path) if kind is LocalBench else MemoryBench()
     async with bench.open() as drive:
 
-        async def owes(shards):
+        async def expect_queued(shards):
             with trio.fail_after(60):
                 while (await drive.status()).missing_shards != shards:  # noqa: ASYNC110 - a drive tells nobody
                     await trio.sleep(0.01)
 
         for number in (1, 2):
             drive.report_bad_shard(header(number), "it was withdrawn")
-        await owes(2)
+        await expect_queued(2)
         drive.exclude_unreferenced({header(1).data_id})
-        await owes(1)
+        await expect_queued(1)
         drive.exclude_unreferenced(())
-        await owes(2)
+        await expect_queued(2)

@@ -28,7 +28,7 @@ from cluster.layout.quorum import Electorate, all_vote, durable_shards
 from cluster.register.age_rule import Limits
 from cluster.register.mutations import record_data
 from cluster.register.proposer import newest_register
-from tests.cluster.register.history_care import Care
+from tests.cluster.register.history_background import BackgroundClient
 from tests.cluster.register.history_clients import ROW, Client
 from tests.cluster.register.history_drive import Drive
 from tests.cluster.register.mutants import MUTANTS, electorate_of
@@ -189,7 +189,7 @@ class History:
         if not votes:
             near = [node for node in self.nodes if node not in hears]
             node = Node(rng.choice(near).clock, layout.epoch)
-            care = Care(self, node)
+            care = BackgroundClient(self, node)
             self.at(50, lambda: care.run(care.rebuild(new, layout.epoch)))
 
     def change_layout(self, drive, place, *, votes, hears=None):
@@ -257,8 +257,8 @@ class History:
         client.run(script)
 
     def care(self, what, *, of_drive=True):
-        """Starts the script `what` of Care, by default for a random drive that is up."""
-        care = Care(self, self.rng.choice(self.nodes))
+        """Starts the script `what` of BackgroundClient, by default for a random drive that is up."""
+        care = BackgroundClient(self, self.rng.choice(self.nodes))
         if not of_drive:
             care.run(getattr(care, what)())
             return

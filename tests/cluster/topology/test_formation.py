@@ -104,8 +104,12 @@ def test_no_machine_holds_more_than_m_shards_and_every_code_named_works(counts, 
     try:
         layouts = [formed(counts, str(code))]
     except ConfigError as error:
-        is_crowded = sum(counts) >= code.n
-        named = re.findall(r"\d+\+\d+", str(error).partition("take")[2]) if is_crowded else [None]
+        has_enough_drives = sum(counts) >= code.n
+        named = (
+            re.findall(r"\d+\+\d+", str(error).partition("take")[2])
+            if has_enough_drives
+            else [None]
+        )
         layouts = [formed(counts, other) for other in named]
     assert layouts
     assert all(tolerates(layout).read_nodes >= 1 for layout in layouts)

@@ -14,7 +14,7 @@ from tests.support.sim.checkers import (
     ViolationError,
     by_key,
     check_linearizable,
-    surely,
+    existence_during,
 )
 
 
@@ -98,5 +98,5 @@ def check_refusals(history: Sequence[Op], keys: dict[tuple[int, bytes], list[Op]
         if op.kind != "delete" or op.outcome != "refused":
             continue
         inside = [ops for key, ops in keys.items() if key[0] == op.expected]
-        if all(surely(ops, op.start, op.end) is False for ops in inside):
+        if all(existence_during(ops, op.start, op.end) is False for ops in inside):
             raise ViolationError(f"the bucket was empty: {op}")

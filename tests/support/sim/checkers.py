@@ -129,7 +129,7 @@ def by_key(history: Iterable[Op]) -> dict[Any, list[Op]]:
     return found
 
 
-def surely(history: Sequence[Op], begun: float, ended: float) -> bool | None:
+def existence_during(history: Sequence[Op], begun: float, ended: float) -> bool | None:
     """Returns True if a key existed throughout an interval, and False if it was absent throughout.
 
     Returns None if the history does not determine that.
@@ -195,7 +195,9 @@ def check_page(page: ListPage, history: dict[bytes, list[Op]]) -> list[Op]:
             raise ViolationError(f"{name!r} lacks the prefix: {page}")
         if value == PREFIX:
             inside = [key for key in history if page.group(key) == name and key >= page.start]
-            if all(surely(history[key], page.begun, page.ended) is False for key in inside):
+            if all(
+                existence_during(history[key], page.begun, page.ended) is False for key in inside
+            ):
                 raise ViolationError(f"nothing was under {name!r}: {page}")
         elif name not in history or name < page.start:
             raise ViolationError(f"listed {name!r}, which nobody wrote or asked for: {page}")

@@ -13,14 +13,14 @@ from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.core import Core
 from cluster.transport.base import PeerDownError, Traffic
 from tests.support.drives.memory.drive import MemoryDrive
-from tests.support.sim.nasty import LossyFace, Nasty
+from tests.support.sim.extremes import Extremes, LossyDriveProxy
 from tests.support.sim.network import LinkSettings, SimNetwork, SimTransport
 from tests.support.sim.oracle import holdings_of
 from tests.support.sim.partition_oracle import PartitionOracle
 from tests.support.sim.run import Calendar, SimRuntime
 from tests.support.sim.shapes import CLUSTERS, draw_shape
-from tests.support.sim.workload import Habits
-from tests.support.sim.world import World, is_harmed
+from tests.support.sim.workload import WorkloadProfile
+from tests.support.sim.world import World, is_damaged
 
 PROFILE = Profile(4, 2)
 NODES = tuple(NodeId(number) for number in (1, 2, 3))  # some shapes have a fourth
@@ -38,7 +38,7 @@ LINKS = {
     "lossy": LinkSettings(loss=0.1, jitter=0.01),
     "resetting": LinkSettings(reset=0.01, duplicate=0.05),
     "slow": LinkSettings(delay=0.02, jitter=0.05, bandwidth=2e6),
-    "nasty": LinkSettings(loss=0.05, jitter=0.03, reset=0.01, duplicate=0.1, bandwidth=10e6),
+    "mixed": LinkSettings(loss=0.05, jitter=0.03, reset=0.01, duplicate=0.1, bandwidth=10e6),
 }
 
 
@@ -56,7 +56,7 @@ class Process:
             Random(world.rng.getrandbits(64)), offset_ms=world.rng.randint(-2000, 2000),
             drift=world.rng.choice([0, 0, 0.01, -0.01]), calendar=world.calendar,
         )  # fmt: skip
-        self.own = {d.drive_id: LocalFace(d, self.died) for d in self.find_drives()}
+        self.own = {d.drive_id: LocalDriveProxy(d, self.died) for d in self.find_drives()}
         self.core = Core(
             node, world.layout, own=lambda: self.own, transport=self.make_transport(), runtime=self.runtime,
             nursery=nursery, settings=world.settings,
@@ -104,7 +104,7 @@ class ProcessTransport:
         await self._transport.serve(handler)
 
 
-class LocalFace:
+class LocalDriveProxy:
     """A proxy for a local drive, which stops working when the process crashes."""
 
     def __init__(self, drive: MemoryDrive, died: trio.Event) -> None:
@@ -140,7 +140,7 @@ class LocalFace:
 
 
 class LocalStage:
-    def __init__(self, face: LocalFace, stage) -> None:
+    def __init__(self, face: LocalDriveProxy, stage) -> None:
         self._face, self._stage = face, stage
 
     async def write(self, blocks):
@@ -165,24 +165,24 @@ class ClusterWorld(World):
     rebuild_seconds = math.inf  # until a drive that is out of service is rebuilt on the others
     profile, make_oracle = PROFILE, PartitionOracle
     feature_level = SUPPORTED_LEVEL
-    harms_drives = True  # whether faults include permanent damage
+    damages_drives = True  # whether faults include permanent damage
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None) -> None:
         self.rng, self.trace, self._nursery = rng, trace, nursery
         self.calendar = Calendar()
         self.runtime = SimRuntime(Random(rng.getrandbits(64)), calendar=self.calendar)
-        self.nasty = Nasty.draw(
+        self.extremes = Extremes.draw(
             rng, round_seconds=1.0, hedge_seconds=0.05, grace_ms=5_000, shares=self.shares,
             layout_seconds=self.layout_seconds, grow_after_seconds=self.grow_after_seconds,
             rebuild_seconds=self.rebuild_seconds,
         )  # fmt: skip
-        self.settings = self.nasty.core
+        self.settings = self.extremes.core
         self.shape = draw_shape(rng, self.shapes)
         self.nodes = self.shape.node_ids  # those that get faults and clients
         self.drives = [
             MemoryDrive(
-                DriveId(bytes([i]) * 16), self.runtime, nursery, position=i, limits=self.nasty.limits,
-                grace_ms=self.nasty.grace_ms, cache_bytes=self.nasty.cache_bytes, capacity=capacity,
+                DriveId(bytes([i]) * 16), self.runtime, nursery, position=i, limits=self.extremes.limits,
+                grace_ms=self.extremes.grace_ms, cache_bytes=self.extremes.cache_bytes, capacity=capacity,
             )
             for i, capacity in enumerate(self.shape.capacities(self.profile))
         ]  # fmt: skip
@@ -191,10 +191,10 @@ class ClusterWorld(World):
         watched = [
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
-        self.faces = [LossyFace(drive, rng, self.nasty.drop_replies) for drive in watched]
+        self.faces = [LossyDriveProxy(drive, rng, self.extremes.drop_replies) for drive in watched]
         self.hosted = list(self.faces)  # includes drives without a position in the layout
         formed = self.shape.form(CLUSTER, self.drives, self.profile, level=self.feature_level)
-        self.layout = replace(formed, block=self.nasty.block, chunk=self.nasty.chunk)
+        self.layout = replace(formed, block=self.extremes.block, chunk=self.extremes.chunk)
         self.links = rng.choice(sorted(LINKS))
         self.network = SimNetwork(
             Random(rng.getrandbits(64)),
@@ -202,8 +202,12 @@ class ClusterWorld(World):
             LINKS[self.links],
             trace.say,
         )
-        habits = Habits.draw(
-            rng, self.profile.k, self.nasty.block, self.nasty.chunk, (0, 0.001, 0.01, 0.1, 0.5)
+        habits = WorkloadProfile.draw(
+            rng,
+            self.profile.k,
+            self.extremes.block,
+            self.extremes.chunk,
+            (0, 0.001, 0.01, 0.1, 0.5),
         )
         self.clients = self.make_clients(rng, trace, habits)
         self.clients.acknowledged = self.oracle.acknowledged
@@ -241,7 +245,7 @@ class ClusterWorld(World):
             await trio.sleep(self.rng.choice(self.clients.habits.pauses))
             await self.through(self.pick(), name)
 
-    async def live_through(self, *around) -> None:
+    async def run_workload(self, *around) -> None:
         """Runs all clients to completion alongside the tasks `around`, and then ends the faults."""
         async with trio.open_nursery() as nursery:
             for task in around:
@@ -250,7 +254,7 @@ class ClusterWorld(World):
                 for number in range(self.clients.habits.clients):
                     clients.start_soon(self.client, None, f"client-{number}")
             nursery.cancel_scope.cancel()
-        self.calm()
+        self.end_faults()
         await self.settle()
 
     def pick(self) -> NodeId:
@@ -309,13 +313,13 @@ class ClusterWorld(World):
                     )
                 case "hung" | "full":
                     drive = self.rng.choice(self.drives)
-                    self.hurt(drive, fault)
+                    self.inject_fault(drive, fault)
                     await trio.sleep(self.rng.choice([0.1, 2, 8]))
                     drive.faults.hung = drive.faults.full = False
-                case "harm" if self.harms_drives:
-                    self.harm()
+                case "harm" if self.damages_drives:
+                    self.damage_drive()
 
-    def harm(self) -> None:
+    def damage_drive(self) -> None:
         """Fails or corrupts one drive, unless a drive is already damaged.
 
         A drive with a corrupt row counts as intact again once the row is rewritten.
@@ -324,9 +328,9 @@ class ClusterWorld(World):
             if getattr(drive, "lost_row", False) and not drive.disk.index.corrupt:
                 drive.lost_row = drive.damaged = False
         drive, what = self.rng.choice(self.drives), self.rng.choice(LASTING)
-        if not any(is_harmed(other) for other in self.drives):
+        if not any(is_damaged(other) for other in self.drives):
             self.trace.say("harm", what, drive.drive_id[0])
-            self.hurt(drive, what)
+            self.inject_fault(drive, what)
             drive.lost_row = what == "row"
 
     def _how_long(self) -> float:
@@ -338,7 +342,7 @@ class ClusterWorld(World):
         if not process.died.is_set():
             process.die()
             await trio.sleep(self._how_long() if seconds is None else seconds)
-            if self.processes[node] is process:  # otherwise `calm` has started the node already
+            if self.processes[node] is process:  # otherwise `end_faults` has started the node already
                 self.start(node)
 
     async def come_back_late(self, node):
@@ -379,8 +383,8 @@ class ClusterWorld(World):
             self.network.unblock(*pair)
             await trio.sleep(self.rng.uniform(0, 0.3))
 
-    def calm(self):
-        super().calm()
+    def end_faults(self):
+        super().end_faults()
         self.network.use(LinkSettings())
         for node in self.nodes:
             if self.processes[node].died.is_set():
@@ -393,14 +397,14 @@ async def scenario(rng, trace, *, mutate=None, checks_space=False, make_world=Cl
         world = make_world(rng, nursery, trace, mutate)
         world.checks_space = checks_space or rng.random() < SPACE_SHARE
         # Damage that no repair has found would fail the check for convergence.
-        world.harms_drives = not world.checks_space
+        world.damages_drives = not world.checks_space
         trace.say("shape", world.shape)
         trace.say("links", world.links)
-        trace.say("nasty", *world.nasty.turned)
-        with world.nasty.applied():
+        trace.say("extremes", *world.extremes.turned)
+        with world.extremes.applied():
             await world.settle()
             faults = [world.chaos] * rng.choice([1, 1, 2])  # two faults at once must be safe too
-            await world.live_through(*faults, world.collect, world.look, world.pass_days)
+            await world.run_workload(*faults, world.collect, world.look, world.pass_days)
             await trio.sleep(4)
             await world.check(world.processes[rng.choice(world.nodes)].store)
             nursery.cancel_scope.cancel()

@@ -209,7 +209,7 @@ class Oracle:
         if not drive.disk.holds(header.data_id, header.position):
             raise ViolationError(f"I5: {drive.drive_id[0]} calls a shard durable that it lacks")
         self._durable.add((header.data_id, header.position))
-        self._check_prints(drive)
+        self._check_fingerprints(drive)
 
     def acknowledged(self, row, version_ballot):
         """Checks that an acknowledged write is durable on an accept quorum (I5)."""
@@ -230,21 +230,21 @@ class Oracle:
         """Records injected corruption. A shard may then have its corrupt or its original bytes."""
         known = self._prints.get(drive.drive_id, {})
         for key, shard in drive.disk.shards.items():
-            if known.get(key) != (found := _print_of(shard)):
+            if known.get(key) != (found := _fingerprint_of(shard)):
                 self._damaged[drive.drive_id, key] = found
 
     def look(self):
         """Checks the durable state of every drive."""
         for drive in self.drives:
-            self._check_prints(drive)
+            self._check_fingerprints(drive)
             self._check_rows(drive)
         self.check_repair_queue()
 
-    def _check_prints(self, drive):
+    def _check_fingerprints(self, drive):
         """Checks that no shard has changed, except by injected corruption (I6)."""
         known = self._prints.setdefault(drive.drive_id, {})
         for key, shard in drive.disk.shards.items():
-            found = _print_of(shard)
+            found = _fingerprint_of(shard)
             if found not in {
                 known.setdefault(key, found),
                 self._damaged.get((drive.drive_id, key)),
@@ -336,9 +336,9 @@ class Oracle:
             for row, (head, index) in self.newest(drives).items():
                 if head.flags & CHOSEN and not is_part(row):
                     parts = [p for p in self.parts_of(head, index) if p.set_id == set_id]
-                    self._check_owed(drives, row, head, parts)
+                    self._check_repair_queued(drives, row, head, parts)
 
-    def _check_owed(self, drives, row, head, parts):
+    def _check_repair_queued(self, drives, row, head, parts):
         hints = 0
         for drive in drives:
             hints |= drive.disk.index.hints.get(row, 0)
@@ -353,7 +353,7 @@ class Oracle:
                     and not hints >> position & 1
                 ):
                     raise ViolationError(
-                        f"I17: {row!r} at {head.ballot}: nothing owes drive {position} its shard"
+                        f"I17: {row!r} at {head.ballot}: no repair is queued for position {position}"
                     )
 
     def sound_shards(self, part):
@@ -380,7 +380,7 @@ class Oracle:
             found += [f"body {b} on {drive.drive_id[0]}" for b in index._bodies.keys() - used]
         return found
 
-    def strays(self):
+    def find_stray_parts(self):
         """Returns descriptions of the part rows whose upload is closed."""
         newest = self.newest(self.members())
         found = []
@@ -456,7 +456,7 @@ class WatchedDrive:
         )
 
 
-def _print_of(shard):
+def _fingerprint_of(shard):
     return (len(shard.blocks), shard.digests, *(crc for _, crc in shard.blocks))
 
 

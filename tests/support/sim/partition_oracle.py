@@ -64,7 +64,7 @@ class PartitionOracle(Oracle):
 
     def look(self):
         for drive in self.drives:
-            self._check_prints(drive)
+            self._check_fingerprints(drive)
             self._check_rows(drive)
             self._check_losses(drive)
         self._check_returns()
@@ -104,7 +104,7 @@ class PartitionOracle(Oracle):
             if head.flags & CHOSEN and not is_part(row):
                 drives = self._first_holders(row)
                 for part in self.parts_of(head, index):
-                    self._check_owed(drives[: part.k + part.m], row, head, [part])
+                    self._check_repair_queued(drives[: part.k + part.m], row, head, [part])
 
     def _voted_heads(self, drive):
         for head in drive.disk.index.rows.values():

@@ -17,13 +17,13 @@ from cluster.metadata.register_client import RegisterClient
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
 from tests.support.drives.memory.drive import MemoryDrive
-from tests.support.sim.nasty import LossyFace, Nasty
+from tests.support.sim.extremes import Extremes, LossyDriveProxy
 from tests.support.sim.oracle import holdings_of
 from tests.support.sim.partition_oracle import PartitionOracle
 from tests.support.sim.run import Calendar, SimRuntime
 from tests.support.sim.shapes import Shape
-from tests.support.sim.workload import Habits
-from tests.support.sim.world import World, is_hurt
+from tests.support.sim.workload import WorkloadProfile
+from tests.support.sim.world import World, is_faulty
 
 FAULTS = (
     "crash", "crash", "slow", "hung", "fsync", "eio", "rot", "misdirect", "full", "row", "clock",
@@ -42,7 +42,7 @@ class SingleNode(World):
         profile = rng.choice([Profile(4, 2), Profile(2, 1), Profile(2, 2), Profile(1, 1)])
         # At most m drives are impaired at once, and an accept quorum always remains.
         self.budget = min(profile.m, profile.n - Quorum(profile.n).accept)
-        self.nasty = Nasty.draw(rng, round_seconds=0.5, hedge_seconds=0.02, grace_ms=1_000)
+        self.extremes = Extremes.draw(rng, round_seconds=0.5, hedge_seconds=0.02, grace_ms=1_000)
         # All coordinators know when a register is written, as the gateways of a node do.
         self.writes = WriteCounts(NodeId(1))
         count = profile.n + rng.choice(self.further_drives)
@@ -53,9 +53,9 @@ class SingleNode(World):
                 self.runtime,
                 nursery,
                 position=i,
-                limits=self.nasty.limits,
-                grace_ms=self.nasty.grace_ms,
-                cache_bytes=self.nasty.cache_bytes,
+                limits=self.extremes.limits,
+                grace_ms=self.extremes.grace_ms,
+                cache_bytes=self.extremes.cache_bytes,
                 capacity=capacity,
                 on_write=self.writes.add,
             )
@@ -66,14 +66,14 @@ class SingleNode(World):
         watched = [
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
-        self.faces = [LossyFace(drive, rng, self.nasty.drop_replies) for drive in watched]
+        self.faces = [LossyDriveProxy(drive, rng, self.extremes.drop_replies) for drive in watched]
         formed = self.shape.form(ClusterId(b"c" * 16), self.drives, profile)
-        self.layout = replace(formed, block=self.nasty.block, chunk=self.nasty.chunk)
+        self.layout = replace(formed, block=self.extremes.block, chunk=self.extremes.chunk)
         for drive in self.drives:
             _store_layout(drive, self.layout)
         self.clocks: list[SimRuntime] = []
-        habits = Habits.draw(
-            rng, profile.k, self.nasty.block, self.nasty.chunk, (0, 0.001, 0.01, 0.1)
+        habits = WorkloadProfile.draw(
+            rng, profile.k, self.extremes.block, self.extremes.chunk, (0, 0.001, 0.01, 0.1)
         )
         self.clients = self.make_clients(rng, trace, habits)
         self.clients.acknowledged = self.oracle.acknowledged
@@ -97,13 +97,13 @@ class SingleNode(World):
             layout=lambda: self.layout,
             clock=clock,
             runtime=runtime,
-            settings=self.nasty.core.registers,
+            settings=self.extremes.core.registers,
         )
         nursery.start_soon(registers.run)
         return ObjectStore(
             registers=registers, drives_of=self.drives_of, layout=lambda: self.layout, clock=clock, runtime=runtime,
             node_id=NodeId(1), nursery=Background(nursery, runtime.emit),
-            settings=self.nasty.core.objects, writes=self.writes,
+            settings=self.extremes.core.objects, writes=self.writes,
         )  # fmt: skip
 
     async def client(self, store, name):
@@ -128,16 +128,16 @@ class SingleNode(World):
     def strike(self, fault, drive):
         """Injects a fault if the budget allows it, and returns whether it did."""
         rng = self.rng
-        hurt = [d for d in self.drives if is_hurt(d) or self.owes(d)]
+        faulty = [d for d in self.drives if is_faulty(d) or self.has_queued_repairs(d)]
         if fault == "clock":
             rng.choice(self.clocks).offset_ms += rng.choice([-20_000, -500, 500, 20_000])
             return True
         if fault == "slow":
             drive.faults.commit_seconds = rng.choice([0.002, 0.02, 0.3])
             return True
-        if len(hurt) >= self.budget or (drive in hurt and fault != "crash"):
+        if len(faulty) >= self.budget or (drive in faulty and fault != "crash"):
             return False
-        self.hurt(drive, fault)
+        self.inject_fault(drive, fault)
         return True
 
 
@@ -157,8 +157,8 @@ async def scenario(rng, trace, *, mutate=None):
     async with trio.open_nursery() as nursery:
         world = SingleNode(rng, nursery, trace, mutate)
         trace.say("shape", world.shape)
-        trace.say("nasty", *world.nasty.turned)
-        with world.nasty.applied():
+        trace.say("extremes", *world.extremes.turned)
+        with world.extremes.applied():
             stores = [world.coordinator(nursery) for _ in range(rng.randint(1, 3))]
             async with trio.open_nursery() as around:
                 around.start_soon(world.chaos)
@@ -169,7 +169,7 @@ async def scenario(rng, trace, *, mutate=None):
                     for number in range(world.clients.habits.clients):
                         clients.start_soon(world.client, rng.choice(stores), f"client-{number}")
                 around.cancel_scope.cancel()
-            world.calm()
+            world.end_faults()
             await trio.sleep(2)
             await world.check(stores[0])
             nursery.cancel_scope.cancel()

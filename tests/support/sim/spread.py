@@ -66,7 +66,7 @@ class Spread:
         else:
             self._form_as_version_1()
         self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, say)
-        self.lives: dict[NodeId, Life] = {}
+        self.lives: dict[NodeId, Incarnation] = {}
         for node in self.nodes:
             self.start(node)
 
@@ -113,7 +113,7 @@ class Spread:
     def drives(self) -> list[MemoryDrive]:
         return [drive for drives in self.bare for drive in drives]
 
-    async def upkeep(self) -> None:
+    async def run_cleanup(self) -> None:
         """Runs the cleanup that real drives run by themselves, until cancelled."""
         while True:
             await trio.sleep(self.rng.uniform(0.5, 1.5))
@@ -125,9 +125,9 @@ class Spread:
     def drives_on(self, node: NodeId) -> list[MemoryDrive]:
         return [d for drives in self.bare for d in drives if self.node_of(d.drive_id) == node]
 
-    def start(self, node: NodeId) -> "Life":
+    def start(self, node: NodeId) -> "Incarnation":
         self.say("start", node)
-        self.lives[node] = Life(self, node)
+        self.lives[node] = Incarnation(self, node)
         self.nursery.start_soon(self.lives[node].run)
         return self.lives[node]
 
@@ -154,7 +154,7 @@ class Spread:
                         await life.core.peers.node(peer).wait_up()
 
 
-class Life:
+class Incarnation:
     """One process of a node, from its start to its crash.
 
     After the crash its tasks may run until their deadlines, but they have no effect.
@@ -168,7 +168,7 @@ class Life:
         healing = attrs.evolve(plan.healing, grow_after_seconds=plan.grow_after_seconds)
         self.runtime = SimRuntime(Random(rng.getrandbits(64)), offset_ms=rng.randint(-500, 500))
         self._transport = world.network.transport(node)
-        own = {drive.drive_id: Face(drive, self.died) for drive in world.drives_on(node)}
+        own = {drive.drive_id: DriveProxy(drive, self.died) for drive in world.drives_on(node)}
         self.core = Core(
             node, world.layout, own=lambda: own, transport=self, runtime=self.runtime,
             nursery=world.nursery,
@@ -203,7 +203,7 @@ class Life:
         self._scope.cancel()
 
 
-class Face:
+class DriveProxy:
     """A proxy for a local drive, which stops working when the process crashes."""
 
     def __init__(self, inner, died: trio.Event) -> None:
@@ -213,11 +213,11 @@ class Face:
         if self._died.is_set():
             raise DriveError("we are dead")
         found = getattr(self._inner, name)
-        return Face.stages(found, self._died) if name == "open_stage" else found
+        return DriveProxy.stages(found, self._died) if name == "open_stage" else found
 
     @staticmethod
     def stages(open_stage, died):
-        return lambda *args, **options: Face(open_stage(*args, **options), died)
+        return lambda *args, **options: DriveProxy(open_stage(*args, **options), died)
 
     @property
     def drive_id(self):

@@ -35,7 +35,7 @@ STILL_BUCKET = "still"  # a world may keep one of this name, which no client tou
 
 
 @attrs.define(kw_only=True)
-class Habits:
+class WorkloadProfile:
     """The parameters of the workload for one seed."""
 
     names: tuple[str, ...]
@@ -344,12 +344,12 @@ class Workload(Multipart):
                 return
             if page.shown:
                 if last and min(page.shown) <= last:
-                    raise ViolationError(f"the walk was at {last!r} already: {page}")
+                    raise ViolationError(f"the listing was at {last!r} already: {page}")
                 last = max(page.shown)
             if page.resume is None:
                 return
             if page.resume <= start:
-                raise ViolationError(f"the walk does not go on: {page}")
+                raise ViolationError(f"the listing makes no progress: {page}")
             start = page.resume
 
     async def list_page(self, store, bucket, who, prefix, delimiter, start, limit):

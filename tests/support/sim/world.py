@@ -30,7 +30,7 @@ class World:
             await trio.sleep(self.rng.uniform(0.5, 3))
             self.oracle.look()
 
-    def calm(self):
+    def end_faults(self):
         """Ends all transient faults. Permanent damage remains."""
         for drive in self.drives:
             drive.faults.hung = drive.faults.full = False
@@ -56,7 +56,7 @@ class World:
             self.trace.say("leap", hours)
             self.calendar.leap(hours)
 
-    def hurt(self, drive, fault):
+    def inject_fault(self, drive, fault):
         """Injects a fault into one drive."""
         match fault:
             case "crash":
@@ -100,7 +100,7 @@ class World:
         """Returns the drives that should have the shards of a body, by position."""
         return self.oracle.drives_at(locate(self.oracle.layout(), part.set_id, row).positions)
 
-    def owes(self, drive):
+    def has_queued_repairs(self, drive):
         """Returns whether the drive lacks a shard that it should hold."""
         return any(
             member is drive and not drive.disk.holds(part.data_id, position)
@@ -129,11 +129,15 @@ class World:
             for drive in self.drives:
                 with contextlib.suppress(DriveError):
                     await drive.collect()
-            left = self.oracle.unreferenced() + self.oracle.strays() + self.oracle.differences()
+            left = (
+                self.oracle.unreferenced()
+                + self.oracle.find_stray_parts()
+                + self.oracle.differences()
+            )
             if not left:
                 return
             self.calendar.leap(0.1)
-        raise ViolationError(f"space, or equality: {left}")
+        raise ViolationError(f"garbage remains, or drives differ: {left}")
 
     async def use_everything(self, store):
         """Checks that each kind of operation completes after the faults have ended."""
@@ -201,7 +205,7 @@ class World:
         """Runs the oracle, and checks that each chosen version has enough intact shards."""
         self.oracle.look()
         rows = self.newest().keys()
-        spare = 0 if any(is_harmed(drive) for drive in self.drives) else 1
+        spare = 0 if any(is_damaged(drive) for drive in self.drives) else 1
         for drives in self.oracle.sets():
             for row, (head, index) in self.oracle.newest(drives).items():
                 if row in rows and head.flags & CHOSEN:
@@ -214,7 +218,7 @@ class World:
             raise ViolationError(f"{row!r}: {held} shards of {part.k}+{part.m} are left")
 
 
-def is_harmed(drive):
+def is_damaged(drive):
     """Returns whether the drive has permanent damage."""
     return (
         drive.state not in ANSWERING
@@ -224,9 +228,9 @@ def is_harmed(drive):
     )
 
 
-def is_hurt(drive):
+def is_faulty(drive):
     """Returns whether the drive is inactive, hung or permanently damaged."""
-    return drive.state is not DriveState.ACTIVE or drive.faults.hung or is_harmed(drive)
+    return drive.state is not DriveState.ACTIVE or drive.faults.hung or is_damaged(drive)
 
 
 async def persist(call):

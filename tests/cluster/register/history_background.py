@@ -26,7 +26,7 @@ from tests.cluster.register.history_drive import Pull, Rows
 _QR_IS_ENOUGH = {"sync-from-one-too-few", "sync-without-ceilings", "activate-before-adoption"}
 
 
-class Care(Client):
+class BackgroundClient(Client):
     """The scripts of background work."""
 
     # -- catching up

@@ -45,7 +45,7 @@ LONG_TICKS = (
 
 
 @attrs.define(kw_only=True)
-class Nasty:
+class Extremes:
     """The settings of a run. `turned` names those with extreme values, for the trace."""
 
     core: CoreSettings
@@ -164,7 +164,7 @@ class Nasty:
                 setattr(module, name, value)
 
 
-class LossyFace:
+class LossyDriveProxy:
     """A proxy for a drive that drops each reply with the probability `rate`."""
 
     def __init__(self, drive, rng, rate):

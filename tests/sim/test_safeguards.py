@@ -120,7 +120,7 @@ def test_leaked_data_is_caught(monkeypatch):
     monkeypatch.setattr(SupersededData, "discard", lambda *_, **__: None)
     simulate(garbage, seed=1)  # the scan for unreferenced bodies finds it
     monkeypatch.setattr(ReferenceChecks, "add_unreferenced", find_nothing)
-    find_violation(garbage, [1], "space, or equality")
+    find_violation(garbage, [1], "garbage remains, or drives differ")
 
 
 def test_leaked_parts_are_caught(monkeypatch):
