@@ -224,7 +224,7 @@ def format_drive(root):
 
 def main(directory, mutant=None):
     mutate(mutant)
-    group_sync._MANY_WRITERS = 0  # so that a short workload forms groups
+    group_sync._MANY_SHARDS = 0  # so that a short workload forms groups
     scratch = Path(directory)
     root, base = scratch / "drive", scratch / "base"
     log = Log()
@@ -257,6 +257,7 @@ def main(directory, mutant=None):
 
     trio.run(record)
     assert vfs.log is log
+    assert group_sync._GROUPS.series[()][0], "no shard file was synced in a group"
     entries, log.root = log.entries, log.root
     rng = Random(5)
     states = broken = 0
