@@ -43,7 +43,7 @@ async def test_a_key_is_found_on_every_node_with_its_secret_and_policies(world, 
 
 
 @over_drives()
-async def test_within_the_lease_nothing_is_read_and_then_one_round(world, make):
+async def test_a_lookup_reads_nothing_within_the_lease_and_takes_one_round_after_it(world, make):
     node = make()
     pair = await with_key(node, "readwrite")
     await node.credentials.find(pair.access_key)
@@ -71,7 +71,7 @@ async def test_concurrent_lookups_share_one_read_and_unknown_keys_are_cached(wor
     await look()
     assert len(node.reads) == 4
     assert await node.credentials.find("no key") is None
-    assert len(node.reads) == 4  # no key of a user looks like that
+    assert len(node.reads) == 4  # not a valid format for a user's key
 
 
 @over_drives(settings=LeaseSettings(max_absent=50))
@@ -124,9 +124,7 @@ async def test_a_change_reaches_a_node_that_is_not_told_within_the_lease(world, 
 
 
 @over_drives()
-async def test_a_removed_user_takes_its_keys_along_and_the_next_of_that_name_does_not_get_them(
-    world, make
-):
+async def test_a_new_user_does_not_inherit_the_keys_of_a_removed_user_of_that_name(world, make):
     node = make()
     pair = await with_key(node)
     assert await node.credentials.find(pair.access_key) is not None
@@ -138,7 +136,7 @@ async def test_a_removed_user_takes_its_keys_along_and_the_next_of_that_name_doe
 
 
 @over_drives(settings=TINY)
-async def test_without_a_quorum_what_is_known_is_used_for_a_while_and_the_rest_is_503(world, make):
+async def test_without_a_quorum_cached_keys_work_for_a_while_and_others_get_503(world, make):
     node = make()
     pair = await with_key(node)
     began = trio.current_time()
@@ -153,7 +151,7 @@ async def test_without_a_quorum_what_is_known_is_used_for_a_while_and_the_rest_i
     while trio.current_time() < asked + TINY.lease * 0.9:
         assert await node.credentials.find(pair.access_key) is not None
         await trio.sleep(0.01)
-    assert len(node.reads) <= reads + 2  # in vain once, not for every request
+    assert len(node.reads) <= reads + 2  # one failed read, not one per request
     await trio.sleep(began + TINY.outage - trio.current_time())
     with pytest.raises(UnavailableError):
         await node.credentials.find(pair.access_key)
@@ -185,7 +183,7 @@ async def test_a_change_without_a_quorum_fails_and_takes_no_effect(world, make):
 
 
 @over_drives()
-async def test_a_read_that_a_change_overtook_is_not_kept(world, make):
+async def test_a_read_that_races_with_a_change_is_not_cached(world, make):
     node = make()
     pair = await with_key(node)
     read = node.credentials._registers.read
@@ -213,7 +211,7 @@ async def test_a_read_that_a_change_overtook_is_not_kept(world, make):
 
 
 @over_drives()
-async def test_what_is_refused_says_why(world, make):
+async def test_a_refused_change_reports_the_reason(world, make):
     directory = make().directory
     await directory.add_user("ann")
     await directory.set_policy("mine", "{}")
@@ -243,7 +241,7 @@ async def test_what_is_refused_says_why(world, make):
 
 
 @over_drives()
-async def test_a_change_is_an_event_without_its_secret(world, make):
+async def test_a_change_publishes_an_event_without_the_secret(world, make):
     node = make()
     pair = await with_key(node)
     await node.directory.access_keys.remove(pair.access_key)
@@ -265,9 +263,7 @@ async def test_two_nodes_change_one_user_at_once_and_both_changes_stand(world, m
 
 
 @over_drives()
-async def test_peers_that_do_not_listen_delay_the_removal_of_a_user_once_and_not_for_each_key(
-    world, make
-):
+async def test_silent_peers_delay_the_removal_of_a_user_once_and_not_per_key(world, make):
     async def notify(names):
         await trio.sleep_forever()
 
@@ -308,9 +304,7 @@ async def test_peers_are_notified_of_a_change_and_a_silent_one_delays_it_by_at_m
 
 
 @over_drives()
-async def test_a_key_whose_secret_cannot_be_opened_is_unavailable_and_brings_nothing_down(
-    world, make
-):
+async def test_a_key_whose_secret_cannot_be_decrypted_is_unavailable_without_a_crash(world, make):
     one, two = make(), make()
     pair = await with_key(one)
     two.vault.open(b"z" * 32)
@@ -331,7 +325,7 @@ async def test_a_key_whose_secret_cannot_be_opened_is_unavailable_and_brings_not
 
 
 @over_drives()
-async def test_a_record_of_a_newer_version_is_no_outage_that_the_old_one_could_bridge(world, make):
+async def test_a_record_in_a_newer_format_does_not_fall_back_to_the_cached_one(world, make):
     node = make()
     pair = await with_key(node)
     assert await node.credentials.find(pair.access_key) is not None
@@ -345,7 +339,7 @@ async def test_a_record_of_a_newer_version_is_no_outage_that_the_old_one_could_b
 
 
 @over_drives()
-async def test_a_node_that_has_not_come_up_yet_says_so(world, make):
+async def test_a_node_that_is_still_starting_reports_that(world, make):
     node = make()
     pair = await with_key(node)
     node.vault._keys = None
@@ -357,7 +351,7 @@ async def test_a_node_that_has_not_come_up_yet_says_so(world, make):
 
 
 @over_drives(settings=TINY)
-async def test_a_user_whose_keys_cannot_be_removed_any_more_is_gone_all_the_same(world, make):
+async def test_a_user_is_removed_even_if_removing_its_keys_fails(world, make):
     node = make()
     pair = await with_key(node)
     keys = node.directory.access_keys.list
@@ -440,7 +434,7 @@ async def test_a_rotation_without_a_quorum_changes_nothing(world, make):
 
 
 @over_drives()
-async def test_a_secret_that_was_replaced_by_one_that_cannot_be_opened_is_not_used_on(world, make):
+async def test_the_old_secret_is_not_used_if_the_new_one_cannot_be_decrypted(world, make):
     one, two = make(), make()
     pair = await with_key(one)
     assert await two.credentials.find(pair.access_key) is not None
@@ -453,7 +447,7 @@ async def test_a_secret_that_was_replaced_by_one_that_cannot_be_opened_is_not_us
 
 
 @over_drives()
-async def test_a_user_belongs_to_an_account_which_stays_as_long_as_it_has_users(world, make):
+async def test_an_account_cannot_be_removed_while_it_has_users(world, make):
     one, two = make(), make()
     assert await one.directory.has_account("root")
     with pytest.raises(NotFoundError):

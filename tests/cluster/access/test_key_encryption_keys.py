@@ -41,7 +41,7 @@ async def test_nodes_that_make_the_key_at_once_agree_on_one_secret(world, make):
 
 
 @over_drives()
-async def test_another_master_key_opens_none_and_gets_new_ones(world, make):
+async def test_a_different_master_key_decrypts_no_existing_key_and_creates_new_ones(world, make):
     node = make()
     name, _ = await key_encryption_keys(node).current()
     another = Vault()
@@ -50,7 +50,8 @@ async def test_another_master_key_opens_none_and_gets_new_ones(world, make):
     with pytest.raises(SealedError, match="lost"):
         await keys.find(name)
     assert (await keys.current())[0] != name
-    assert (await key_encryption_keys(make()).current())[0] == name  # its owner came back: a backup
+    # The original master key was restored.
+    assert (await key_encryption_keys(make()).current())[0] == name
 
 
 @over_drives()
@@ -85,7 +86,7 @@ async def test_named_keys_are_made_rotated_and_disabled_by_operators(world, make
 
 
 @over_drives()
-async def test_the_key_that_s3_calls_its_own_is_made_at_its_first_use(world, make):
+async def test_the_s3_managed_key_is_created_on_first_use(world, make):
     node = make()
     name, _ = await key_encryption_keys(node).current("aws/s3")
     assert (await key_encryption_keys(node).current("aws/s3"))[0] == name

@@ -17,7 +17,7 @@ GIVEN = KeyPair(access_key="AKGIVEN", secret_key="given-secret")
 
 
 def with_keyrings(test):
-    """The test gets the world and a maker of keyrings, each of another node whose state directory is of that name."""
+    """Passes the test the world and a function that creates a node's keyring in the named state directory."""
 
     @over_drives()
     async def run(world, make):
@@ -48,7 +48,9 @@ def share_key(one, two):
 
 
 @with_keyrings
-async def test_the_first_start_makes_a_key_and_a_pair_and_the_next_finds_them(world, keyring):
+async def test_the_first_start_creates_the_master_key_and_root_pair_and_the_next_loads_them(
+    world, keyring
+):
     first = keyring("a")
     await first.open()
     pair = file_of(first)
@@ -71,7 +73,7 @@ async def test_without_the_key_a_node_waits_and_says_what_to_do(world, keyring):
 
 
 @with_keyrings
-async def test_what_another_node_rotates_reaches_this_ones_directory(world, keyring):
+async def test_a_rotation_on_another_node_updates_the_local_state_directory(world, keyring):
     one, two = keyring("a"), keyring("b")
     await one.open()
     share_key(one, two)
@@ -140,7 +142,9 @@ async def test_without_a_quorum_no_key_is_replaced(world, keyring):
 
 
 @with_keyrings
-async def test_a_given_pair_is_taken_at_first_and_must_agree_afterwards(world, keyring):
+async def test_a_configured_root_pair_is_adopted_at_the_first_start_and_must_match_later(
+    world, keyring
+):
     one = keyring("a", GIVEN)
     await one.open()
     assert file_of(one) == GIVEN

@@ -17,13 +17,13 @@ POLICY = Policy(name="p", document="{}")
         (10.0, None, 12.1, 12.1, False),
         (10.0, None, 15.0, 10.0, True),  # read for this very request, slowly
         (10.0, None, 15.0, 10.1, False),
-        (10.0, 14.0, 15.0, 15.0, True),  # asked in vain a moment ago
+        (10.0, 14.0, 15.0, 15.0, True),  # a read failed a moment ago
         (10.0, 12.0, 15.0, 15.0, False),  # too long ago: ask again
         (10.0, 69.0, 70.0, 70.0, True),
         (10.0, 69.0, 70.1, 70.1, False),  # the outage lasts too long
     ],
 )
-def test_the_table_of_leases(began, in_vain, now, since, usable):
+def test_a_cached_record_is_usable_according_to_its_age(began, in_vain, now, since, usable):
     leases = Leases(SETTINGS)
     leases.keep(b"n", POLICY, None, began)
     if in_vain is not None:
@@ -31,7 +31,7 @@ def test_the_table_of_leases(began, in_vain, now, since, usable):
     assert leases.is_usable(leases.find(b"n"), now=now, since=since) is usable
 
 
-def test_what_is_absent_is_never_used_without_a_quorum():
+def test_a_cached_absence_is_never_used_without_a_quorum():
     leases = Leases(SETTINGS)
     leases.keep(b"n", None, None, 10.0)
     assert leases.is_usable(leases.find(b"n"), now=11.0, since=11.0)

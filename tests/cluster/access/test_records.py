@@ -1,4 +1,4 @@
-"""Records cross the register unchanged, in pinned bytes; anything else is one named error."""
+"""Records round-trip through a pinned encoding, and all other bytes raise the same type of error."""
 
 import pytest
 from hypothesis import given, strategies as st
@@ -94,7 +94,7 @@ def test_the_shorter_records_of_version_1_0_are_read(record):
 @pytest.mark.parametrize(
     ("name", "data", "kind"),
     [
-        (b"access/user/bob", encode_record(USER), User),  # another's
+        (b"access/user/bob", encode_record(USER), User),  # the record of another name
         (b"access/user/ann", encode_record(POLICY), User),
         (b"access/user/ann", b"SCAC\x02" + encode_record(USER)[5:], User),
         (b"access/user/ann", b"SCLY\x01" + encode_record(USER)[5:], User),
@@ -102,25 +102,25 @@ def test_the_shorter_records_of_version_1_0_are_read(record):
         (b"access/user/ann", b"", User),
     ],
 )
-def test_what_is_not_the_record_of_that_name_is_refused(name, data, kind):
+def test_a_malformed_or_mismatched_record_is_refused(name, data, kind):
     with pytest.raises(RecordError):
         decode_record(name, data, kind)
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_are_a_record_or_one_error(tail):
+def test_arbitrary_bytes_decode_to_a_record_or_raise_the_expected_error(tail):
     with pytest.raises(RecordError):
         decode_record(b"access/user/nobody", b"SCAC\x01" + tail, User)
 
 
 @pytest.mark.parametrize("name", ["", "a/b", "a b", "é", "x" * 65, "a\n"])
-def test_names_that_cannot_be_used(name):
+def test_invalid_names_are_refused(name):
     with pytest.raises(ConfigError):
         check_name("user", name)
 
 
 @pytest.mark.parametrize("name", ["", "a/b", "123456789012", "*"])
-def test_names_that_no_account_can_have(name):
+def test_invalid_account_names_are_refused(name):
     with pytest.raises(ConfigError):
         check_account_name(name)
 

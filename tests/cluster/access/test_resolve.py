@@ -1,4 +1,4 @@
-"""What an access key stands for, by a table of what its registers say."""
+"""Tests how an access key resolves to a user and policies, for given contents of the registers."""
 
 import attrs
 import pytest
@@ -25,7 +25,7 @@ def resolve(key, user, policy, now=1.0):
     return resolve_key(ID, leases, now=now, since=now)
 
 
-def test_a_good_key_is_its_user_with_the_documents_of_all_policies():
+def test_a_valid_key_resolves_to_its_user_and_all_policy_documents():
     holder = resolve(KEY, ANN, MINE).holder
     assert (holder.user, holder.account, holder.secret) == ("ann", "root", "hidden")
     assert (holder.documents, holder.built_in) == (("{mine}",), ("readonly",))
@@ -46,13 +46,13 @@ def test_an_unusable_key_resolves_to_no_user(key, user):
     assert resolve(key, user, MINE) == Resolved(None, 0.0)
 
 
-def test_a_policy_that_is_gone_leaves_nothing_allowed():
+def test_a_missing_policy_denies_everything():
     holder = resolve(KEY, ANN, None).holder
     assert holder.documents == holder.built_in == ()
     assert holder.lacks_policy  # so a bucket's policy does not allow anything either
 
 
-def test_what_is_not_known_is_asked_for_as_far_as_the_way_is_known():
+def test_uncached_records_are_requested_as_soon_as_their_names_are_known():
     leases = Leases(LeaseSettings())
     assert resolve_key(ID, leases, now=0, since=0) == ReadFirst((ROOT, NAMES[0]))
     leases.keep(NAMES[0], KEY, None, 0.0)
@@ -61,11 +61,11 @@ def test_what_is_not_known_is_asked_for_as_far_as_the_way_is_known():
     assert resolve_key(ID, leases, now=0, since=0) == ReadFirst(NAMES[2:])
 
 
-def test_when_the_leases_have_run_out_all_is_asked_for_in_one_round():
+def test_all_expired_records_are_requested_in_one_round():
     assert resolve(KEY, ANN, MINE, now=2.1) == ReadFirst(NAMES)
 
 
-def test_a_disabled_key_does_not_ask_for_its_user():
+def test_the_user_of_a_disabled_key_is_not_read():
     assert resolve(attrs.evolve(KEY, disabled=True), None, None, now=2.1) == ReadFirst(NAMES[:1])
 
 

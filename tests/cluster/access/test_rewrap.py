@@ -1,4 +1,4 @@
-"""A record that cannot be read keeps no other from getting the new master key."""
+"""An unreadable record does not prevent the others from being rewrapped with the new master key."""
 
 import pytest
 

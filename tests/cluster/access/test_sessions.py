@@ -25,7 +25,7 @@ LEASE = 2.1
 
 
 def with_sessions(node):
-    """Returns what a coordinator has for identities, and `auth`."""
+    """Returns the identity services of a coordinator, and `auth`."""
     editor = node.directory.editor
     core = SimpleNamespace(
         credentials=node.credentials,
@@ -51,7 +51,7 @@ async def add_ann(node, *policies):
 
 
 @over_drives()
-async def test_sessions_end_for_good_with_what_they_came_from(world, make):
+async def test_sessions_end_permanently_with_their_parent_credentials(world, make):
     one, two = with_sessions(make()), with_sessions(make())
     directory = one.directory
 
@@ -121,7 +121,7 @@ async def test_a_single_session_is_ended_on_all_nodes(world, make):
 
 
 @over_drives()
-async def test_what_has_expired_is_refused_and_its_sign_out_is_purged(world, make):
+async def test_an_expired_session_is_refused_and_its_revocation_is_purged(world, make):
     node = with_sessions(make())
     await add_ann(node)
     first = await node.auth.sign_in_with_key("ann", "minioadmin")
@@ -148,7 +148,7 @@ async def test_what_has_expired_is_refused_and_its_sign_out_is_purged(world, mak
 
 
 @over_drives()
-async def test_a_token_is_worth_nothing_without_its_secret_or_after_any_change(world, make):
+async def test_a_token_is_invalid_without_its_secret_or_if_modified(world, make):
     node = with_sessions(make())
     key = await add_ann(node)
     session, other = (node.auth.derive(key, seconds=900) for _ in range(2))
@@ -163,7 +163,7 @@ async def test_a_token_is_worth_nothing_without_its_secret_or_after_any_change(w
 
 
 @over_drives()
-async def test_limits_only_ever_narrow(world, make):
+async def test_session_limits_can_only_narrow_permissions(world, make):
     node = with_sessions(make())
     await node.directory.set_policy("lists", allow_everywhere("admin:List*"))
     await add_ann(node, "lists")
@@ -180,7 +180,7 @@ async def test_limits_only_ever_narrow(world, make):
 
 
 @over_drives()
-async def test_without_a_quorum_a_node_decides_by_what_it_knows(world, make):
+async def test_without_a_quorum_a_node_decides_from_its_cache(world, make):
     one, aware, fresh = (with_sessions(make()) for _ in range(3))
     root = await one.directory.access_keys.rotate_root()
     key = await add_ann(one, "consoleAdmin")
@@ -214,7 +214,7 @@ async def test_without_a_quorum_a_node_decides_by_what_it_knows(world, make):
 
 
 @over_drives()
-async def test_only_the_right_password_signs_in_and_only_a_few_may_wait(world, make):
+async def test_sign_in_needs_the_right_password_and_its_queue_is_bounded(world, make):
     node = with_sessions(make())
     for name in ("ann", "bob", "cid"):
         await node.directory.add_user(name)
@@ -272,7 +272,7 @@ async def test_groups_add_their_policies_and_a_missing_one_denies_everything(wor
 
 
 @over_drives()
-async def test_a_given_key_is_unique_and_gets_through_a_flood(world, make):
+async def test_a_user_supplied_key_is_unique_and_works_during_a_flood(world, make):
     one, two = with_sessions(make()), with_sessions(make())
     root = await one.directory.access_keys.rotate_root()
     await add_ann(one)

@@ -25,7 +25,7 @@ from tests.support.s3.client import Raw
 
 
 class Untouchable:
-    """A part of a node of which nothing may be called."""
+    """A stand-in for a node component that must not be called."""
 
     def __getattr__(self, name):
         return self
@@ -154,7 +154,7 @@ CHANGES = [one.request for one in OPERATIONS if one.request.has_body()]
     [b"", b"{}", b"[]", b"nonsense", b'{"user": 1}', b'{"typo": ""}', b"\xff", b"[" * 100_000, b" " * 200_000 + b"{}"],
     ids=lambda body: repr(body[:12]),
 )  # fmt: skip
-async def test_requests_that_cannot_be_used_are_400_and_reach_nothing(body):
+async def test_invalid_requests_get_400_and_reach_no_handler(body):
     for kind in CHANGES:
         if body in {b"", b"{}"} and not any(one.required for one in msgspec.structs.fields(kind)):
             continue
@@ -162,7 +162,7 @@ async def test_requests_that_cannot_be_used_are_400_and_reach_nothing(body):
         assert (status, bool(content["error"])) == (400, True), kind
 
 
-def test_a_post_that_only_checks_something_is_no_change():
+def test_a_post_that_only_validates_does_not_count_as_a_change():
     for kind in (CompareSecret, ValidatePolicy):
         assert (kind.has_body(), kind.is_change()) == (True, False)
 
@@ -198,7 +198,7 @@ async def test_without_a_quorum_a_change_is_503_with_its_reason(error, says):
     assert (status, content["error"]) == (503, says)
 
 
-async def test_a_bug_is_answered_and_logged_and_a_command_that_was_ended_is_neither():
+async def test_a_bug_is_answered_and_logged_but_a_cancelled_command_is_not():
     events = []
 
     class Gone:

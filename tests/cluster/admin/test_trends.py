@@ -47,7 +47,7 @@ def test_shards_that_are_found_later_add_to_the_work():
 
 
 @pytest.mark.parametrize(("now", "queued"), [(2, 0), (5000, 30)])
-def test_another_repair_begins_from_nothing(now, queued):
+def test_a_new_repair_resets_the_progress(now, queued):
     trend = RepairTrend()
     trend.update(0, 100)
     trend.update(1, 50)

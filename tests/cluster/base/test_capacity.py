@@ -14,7 +14,7 @@ OLD = "5:memory:/docker/abc\n4:cpu,cpuacct:/docker/abc\n1:name=systemd:/\n"
     ("cores", "gib", "workers"),
     [(1, 64, 1), (2, 24, 2), (4, 8, 3), (64, 512, 16), (16, 8, 4), (8, 1, 1)],
 )
-def test_a_worker_has_a_core_and_two_gib(cores, gib, workers):
+def test_each_worker_needs_one_core_and_two_gib(cores, gib, workers):
     assert fitting_workers(cores, gib << 30) == workers
 
 
@@ -63,7 +63,7 @@ def test_the_lowest_limit_counts(tmp_path, name):
         (OLD, {"cpu,cpuacct/cpu.cfs_quota_us": "-1", "cpu,cpuacct/cpu.cfs_period_us": "100000"}),
     ],
 )
-def test_without_limits_the_node_has_the_machine(tmp_path, own, files):
+def test_without_limits_the_node_uses_the_whole_machine(tmp_path, own, files):
     whole = len(os.sched_getaffinity(0)), memory_bytes(tmp_path)  # there are no cgroups yet
     lay_out(tmp_path, own, files)
     assert (usable_cores(tmp_path), memory_bytes(tmp_path)) == whole

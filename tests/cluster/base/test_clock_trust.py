@@ -1,4 +1,4 @@
-"""Which clocks are trusted: jumps and how they end, and the majority."""
+"""Tests how clock jumps and the majority of nodes determine whether a clock is trusted."""
 
 import pytest
 
@@ -31,7 +31,7 @@ CORRECTED, JUMPED = ClockReading(0, -2 * HOUR), ClockReading(2 * HOUR, 2 * HOUR)
         ([(1000 * n, n * HOUR) for n in range(2000)], 0),  # but not those of an hourly ntpdate
     ],
 )
-def test_jumps(steps, jumped_ms):
+def test_clock_jumps_are_detected(steps, jumped_ms):
     detector = JumpDetector(0, 0)
     readings = [detector.read(offset_ms, now_ms) for offset_ms, now_ms in steps]
     assert readings[-1].jumped_ms == jumped_ms
@@ -49,7 +49,7 @@ def test_jumps(steps, jumped_ms):
         (CORRECTED, [], "has jumped back by 2 hours"),
     ],
 )
-def test_problems(clock, others, says):
+def test_clock_problems_are_reported(clock, others, says):
     problem = describe_problem(clock, [clock, *others])
     assert says in problem
     assert bool(problem) is bool(says)
@@ -68,5 +68,5 @@ def test_problems(clock, others, says):
         (JUMPED, [AHEAD, RIGHT], 3, False),
     ],
 )
-def test_who_confirms_a_jump(clock, others, nodes, confirmed):
+def test_which_peers_confirm_a_clock_jump(clock, others, nodes, confirmed):
     assert is_confirmed(clock, others, nodes) is confirmed

@@ -26,7 +26,7 @@ def test_label_values_beyond_the_limit_share_one_series():
     assert meter.series == {("a",): [2], ("b",): [2], (OVERFLOW_LABEL,): [2]}
 
 
-def test_a_bound_belongs_to_its_own_bucket():
+def test_histogram_bounds_are_inclusive():
     meter = HistogramMeter("sample", "", bounds=(1, 2))
     for value in (0, 1, 1.5, 2, 9):
         meter.observe(value)

@@ -30,7 +30,7 @@ async def test_an_error_is_reported_unwrapped_and_does_not_propagate(error):
     assert event.error is (error.exceptions[0] if isinstance(error, ExceptionGroup) else error)
 
 
-async def test_cancelled_passes_even_beside_an_error():
+async def test_a_cancellation_propagates_even_if_grouped_with_an_error():
     events = []
 
     async def fail_when_cancelled():
@@ -52,7 +52,7 @@ async def test_cancelled_passes_even_beside_an_error():
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt, SystemExit])
-async def test_what_ends_the_process_passes(error):
+async def test_exceptions_that_end_the_process_propagate(error):
     async def work():
         raise error
 
@@ -61,7 +61,7 @@ async def test_what_ends_the_process_passes(error):
     assert isinstance(caught.value, error)
 
 
-async def test_a_failed_task_begins_again_ever_later(autojump_clock):
+async def test_a_failed_task_restarts_with_growing_delays(autojump_clock):
     starts, events = [], []
 
     async def work():
@@ -78,7 +78,7 @@ async def test_a_failed_task_begins_again_ever_later(autojump_clock):
     assert len(events) == 19
 
 
-async def test_services_and_background_work_fail_alone(autojump_clock):
+async def test_failures_of_services_and_background_work_are_isolated(autojump_clock):
     events, starts = [], []
 
     async def broken():

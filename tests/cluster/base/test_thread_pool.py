@@ -52,7 +52,7 @@ async def test_a_cancellation_withdraws_queued_work_and_waits_for_running_work()
     assert done == [True]
 
 
-async def test_an_interruption_ends_all_calls_and_the_pool_goes_on():
+async def test_an_interruption_ends_all_calls_and_the_pool_stays_usable():
     pool, first, done = ThreadPool(1), Blocked(), []
 
     async def run(work):

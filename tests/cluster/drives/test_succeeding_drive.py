@@ -1,4 +1,4 @@
-"""A drive that has taken over a position reads what it lacks from the drive before it."""
+"""A drive that has taken over a position reads missing shards from its predecessor."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.support.drives.benches import MemoryBench, header, stage
 BLOCKS = [b"one", b"two"]
 
 
-async def test_shards_that_are_not_there_yet_come_from_the_drive_before():
+async def test_shards_not_yet_copied_are_read_from_the_predecessor():
     async with MemoryBench().open() as new, MemoryBench().open() as former:
         drive = SucceedingDrive(new, former)
         digests = await stage(former, header(1), BLOCKS)

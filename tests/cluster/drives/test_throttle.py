@@ -25,7 +25,7 @@ IDLE, BUSY = 0.002, 0.002 + 2 * TARGET_QUEUE_SECONDS  # seconds that a commit ta
 
 @attrs.define
 class Drive:
-    """Removes a piece of garbage in 20 ms, and gets `made` bodies of it a second. Seconds go by as it works."""
+    """A simulated drive that removes a batch of garbage in 20 ms, and gains `made` garbage bodies per second."""
 
     made: float = 0.0
     left: float = 0.0
@@ -76,7 +76,7 @@ def test_garbage_collection_keeps_up_with_clients_even_if_it_slows_them(made):
     assert drive.left < 3 * LATE_SECONDS * made
 
 
-def test_an_old_backlog_that_gets_no_longer_leaves_clients_alone():
+def test_an_old_backlog_that_does_not_grow_does_not_slow_clients():
     """After a day without power all garbage is a day late, and none of it is urgent."""
     control, now = CongestionControl(), 0.0
     control.delay_factor(IDLE, 86_400, now)
@@ -85,14 +85,14 @@ def test_an_old_backlog_that_gets_no_longer_leaves_clients_alone():
     assert delay == pytest.approx(0.02 * (1 / LEAST_SHARE - 1))
 
 
-def test_work_that_cannot_wait_does_not():
+def test_urgent_work_is_not_delayed():
     control = CongestionControl()
     for _ in range(10):
         delay = 0.02 * control.delay_factor(BUSY, math.inf, 0.0)
     assert delay == 0
 
 
-def test_a_disk_that_has_become_slower_for_good_is_known_after_two_minutes():
+def test_the_throttle_adapts_to_a_permanently_slower_disk_in_two_minutes():
     control = CongestionControl()
     control.delay_factor(IDLE, 0, 0.0)
     for now in range(200):
@@ -153,7 +153,7 @@ async def test_all_kinds_of_work_share_the_speed_limit(autojump_clock):
     assert min(shares) > 0
 
 
-async def test_the_scrubbers_of_a_busy_node_serve_their_delays_in_turn(autojump_clock):
+async def test_the_delays_of_scrubbers_on_a_busy_node_do_not_overlap(autojump_clock):
     """Otherwise the work of many drives would add up."""
     switch = BackgroundSwitch(BackgroundSettings())
     async with trio.open_nursery() as nursery:
@@ -185,7 +185,7 @@ async def most_at_once(throttle, size):
     ("waiting", "chunks", "lookups"),
     [(0, 21, 64), (0.05, 21, 64), (1, 1, 4), (16, 4, 12), (1000, 21, 64)],
 )
-async def test_repairs_take_what_clients_leave_or_else_their_share(
+async def test_repairs_use_spare_capacity_or_at_least_their_share(
     autojump_clock, waiting, chunks, lookups
 ):
     switch = BackgroundSwitch(BackgroundSettings())
@@ -194,7 +194,7 @@ async def test_repairs_take_what_clients_leave_or_else_their_share(
     assert await most_at_once(switch.throttle(), 0) == lookups
 
 
-async def test_a_cancelled_repair_leaves_the_window_to_the_others(autojump_clock):
+async def test_a_cancelled_repair_frees_its_slot_in_the_window(autojump_clock):
     node = BusyNode()
     with trio.move_on_after(0.02):
         await most_at_once(node.throttle, MIB)

@@ -39,7 +39,7 @@ async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch):
         assert f"{machine.directory(4)} has 40% of the size" in warning
 
 
-async def test_a_store_without_inodes_says_so(tmp_path, monkeypatch, events):
+async def test_a_store_without_free_inodes_is_reported(tmp_path, monkeypatch, events):
     async with Machine(tmp_path, drives=1).running() as machine:
         monkeypatch.setattr(FileOps, "free_inodes", lambda *_: (2000, 0))
         status = await machine.ask("/cluster/status")

@@ -1,4 +1,4 @@
-"""Any k of n shards give the data back; any damage is found; geometry agrees with a byte array."""
+"""Any k of n shards restore the data, all damage is detected, and the geometry agrees with a byte array."""
 
 import itertools
 import random
@@ -122,7 +122,7 @@ def test_geometry_agrees_with_a_byte_array(size, k, block, chunk, data):
 
 
 @given(st.binary(min_size=1, max_size=300), st.integers(0, 5), st.integers(0, 1000), st.data())
-def test_any_flipped_bit_and_any_other_place_fails_the_crc(payload, position, number, data):
+def test_a_flipped_bit_or_a_wrong_position_fails_the_crc(payload, position, number, data):
     good = block_crc(b"d" * 16, position, number, payload)
     bit = data.draw(st.integers(0, len(payload) * 8 - 1))
     damaged = bytearray(payload)
@@ -147,7 +147,7 @@ def test_any_damage_to_header_or_footer_is_found(data):
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_footer_or_an_error(junk):
+def test_arbitrary_bytes_decode_to_a_footer_or_raise_an_error(junk):
     with pytest.raises(ShardFormatError):
         unpack_footer(junk, b"d" * 16)
 
@@ -167,7 +167,7 @@ def test_a_file_names_its_owner_and_any_damage_to_that_is_found(home):
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_header_or_an_error(junk):
+def test_arbitrary_bytes_decode_to_a_header_or_raise_an_error(junk):
     with pytest.raises(ShardFormatError):
         unpack_header(junk)
 

@@ -1,4 +1,4 @@
-"""The settings of background work count on every node at once, and survive restarts of all of them."""
+"""The settings of background work apply to every node at once, and survive a restart of all nodes."""
 
 import pytest
 import trio
@@ -37,7 +37,7 @@ class Nodes:
 
 
 @over_drives()
-async def test_a_pause_counts_on_the_other_node_at_once(world, make):
+async def test_a_pause_takes_effect_on_the_other_node_at_once(world, make):
     async with trio.open_nursery() as nursery:
         one, other = Nodes(make, nursery).controls
         assert other.switch.is_paused  # nothing is known yet
@@ -54,7 +54,7 @@ async def test_a_pause_counts_on_the_other_node_at_once(world, make):
 
 
 @over_drives()
-async def test_a_node_that_was_not_told_finds_out_by_itself(world, make):
+async def test_a_node_that_missed_the_notification_learns_by_polling(world, make):
     async with trio.open_nursery() as nursery:
         one, other = Nodes(make, nursery, is_heard=False).controls
         await other.switch.wait_running()
@@ -67,7 +67,7 @@ async def test_a_node_that_was_not_told_finds_out_by_itself(world, make):
 
 
 @over_drives()
-async def test_changes_of_two_nodes_at_once_both_count(world, make):
+async def test_concurrent_changes_on_two_nodes_both_take_effect(world, make):
     async with trio.open_nursery() as nursery:
         one, other = Nodes(make, nursery).controls
         async with trio.open_nursery() as changes:
@@ -80,7 +80,7 @@ async def test_changes_of_two_nodes_at_once_both_count(world, make):
 
 
 @over_drives()
-async def test_a_pause_outlives_all_nodes(world, make):
+async def test_a_pause_survives_a_restart_of_all_nodes(world, make):
     await BackgroundControl(make().registers, BackgroundSwitch(), notify_no_peers, 10.0).change(
         pause
     )
@@ -109,7 +109,7 @@ async def test_without_a_quorum_nothing_changes(world, make):
 
 
 @over_drives()
-async def test_the_document_has_this_form_and_no_other(world, make):
+async def test_the_format_of_the_document_is_pinned(world, make):
     registers = make().registers
     control = BackgroundControl(registers, BackgroundSwitch(), notify_no_peers, 10.0)
     await control.change(lambda _: BackgroundSettings(True, mib_per_second=2.5, scrub_request=7))

@@ -49,7 +49,7 @@ async def drop(w):
     return [(await drop_closed_parts(w.copier, drive)).rows for drive in w.drives]
 
 
-async def test_a_part_that_came_after_its_upload_was_closed_goes(autojump_clock):
+async def test_a_part_written_after_its_upload_was_closed_is_removed(autojump_clock):
     async with world() as w:
         await w.open_upload()
         await abort(w)
@@ -84,7 +84,7 @@ def deaf_to_learn(drive):
     drive.submit = submit
 
 
-async def test_a_drive_that_does_not_know_of_the_closing_yet_deals_with_the_parts_itself(
+async def test_part_rows_stay_on_a_drive_that_has_not_learned_that_the_upload_is_closed(
     autojump_clock,
 ):
     """The drive needs the rows of parts to find their data. Without them the data would stay much longer."""
@@ -116,7 +116,7 @@ async def test_a_part_that_is_about_to_be_chosen_is_not_dropped_by_a_drives_sync
         assert await holders(w, row) == [0]
 
 
-async def test_without_a_quorum_nothing_goes(autojump_clock):
+async def test_without_a_quorum_nothing_is_removed(autojump_clock):
     async with world() as w:
         row = await put_part(w)
         with w.hung(1, 2, 3):
@@ -124,7 +124,7 @@ async def test_without_a_quorum_nothing_goes(autojump_clock):
         assert await holders(w, row) == [0, 1, 2, 3]
 
 
-async def test_rounds_go_on_where_they_stopped(autojump_clock):
+async def test_rounds_resume_where_they_stopped(autojump_clock):
     async with world(rows=2) as w:
         for number in range(1, 6):
             await put_part(w, number, b"%d" % number)
@@ -135,7 +135,7 @@ async def test_rounds_go_on_where_they_stopped(autojump_clock):
         assert (rounds, rows) == (3, 5)
 
 
-async def test_a_drive_that_does_not_answer_is_asked_again_from_there(autojump_clock):
+async def test_the_scan_of_an_unresponsive_drive_resumes_at_the_same_position(autojump_clock):
     async with world() as w:
         row = await put_part(w)
         w.drives[0].faults.hung = True

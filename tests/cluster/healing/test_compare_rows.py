@@ -68,7 +68,7 @@ async def test_a_corrupt_row_gets_its_state_and_bodies_back(autojump_clock):
         assert list(values[2].bodies.values()) == [b"data"]
 
 
-async def test_what_no_quorum_can_confirm_is_left(autojump_clock):
+async def test_a_row_that_no_quorum_can_confirm_is_left_unchanged(autojump_clock):
     async with world() as w:
         done = await w.put()
         await trio.sleep(1)
@@ -78,7 +78,7 @@ async def test_what_no_quorum_can_confirm_is_left(autojump_clock):
 
 
 @pytest.mark.parametrize("kind", ["hung", "another layout"])
-async def test_a_drive_that_does_not_answer_is_left_alone(autojump_clock, kind):
+async def test_an_unresponsive_drive_is_skipped(autojump_clock, kind):
     async with world() as w:
         await w.learn(3, (await w.put()).ballot)
         w.drives[3].faults.hung = kind == "hung"
@@ -102,7 +102,7 @@ async def test_peers_resend_hints_until_the_drive_has_the_rows(autojump_clock):
         assert lacked == [2, 2, 1]
         for number in range(5):
             assert (await w.held(3, b"%d" % number)) == await w.held(0, b"%d" % number)
-        # Now that it has them, they are forgotten, peer by peer.
+        # The drive has the rows now, so each peer drops its hints.
         for _ in range(4):
             assert (await deliver_hints(w.copier, w.drives[3], peers, cursors)).lacked == 0
         await trio.sleep(1)
@@ -124,7 +124,7 @@ async def test_hints_are_passed_set_by_set(autojump_clock):
         assert (await deliver_hints(w.copier, w.drives[3], w.drives[1:3], {})).lacked == 2
 
 
-async def test_a_hint_about_something_newer_is_not_dropped(autojump_clock):
+async def test_a_hint_about_a_newer_state_is_not_dropped(autojump_clock):
     async with world() as w:
         old = await w.put()
         await trio.sleep(1)
@@ -227,7 +227,7 @@ async def test_a_hint_about_a_row_that_a_crash_left_undecided_is_soon_of_use_aga
         assert (await w.held(3)).register.ballot >= ballot
 
 
-async def test_what_was_settled_meanwhile_is_not_asked_about_for_ever(autojump_clock):
+async def test_a_row_that_was_settled_meanwhile_is_not_queried_forever(autojump_clock):
     async with world() as w:
         slow = w.drives[0]
         await accepted_by(w, 0, 1, 2)
@@ -238,7 +238,7 @@ async def test_what_was_settled_meanwhile_is_not_asked_about_for_ever(autojump_c
         assert await fill_missing_rows(w.copier, slow) == FilledRows()
 
 
-async def test_a_row_that_cannot_be_had_does_not_keep_others_from_being_asked_about(autojump_clock):
+async def test_an_unavailable_row_does_not_block_queries_for_others(autojump_clock):
     async with world(rows=2) as w:
         ballot = await accepted_by(w, 0, 1, 2)
         for number in range(4):

@@ -6,7 +6,7 @@ from cluster.register.messages import Fence, StaleBucket
 from tests.support.healing.world import BUCKET, world
 
 
-async def test_a_missed_fence_is_taken_and_a_dead_bucket_dropped(autojump_clock):
+async def test_a_missed_fence_is_adopted_and_the_deleted_bucket_is_dropped(autojump_clock):
     async with world() as w:
         await w.put(inline=b"data")
         for position in (0, 1, 2):

@@ -7,7 +7,7 @@ from cluster.base.errors import UnavailableError
 from cluster.healing.row_repair import for_each
 
 
-async def test_what_is_refused_among_many_is_done_by_itself():
+async def test_an_item_that_fails_among_many_is_retried_alone():
     busy, done = 0, []
 
     async def work(item):
@@ -24,7 +24,7 @@ async def test_what_is_refused_among_many_is_done_by_itself():
     assert sorted(done) == list(range(10))
 
 
-async def test_what_fails_by_itself_ends_the_second_attempt():
+async def test_an_item_that_also_fails_alone_ends_the_retry():
     tried = []
 
     async def work(item):

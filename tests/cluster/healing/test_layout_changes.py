@@ -21,7 +21,7 @@ from tests.support.healing.world import BUCKET
 from tests.support.topology.layouts import drive_ref
 
 
-async def test_a_drive_takes_anothers_place_and_votes_when_it_knows_what_was_promised(
+async def test_a_replacement_drive_votes_only_after_it_has_copied_the_promises(
     autojump_clock,
 ):
     async with world() as w:
@@ -30,7 +30,7 @@ async def test_a_drive_takes_anothers_place_and_votes_when_it_knows_what_was_pro
         await w.change(lambda layout: begin_replacement(layout, place, drive_ref(1, 9)))
         new = w.drives[drive_ref(1, 9).drive]
         assert new.state is DriveState.REBUILDING
-        # Rows of two would do; the ceilings have to be those of three.
+        # The rows of two sources would suffice, but the ceilings of three are needed.
         missing = w.layout.partitions[0].positions[2].ref
         w.drives[missing.drive].faults.hung = True
         await w.layout_changer.step()
@@ -73,7 +73,7 @@ async def test_a_rebuild_ignores_the_checkpoint_of_an_earlier_one(autojump_clock
         assert new.disk.index.rows.keys() >= set(rows)
 
 
-async def test_a_system_set_grows_to_its_end_and_forgets_no_promise(autojump_clock):
+async def test_a_system_set_grows_to_its_target_size_and_loses_no_promise(autojump_clock):
     async with world() as w:
         (old,) = w.layout.system
         await w.change(lambda layout: begin_system_change(layout, 3))
@@ -94,7 +94,7 @@ async def test_a_dead_drive_with_system_registers_is_replaced_by_one_change(auto
             await w.layout_changer.step()
         old, new = w.layout.system[1], drive_ref(1, 9)
         (place,) = find_positions(w.layout, old.drive)
-        del w.drives[old.drive]  # its node has let it go
+        del w.drives[old.drive]  # its node has removed it
         await w.change(lambda layout: begin_replacement(layout, place, new))
         assert position_at(w.layout, place).learner == new
         for _ in range(8):

@@ -1,4 +1,4 @@
-"""When an absent drive is given up, and which of the planned moves begin."""
+"""Tests when an absent drive is given up, and which of the planned moves begin."""
 
 import attrs
 import pytest
@@ -47,9 +47,7 @@ def test_the_other_files_of_a_drive_that_has_not_reported_do_not_count_as_object
 @pytest.mark.parametrize(
     ("file_system", "absent", "resized"), [(7, NEW, 0), (7, None, 4), (0, NEW, 3)]
 )
-def test_drives_do_not_grow_by_the_part_of_a_file_system_that_an_absent_one_has(
-    file_system, absent, resized
-):
+def test_drives_do_not_gain_the_file_system_share_of_an_absent_drive(file_system, absent, resized):
     found = inventory(listed(4), without=absent)
     larger = DriveUsage(total=4 * TB // 3, free=TB, available=TB, file_system=file_system)
     statuses = {drive: replace(one, usage=larger) for drive, one in found.statuses.items()}

@@ -16,7 +16,7 @@ from tests.support.healing.world import world
 from tests.support.sim.mutants import replaced
 
 
-async def test_a_body_that_was_staged_and_never_committed_goes_after_a_day(autojump_clock):
+async def test_a_staged_but_uncommitted_body_is_removed_after_a_day(autojump_clock):
     async with world() as w:
         part = await w.stage()
         kept = await w.stage(b"kept")
@@ -33,7 +33,7 @@ async def test_a_body_that_was_staged_and_never_committed_goes_after_a_day(autoj
         assert (await w.registers.read(w.ref())).ballot > before
 
 
-async def test_a_body_whose_commit_is_open_is_kept_or_fenced_out(autojump_clock):
+async def test_a_body_with_an_undecided_commit_is_kept_or_fenced_out(autojump_clock):
     """An ACCEPT reached only one drive: the write-back either completes it, or excludes it for good."""
     async with world() as w:
         part = await w.stage()
@@ -57,7 +57,7 @@ async def test_parts_of_open_uploads_and_of_long_lists_are_kept(autojump_clock):
         assert len(places_of(w, part)) == len(places_of(w, listed)) == 4
 
 
-async def test_without_a_quorum_nothing_goes(autojump_clock):
+async def test_without_a_quorum_nothing_is_removed(autojump_clock):
     async with world() as w:
         part = await w.stage()
         await trio.sleep(DAY)
@@ -91,7 +91,9 @@ async def is_homeless_garbage(w, part):
     return bool(await find_garbage(w.registers, w.ref().row, [part.data_id], w.copier.settings))
 
 
-async def test_a_homeless_body_is_garbage_once_all_drives_refuse_its_commit(autojump_clock):
+async def test_a_body_without_a_home_set_is_garbage_once_all_drives_refuse_its_commit(
+    autojump_clock,
+):
     async with world() as w:
         part = await w.stage()
         assert not await is_homeless_garbage(w, part)
@@ -103,7 +105,9 @@ async def test_a_homeless_body_is_garbage_once_all_drives_refuse_its_commit(auto
             assert (await w.held(position)).register.ballot == BALLOT_ZERO
 
 
-async def test_a_homeless_body_stays_while_one_drive_is_silent_or_has_its_record(autojump_clock):
+async def test_a_body_without_a_home_set_stays_while_a_drive_is_silent_or_has_its_record(
+    autojump_clock,
+):
     async with world() as w:
         part, submit = await w.stage(), MemoryDrive.submit
 
@@ -123,7 +127,7 @@ async def test_a_homeless_body_stays_while_one_drive_is_silent_or_has_its_record
         assert not await is_homeless_garbage(w, part)
 
 
-async def test_a_homeless_body_whose_key_exists_is_decided_by_its_record(autojump_clock):
+async def test_the_record_decides_about_a_body_without_a_home_set_if_its_key_exists(autojump_clock):
     async with world() as w:
         orphan, kept = await w.stage(), await w.stage()
         await w.put(parts=(kept,))

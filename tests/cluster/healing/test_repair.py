@@ -154,7 +154,7 @@ async def test_a_pause_stops_repair_until_it_is_over(tmp_path):
         assert await w.missing_shards() == 0
 
 
-async def test_repair_is_no_faster_than_its_speed(tmp_path):
+async def test_repair_respects_its_speed_limit(tmp_path):
     async with world(tmp_path) as w:
         w.set("broken-stages", 5)
         await w.local.store.put(w.bucket, b"key", put_request(noise(4 << 20)))
@@ -212,7 +212,7 @@ async def test_repair_entries_of_deleted_objects_are_dropped(tmp_path):
         assert (w.repair.count.shards, w.repair.count.dropped) == (0, 1)
 
 
-async def test_what_cannot_be_read_is_named_and_repaired_when_a_drive_comes_back(tmp_path):
+async def test_unreadable_objects_are_reported_and_repaired_when_a_drive_returns(tmp_path):
     async with world(tmp_path) as w:
         data = noise(300_000)
         w.set("broken-stages", 5)
@@ -262,7 +262,7 @@ async def test_a_full_drive_keeps_its_repair_queue(tmp_path):
         assert await w.missing_shards() == 1
 
 
-async def test_a_shard_that_a_put_still_writes_is_left_to_it(tmp_path):
+async def test_repair_skips_a_shard_that_a_put_is_still_writing(tmp_path):
     async with world(tmp_path) as w:
         await w.local.store.put(w.bucket, b"key", put_request(noise(300_000)))
         found = await w.local.store.get(w.bucket, b"key")

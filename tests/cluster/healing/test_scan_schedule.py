@@ -18,7 +18,7 @@ def rest(schedule, *, had_work=False, is_last=False):
 
 
 def walk(schedule, pages):
-    """The seconds of a pass without work, until its last page."""
+    """Returns the seconds that a pass without work takes to reach its last page."""
     seconds = sum(rest(schedule) for _ in range(pages))
     assert rest(schedule, is_last=True) == 60
     return seconds
@@ -27,7 +27,8 @@ def walk(schedule, pages):
 @pytest.mark.parametrize(("pages", "seconds"), [(10, 6000), (10_000, DAY), (100_000, 100_000)])
 def test_a_pass_takes_its_period_unless_it_is_very_short_or_very_long(pages, seconds):
     schedule = ScanSchedule(DAY, 60, 0.0, 0.0)
-    assert walk(schedule, pages) < 8 * seconds  # the first does not know how long it is
+    # The length of the first pass is not known in advance.
+    assert walk(schedule, pages) < 8 * seconds
     assert walk(schedule, pages) == pytest.approx(seconds, rel=0.01)
 
 

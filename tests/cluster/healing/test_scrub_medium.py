@@ -25,7 +25,7 @@ LOG = f"{INDEX_FILE}-wal"
 
 
 class BadDisk(FileOps):
-    """A disk whose bad pages only direct reads meet, as long as `is_cached` is true. A write repairs a file."""
+    """A disk whose bad pages affect only direct reads while `is_cached` is true. A write repairs a file."""
 
     def __init__(self):
         self.bad, self.reads, self.is_cached, self._direct = {}, [], True, set()
@@ -171,7 +171,7 @@ async def test_checkpoints_and_new_holes_cause_no_false_alarm(bench):
                 assert not (await drive._medium.check_piece((name, 0))).corruptions
 
 
-async def test_a_restart_goes_on_within_the_index(bench):
+async def test_the_scrub_of_the_index_resumes_after_a_restart(bench):
     switch = bench.settings.background
     async with bench.open() as drive:
         fill(drive)

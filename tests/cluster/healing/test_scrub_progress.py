@@ -18,7 +18,7 @@ def data_id(number):
 
 
 def scan(plan, sizes, now, checked, *, delays=lambda: 0):
-    """One scan over shards of these sizes; returns when it is over. Like Scrubber, without a disk."""
+    """Simulates a scan over shards of these sizes, as Scrubber would run it but without a disk."""
     origin = int.from_bytes(plan.origin, "big")
     numbers = sorted(sizes)
     phases = [
@@ -60,7 +60,7 @@ def test_a_scrub_takes_most_of_its_period_and_never_more(sizes, seed):
     assert plan.origin != bytes(16)
 
 
-def test_much_data_is_read_evenly():
+def test_a_large_amount_of_data_is_read_at_an_even_rate():
     sizes = dict.fromkeys(range(1, 1001), 1 << 20)
     plan, checked = ScrubCheckpoint(), dict.fromkeys(sizes, 0)
     plan.begin(0, 0, (data_id(1), data_id(1000)), random.Random(1))
@@ -75,7 +75,7 @@ def test_much_data_is_read_evenly():
     assert oldest == again
 
 
-def test_lost_days_are_made_up_for():
+def test_a_scrub_catches_up_after_lost_days():
     sizes = dict.fromkeys(range(1, 101), 1 << 20)
     plan = ScrubCheckpoint()
     plan.begin(0, 0, (data_id(1), data_id(100)), random.Random(1))

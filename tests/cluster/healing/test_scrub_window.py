@@ -34,13 +34,13 @@ def test_the_open_hours_of_a_week(text, hours):
 @pytest.mark.parametrize(
     "text", ["", "Sat", "1-5", "24:00-01:00", "01:60-02:00", "Sam 01:00-02:00"]
 )
-def test_other_texts_are_refused(text):
+def test_invalid_windows_are_refused(text):
     with pytest.raises(ConfigError, match="as in"):
         parse_scrub_window(text)
 
 
 @given(WINDOWS, st.integers(0, 167), st.integers(0, 12))
-def test_work_ends_after_as_many_open_hours(window, hour, work):
+def test_only_open_hours_count_towards_the_end_of_the_work(window, hour, work):
     assert parse_scrub_window(str(window)) == window
     now, left = MONDAY + hour * HOUR, work
     assert now - WEEK < window.last_opening_ms(now) <= now

@@ -53,7 +53,7 @@ async def missing(drive):
 
 
 def damage(bench, *statements):
-    """Change the index behind the drive's back: the pages are sound, the rows are not."""
+    """Modifies the index directly, so that its pages are valid but its rows are corrupt."""
     index = Index(bench.root, writable=True)
     for statement in statements:
         index._db.execute(statement)
@@ -61,7 +61,7 @@ def damage(bench, *statements):
     index.close()
 
 
-async def test_nothing_is_found_where_nothing_is_wrong(bench):
+async def test_an_intact_drive_has_no_findings(bench):
     ballot = at(bench, 0)
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
@@ -115,7 +115,7 @@ DAMAGES = {
 
 
 @pytest.mark.parametrize("name", DAMAGES)
-async def test_a_damaged_shard_file_becomes_missing_shards(bench, name):
+async def test_a_damaged_shard_file_is_queued_for_repair(bench, name):
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
         await stage(drive, header(2), LARGE)
@@ -124,7 +124,7 @@ async def test_a_damaged_shard_file_becomes_missing_shards(bench, name):
         assert await repairs(drive) == [header(1).data_id]
 
 
-async def test_a_check_is_not_over_before_a_slow_disk_has_its_findings(bench):
+async def test_a_scrub_does_not_end_before_a_slow_disk_has_stored_its_findings(bench):
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
         bench.lose_shard(header(1))
@@ -139,7 +139,7 @@ async def test_a_check_is_not_over_before_a_slow_disk_has_its_findings(bench):
         assert await repairs(drive) == [header(1).data_id]
 
 
-async def test_a_damaged_shard_row_becomes_missing_shards(bench):
+async def test_a_damaged_shard_row_is_queued_for_repair(bench):
     async with bench.open() as drive:
         await stage(drive, header(1), SMALL)
         await stage(drive, header(2), SMALL)
@@ -190,12 +190,12 @@ async def test_a_referenced_shard_that_never_arrived_is_found(bench):
     async with bench.open() as drive:
         await expect(
             drive, accept(ballot, stored(ballot, header(1, ballot))), Accepted
-        )  # it was staged, says the record
+        )  # the record marks it as staged
         await expect(drive, learn(ballot), Done)
         page = Sync(start=RowKey(b""), stop=None, limit=1, max_bytes=1, epoch=1)
         await expect(
             drive, page, SyncPage
-        )  # it has the chosen flag stored, which else takes a second
+        )  # stores the chosen flag, which would otherwise take a second
         assert await repairs(drive) == [header(1, ballot).data_id]
     damage(bench, "DELETE FROM heal")
     async with bench.open() as drive:
@@ -212,7 +212,7 @@ async def test_a_shard_that_may_still_arrive_is_not_reported_as_corruption(bench
         assert await scrub(bench, drive) == 0
 
 
-async def test_a_restart_goes_on_where_the_check_was(bench):
+async def test_a_scrub_resumes_after_a_restart(bench):
     opened, switch = count_reads(bench), bench.settings.background
     switch.apply(BackgroundSettings(is_paused=True))
     async with bench.open() as drive:
@@ -250,7 +250,7 @@ async def test_a_scrub_leaves_what_was_written_after_its_start_to_the_next_one(b
         assert len(set(opened)) == 3
 
 
-async def test_a_pause_stops_the_check(bench):
+async def test_a_pause_stops_the_scrub(bench):
     opened, switch = count_reads(bench), bench.settings.background
     switch.apply(BackgroundSettings(is_paused=True, scrub_request=1))
     async with bench.open() as drive:
@@ -261,7 +261,7 @@ async def test_a_pause_stops_the_check(bench):
         await until(lambda: opened)
 
 
-async def test_without_a_request_the_check_takes_its_time(bench):
+async def test_a_periodic_scrub_is_spread_over_time(bench):
     opened = count_reads(bench)
     async with bench.open() as drive:
         for number in range(1, 13):
@@ -273,7 +273,7 @@ async def test_without_a_request_the_check_takes_its_time(bench):
         assert status_of(drive).end_ms > bench.runtime.wall_ms() + 5 * 86_400_000
 
 
-async def test_a_bad_disk_is_no_reason_to_stop(bench):
+async def test_disk_errors_do_not_stop_the_scrub(bench):
     """Unreadable shards are queued for repair, and several errors take the drive out of service."""
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
@@ -291,7 +291,7 @@ async def test_the_scrub_is_throttled_only_while_clients_use_the_drive(bench):
             return bench.settings.background.throttle(drive.drive_id).delay(Priority.SCRUB, 1.0)
 
         rest()
-        drive._commits.seconds = 5.0  # the last client has felt a busy disk, long ago
+        drive._commits.seconds = 5.0  # the last client saw high latency, long ago
         assert rest() == 0
         await drive.read_blocks(header(1), 0, [BLOCK])
         assert rest() == 3

@@ -1,4 +1,4 @@
-"""Periodic healing finds what no message told this node."""
+"""Periodic healing discovers changes of which this node was not notified."""
 
 import contextlib
 
@@ -44,7 +44,7 @@ async def test_a_layout_takes_effect_although_its_coordinator_has_died(
     autojump_clock,
 ):
     async with healing_world() as (w, events):
-        died = LayoutAgreement(w.layout, list)  # of a node none of whose drives is there any more
+        died = LayoutAgreement(w.layout, list)  # from a node that has no drives left
         chosen = await died.propose(
             w.registers,
             lambda layout: begin_replacement(layout, PositionRef(0, 3), drive_ref(1, 9)),
@@ -67,7 +67,7 @@ async def test_a_register_that_contradicts_the_drives_is_reported_and_not_follow
         assert "two layouts" in events[0].reason
 
 
-async def test_tombstones_go_as_fast_as_there_are_many(autojump_clock):
+async def test_the_purge_rate_grows_with_the_number_of_tombstones(autojump_clock):
     """Two thousand tombstones are purged within minutes, although a round begins once a minute."""
     async with healing_world() as (w, _):
         refs = [RegisterRef(object_row(BUCKET, b"%d" % number), 0) for number in range(2000)]

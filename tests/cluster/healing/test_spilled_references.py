@@ -59,7 +59,7 @@ async def delete(w, version_id):
 
 
 async def ask_about(w, parts):
-    """The registers are asked about these bodies, as where no drive finds a record that names them."""
+    """Runs reference checks for these bodies, as if no drive had found a record that names them."""
     for position, drive in enumerate(w.drives):
         checks = [
             first_check(part.data_id, w.ref().row, 0, positions=1 << position) for part in parts
@@ -76,7 +76,7 @@ async def test_a_drive_finds_old_versions_in_their_registers_by_itself(autojump_
         await trio.sleep(DAY)
         rows = ListRows(kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=9, epoch=1)
         for position in ALL:
-            await w.ask(position, rows)  # what is chosen is durable by then
+            await w.ask(position, rows)  # chosen flags are durable by then
         await w.collect()
         await trio.sleep(1)
         assert [await d.reference_checks.due(CheckKind.OWN) for d in w.drives] == [[]] * 4
@@ -89,7 +89,7 @@ async def test_bodies_stay_at_each_step_of_a_move_until_their_version_is_deleted
     commit, left, moves = RegisterClient.commit, {}, set()
 
     async def watched(self, ref, mutation, **options):
-        """After each commit all bodies are asked about."""
+        """Checks the references of all bodies after each commit."""
         done = await commit(self, ref, mutation, **options)
         # The record is so new that it excludes old bodies which it does not name.
         spilled = (await self.confirm(w.ref(), rewrite=True)).state.spilled

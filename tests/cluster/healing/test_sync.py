@@ -42,7 +42,7 @@ async def replace_last(w, adopted=(0, 1, 2)):
 
 
 async def go_on(w, progress):
-    """The new drive votes."""
+    """Makes the new drive a voter."""
     evidence = Evidence(
         epochs={drive.drive_id: w.layout.epoch for drive in w.drives},
         synced={w.drives[3].drive_id: progress.synced},
@@ -127,7 +127,7 @@ async def test_a_source_of_an_older_layout_does_not_count(autojump_clock):
         )
         with pytest.raises(NotSyncedError):
             activate(w.layout, PLACE, evidence)
-        # Nor does this node, while it goes by the old one itself.
+        # Neither does this node while it still uses the old layout.
         behind = SyncProgress(since=w.layout.epoch + 1)
         await sync(w.copier, new, w.drives[:1], behind, pages=PAGES)
         assert not behind.synced
@@ -167,7 +167,7 @@ async def test_a_row_that_is_corrupt_at_a_source_is_repaired_and_not_left_out(au
         assert list((await w.held(3)).bodies.values()) == [b"data"]
 
 
-async def test_a_corrupt_row_that_cannot_be_repaired_holds_its_source_up(autojump_clock):
+async def test_an_unrepairable_corrupt_row_blocks_the_sync_from_its_source(autojump_clock):
     async with world() as w:
         await w.put()
         await trio.sleep(1)
@@ -179,7 +179,7 @@ async def test_a_corrupt_row_that_cannot_be_repaired_holds_its_source_up(autojum
         assert progress.synced == {w.drives[0].drive_id}
 
 
-async def test_it_goes_on_where_it_stopped(autojump_clock):
+async def test_a_sync_resumes_where_it_stopped(autojump_clock):
     async with world(rows=2) as w:
         for number in range(7):
             await w.put(b"%d" % number)
@@ -188,7 +188,7 @@ async def test_it_goes_on_where_it_stopped(autojump_clock):
         while len(progress.synced) < 2:
             await sync(w.copier, new, w.drives[:2], progress, pages=1)
             rounds += 1
-            if rounds == 3:  # the process is started again; what it kept is what it goes by
+            if rounds == 3:  # the process restarts from its stored progress
                 progress = attrs.evolve(progress)
                 new.crash()
         assert rounds == 8
@@ -196,7 +196,7 @@ async def test_it_goes_on_where_it_stopped(autojump_clock):
         assert len(new.disk.index.rows) == 7
 
 
-async def test_a_drive_that_bears_one_row_at_a_time_gets_them_all(autojump_clock):
+async def test_a_drive_that_admits_one_row_at_a_time_receives_all_rows(autojump_clock):
     """A busy drive refuses some rows, and always the same ones if each try is the same."""
     async with world() as w:
         for number in range(8):
@@ -254,7 +254,7 @@ async def test_bodies_that_do_not_fit_a_page_are_fetched_one_by_one(autojump_clo
             ) == Body(data)
 
 
-async def test_what_it_accepted_itself_is_not_overwritten(autojump_clock):
+async def test_sync_does_not_overwrite_a_state_that_the_drive_accepted_itself(autojump_clock):
     async with world() as w:
         await w.put()
         await trio.sleep(1)
@@ -266,7 +266,7 @@ async def test_what_it_accepted_itself_is_not_overwritten(autojump_clock):
         assert (await w.held(3)).register.ballot == done.ballot
 
 
-async def test_a_voting_drive_that_was_away_gets_what_is_chosen_and_nothing_else(autojump_clock):
+async def test_a_voting_drive_that_was_absent_receives_only_chosen_states(autojump_clock):
     async with world() as w:
         for number in range(3):
             await w.put(b"%d" % number)
@@ -282,7 +282,7 @@ async def test_a_voting_drive_that_was_away_gets_what_is_chosen_and_nothing_else
         await sync(w.copier, w.drives[3], w.drives[:2], progress, pages=PAGES)
         assert len(progress.synced) == 2
         assert (await w.held(3, b"1")).register.ballot == done.ballot
-        # Whether the open one was completed or not: what the drive took is chosen.
+        # The installed state is chosen, whether or not the undecided write was completed.
         assert (await w.held(3, b"2")).register.chosen
         assert (await w.registers.read(w.ref(b"2"))).ballot == (
             await w.held(3, b"2")

@@ -20,7 +20,7 @@ async def run(w, own=0):
     return (await purge(w.copier, w.layout, w.drives[own], after_ms=AGE_MS)).rows
 
 
-async def test_an_old_tombstone_is_forgotten_everywhere(autojump_clock):
+async def test_an_old_tombstone_is_purged_on_all_drives(autojump_clock):
     async with world() as w:
         await w.put()
         await w.put(b"other")
@@ -53,7 +53,7 @@ async def test_a_tombstone_that_remembers_a_replica_stays_for_a_week(autojump_cl
         assert await run(w) == 1
 
 
-async def test_nothing_is_forgotten_while_a_drive_is_silent_or_lacks_it(autojump_clock):
+async def test_a_tombstone_is_not_purged_while_a_drive_is_silent_or_lacks_it(autojump_clock):
     async with world() as w:
         await w.put()
         with w.hung(3):
@@ -61,7 +61,7 @@ async def test_nothing_is_forgotten_while_a_drive_is_silent_or_lacks_it(autojump
             await trio.sleep(OLD_SECONDS)
             assert await run(w) == 0
         assert (await w.held(3)).register.state.live
-        assert await run(w) == 1  # it has the object still: what is forgotten now would come back
+        assert await run(w) == 1  # it still has the object, which a purge would resurrect
         assert (await w.held(0)).register.ballot == done.ballot
         assert (await w.held(3)).register.ballot == done.ballot  # but now it has the tombstone
         assert await run(w) == 1
@@ -84,13 +84,13 @@ async def test_a_drive_that_missed_the_end_of_a_purge_is_purged_later(autojump_c
         w.drives[3].submit = submit
         assert (await w.held(0)).register == BOTTOM
         assert (await w.held(3)).register != BOTTOM
-        # The others get it once more, and then it goes everywhere.
+        # The tombstone is copied to the others again, and then purged on all drives.
         assert await run(w, own=3) == 3
         assert await run(w, own=3) == 1
         assert [(await w.held(position)).register for position in range(4)] == [BOTTOM] * 4
 
 
-async def test_nothing_is_forgotten_while_the_set_changes(autojump_clock):
+async def test_nothing_is_purged_while_the_set_changes(autojump_clock):
     async with world() as w:
         await w.put()
         await w.delete()
@@ -109,7 +109,7 @@ async def test_nothing_is_forgotten_while_the_set_changes(autojump_clock):
         assert await run(w) == 1
 
 
-async def test_rounds_go_on_where_they_stopped(autojump_clock):
+async def test_rounds_resume_where_they_stopped(autojump_clock):
     async with world(rows=2) as w:
         for number in range(5):
             await w.put(b"%d" % number)
@@ -122,7 +122,7 @@ async def test_rounds_go_on_where_they_stopped(autojump_clock):
         assert (rounds, gone) == (3, 5)
 
 
-def test_a_set_is_settled_when_its_members_are_all_that_hold_its_rows():
+def test_a_set_is_settled_when_only_its_members_hold_its_rows():
     layout = make_layout(4, 1, 2, 2)
     assert is_settled(layout, 0)
     assert is_settled(layout, SYSTEM)

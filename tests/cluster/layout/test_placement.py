@@ -8,7 +8,7 @@ from cluster.layout.quorum import data_shards, fewest_shards, needed_shards
 
 
 @pytest.mark.parametrize(("k", "m"), [(1, 0), (1, 1), (2, 1), (2, 2), (3, 3), (4, 2), (5, 3)])
-def test_a_body_beside_full_drives_survives_every_loss_that_the_code_does(k, m):
+def test_a_body_placed_around_full_drives_keeps_the_fault_tolerance_of_its_code(k, m):
     n = k + m
     for full in range(n + 1):
         for away in range(n - full + 1):

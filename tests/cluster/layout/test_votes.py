@@ -52,7 +52,7 @@ def check_intersections(before, after):
 
 
 class Willing:
-    """The evidence that allows most: every drive has adopted the epoch, and has all rows."""
+    """The most permissive evidence, in which every drive has adopted the epoch and has all rows."""
 
     def __init__(self, layout):
         everybody = [s.drive for s in layout.all_drives()]

@@ -123,7 +123,7 @@ async def wants_of(drive):
 
 
 async def bury(drive, ballot, row=ROW):
-    """A chosen tombstone."""
+    """Writes a chosen tombstone."""
     await expect(drive, accept(ballot, tombstone(ballot), row), Accepted)
     await expect(drive, learn(ballot, row), Done)
 
@@ -177,7 +177,7 @@ async def test_only_a_tombstone_at_the_named_ballot_is_purged(bench):
         await expect(drive, prepare(at(bench, 3)), Promise)  # and no floor went up
 
 
-async def test_a_drive_purges_a_tombstone_without_having_had_its_learn(bench):
+async def test_a_drive_purges_a_tombstone_whose_learn_it_missed(bench):
     ballot = at(bench, 1)
     async with bench.open() as drive:
         await expect(drive, accept(ballot, tombstone(ballot)), Accepted)
@@ -309,7 +309,7 @@ async def test_an_installed_state_adds_missing_shards_and_discards_the_data_it_r
         await stage(drive, old, blocks)
         await expect(drive, accept(first, stored(first, old)), Accepted)
         await expect(drive, learn(first), Done)
-        # Staged says that position 0 has it: that was another drive, or this one lost it.
+        # The staged bit of position 0 is set, but it refers to another drive, or this one lost the shard.
         pulled = install(second, stored(second, new, staged=1), await version_of(drive))
         await expect(drive, pulled, Done)
         assert (await drive.status()).missing_shards == 1
@@ -446,7 +446,7 @@ async def test_the_fence_of_a_deleted_bucket_is_dropped_when_earlier_eras_are_re
 
 
 async def test_a_sync_page_under_a_new_layout_has_all_that_was_accepted_under_the_old_one(bench):
-    """It may be acknowledged after the page was made, and its coordinator then counts on it."""
+    """An accept may be acknowledged after the page was built, and its coordinator then relies on it."""
     ballot = at(bench, 1)
     async with bench.open():
         drive = bench.drive  # the layout changes between two messages, on its own node
@@ -511,10 +511,10 @@ async def test_a_corrupt_row_is_missing_until_a_higher_ballot_has_repaired_it(be
 async def test_a_corrupt_row_is_repaired_above_its_own_bound_and_not_above_all_other_rows(
     bench,
 ):
-    """Promises to other rows go on raising the ceiling; nothing of the lost row is above what it was at first."""
+    """Promises to other rows keep raising the ceiling, but the initial ceiling bounds the ballots of the lost row."""
     ballot = at(bench, 5)
     async with bench.open() as drive:
-        # Without a promise before: the ceiling has to cover what was accepted, too.
+        # There is no earlier promise, so the ceiling must also cover accepted ballots.
         await expect(drive, accept(ballot, live(ballot)), Accepted)
         bench.crash()
     bench.rot_row(ROW)
@@ -561,7 +561,7 @@ async def test_hints_are_durable_and_name_chosen_rows(bench):
 
 
 async def test_a_hint_without_its_row_is_dropped(bench):
-    """It came after the row was deleted. Else the status could never say again that nothing is missing."""
+    """A hint may arrive after its row was deleted. If it stayed, the status could never report full redundancy."""
     hints = ListHints(position=2, after=FIRST, stop=None, limit=10, epoch=1)
     async with bench.open() as drive:
         await expect(drive, Learn(row=ROW, ballot=at(bench, 1), acceptors=0b011), Done)
@@ -640,7 +640,7 @@ async def test_rows_known_to_be_chosen_are_listed(bench):
         assert page == RowPage([], None)
 
 
-async def test_a_drive_that_fails_while_it_reads_a_page_does_not_show_it(bench):
+async def test_a_drive_that_fails_while_reading_a_page_does_not_return_it(bench):
     ballot = at(bench, 1)
     hints = ListHints(position=2, after=FIRST, stop=None, limit=1, epoch=1)
     async with bench.open() as drive:

@@ -59,7 +59,7 @@ def listed(ballot, *parts):
 
 
 async def uploaded(bench, drive):
-    """An open upload with one part, chosen; the part."""
+    """Writes an open upload with one chosen part, and returns the part."""
     first = at(bench, 1)
     shard = header(1, first)
     await stage(drive, shard, DATA)
@@ -71,14 +71,14 @@ async def uploaded(bench, drive):
 
 
 async def is_left(drive, shard):
-    """Whether the shard is there after the grace."""
-    for _ in range(3):  # what LEARN finds superfluous is looked up, noted, and then due
+    """Returns whether the shard still exists after the grace period."""
+    for _ in range(3):  # garbage from a LEARN is looked up, recorded, and then due
         await trio.sleep(0.05 + GRACE_MS / 1000)
         await drive.collect()
     return await drive.stat_shard(shard.data_id, 0) is not None
 
 
-async def test_a_completed_version_keeps_its_data_when_another_is_put_beside_it_at_once(bench):
+async def test_a_completed_version_keeps_its_data_when_another_is_added_immediately(bench):
     second, third = at(bench, 2), at(bench, 3)
     async with bench.open() as drive:
         shard, part = await uploaded(bench, drive)
@@ -127,7 +127,9 @@ async def accept_list(drive, ballot, version_ballot, *parts):
 @pytest.mark.parametrize(
     "version_ballot", [2, 3], ids=["the same version", "completed again unseen"]
 )
-async def test_of_a_list_whose_parts_move_only_the_copied_ones_are_removed(bench, version_ballot):
+async def test_moving_the_parts_of_a_list_removes_only_those_that_were_copied(
+    bench, version_ballot
+):
     async with bench.open() as drive:
         shards, (stays, _, copy) = await with_list(bench, drive)
         moved = at(bench, 5)
@@ -217,8 +219,8 @@ async def test_part_rows_deleted_with_their_upload_are_neither_missing_nor_undec
         assert (await expect(drive, ListMissing(limit=10, epoch=1), MissingRows)).rows == []
 
 
-async def test_a_deleted_bucket_takes_the_parts_of_a_long_list_along(bench):
-    """A drive that has missed the deletion of the object still has its record when the bucket goes."""
+async def test_deleting_a_bucket_removes_the_parts_of_a_long_list(bench):
+    """A drive that missed the deletion of the object still has its record when the bucket is deleted."""
     ballot = at(bench, 1)
     shard = header(1, ballot)
     async with bench.open() as drive:
@@ -243,7 +245,10 @@ async def test_a_deleted_bucket_is_refused_at_every_epoch(bench):
 
 @pytest.mark.parametrize("crashes", [False, True])
 async def test_a_part_list_is_deleted_with_its_state(crashes):
-    """Also when the drive restarts between ACCEPT and LEARN; its data then are an orphan's, for an upload may be open again."""
+    """This also holds if the drive restarts between ACCEPT and LEARN.
+
+    The data then counts as orphaned, because the upload may be open again.
+    """
     bench = MemoryBench()
     first, second = at(bench, 1), at(bench, 2)
     async with bench.open() as drive:
@@ -277,7 +282,7 @@ async def test_parts_are_kept_while_their_list_cannot_be_read():
         assert await is_left(drive, shard)
 
 
-# -- parts whose upload is closed, and that stayed
+# -- leftover parts of closed uploads
 
 
 async def strays(drive, start=b"", limit=10):

@@ -120,7 +120,7 @@ async def test_the_more_informative_of_two_checks_is_kept(bench):
         assert await own_checks(bench) == [more]
 
 
-async def test_a_shard_that_is_collected_goes_with_its_check(bench):
+async def test_collecting_a_shard_also_removes_its_check(bench):
     shard = replace(header(1, at(bench, 1)), home=HOME)
     async with bench.open() as drive:
         await stage(drive, shard, SMALL)
@@ -146,7 +146,7 @@ async def test_a_missing_shard_of_a_referenced_body_is_queued_for_repair(bench):
             return (await drive.status()).missing_shards == 1
 
         await until(for_repair)
-        # What comes later is looked at, however little it says.
+        # A later check is processed even if it is less informative.
         again = check(here, BALLOT_ZERO)
         await drive.check_references([again])
         assert await own_checks(bench) == [again]
@@ -163,7 +163,7 @@ async def test_a_postponed_check_becomes_due_again(bench):
 
 
 async def search(bench, count):
-    """Have the drive search all of its bodies for unreferenced ones: then it has so many checks."""
+    """Makes the drive search for unreferenced bodies, and expects the given number of checks."""
     await checks_of(bench).add_unreferenced(DataId(bytes(16)), DataId(b"\xff" * 16))
 
     async def is_searched():
@@ -182,7 +182,7 @@ async def test_an_old_body_that_no_record_names_gets_a_check(bench, monkeypatch)
         await expect(drive, learn(ballot), Done)
         await expect(drive, accept(ballot, stored(ballot, undecided), OTHER), Accepted)
         rows = ListRows(kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=9, epoch=1)
-        await expect(drive, rows, RowPage)  # what is chosen is durable by then
+        await expect(drive, rows, RowPage)  # chosen flags are durable by then
         await search(bench, 1)
         (found,) = await own_checks(bench)
         assert found == first_check(orphan.data_id, ROW, 0, positions=1)
@@ -213,7 +213,7 @@ async def test_a_new_drive_waits_for_undecided_bodies_but_not_for_those_of_faile
         assert not await checks.has_undecided()
 
 
-async def test_a_body_of_another_set_keeps_the_check_that_knows_its_home(bench):
+async def test_a_body_of_another_set_keeps_the_check_that_names_its_home_set(bench):
     mine, remote = header(1), replace(header(2), home=HOME)
     async with bench.open() as drive:
         await stage(drive, mine, SMALL)
@@ -279,7 +279,7 @@ async def test_a_register_keeps_hints_until_they_are_delivered(bench):
         await until(is_forgotten)
 
 
-async def test_the_hints_of_a_dead_bucket_say_so(bench):
+async def test_the_hints_of_a_deleted_bucket_are_marked_as_such(bench):
     ballot = at(bench, 1)
     shard = header(1, ballot)
     async with bench.open() as drive:

@@ -1,4 +1,4 @@
-"""Every drive keeps its registers alike."""
+"""Every kind of drive implements registers in the same way."""
 
 import trio
 from msgspec.structs import replace
@@ -52,7 +52,7 @@ async def test_a_register_that_nobody_wrote_is_bottom(bench):
         assert await ask(drive, prepare(at(bench, 1))) == Promise(BOTTOM)
 
 
-async def test_a_promise_refuses_everything_below_and_itself(bench):
+async def test_a_promise_refuses_lower_and_equal_ballots(bench):
     low, high = at(bench, 1), at(bench, 2)
     async with bench.open() as drive:
         await expect(drive, prepare(high), Promise)
@@ -62,7 +62,7 @@ async def test_a_promise_refuses_everything_below_and_itself(bench):
         await expect(drive, accept(high, live(high)), Accepted)
 
 
-async def test_what_was_accepted_is_shown(bench):
+async def test_an_accepted_state_is_returned(bench):
     ballot = at(bench, 1)
     async with bench.open() as drive:
         await expect(drive, accept(ballot, live(ballot)), Accepted)
@@ -109,7 +109,7 @@ async def test_a_promise_outlives_a_crash(bench):
         await expect(drive, prepare(at(bench, 5)), Promise)
 
 
-async def test_nothing_is_shown_before_it_is_durable(bench):
+async def test_no_state_is_returned_before_it_is_durable(bench):
     ballot = at(bench, 1)
     order: list[str] = []
     async with bench.open() as drive:
@@ -142,7 +142,7 @@ async def test_nothing_is_shown_before_it_is_durable(bench):
         assert replies["body"] == Body(b"data")
 
 
-async def test_a_failed_commit_takes_the_drive_out_and_shows_nothing(bench):
+async def test_a_failed_commit_fails_the_drive_and_exposes_no_state(bench):
     before, ballot = at(bench, 1), at(bench, 2)
     async with bench.open() as drive:
         await expect(drive, accept(before, live(before)), Accepted)
@@ -172,7 +172,7 @@ async def test_learn_marks_only_the_state_it_names(bench):
         assert not (await expect(drive, query(), Value)).register.chosen
 
 
-async def test_bodies_come_with_the_record_alone_and_go_with_it(bench):
+async def test_bodies_are_stored_and_removed_only_with_their_record(bench):
     first, second, third = (at(bench, step) for step in (1, 2, 3))
     async with bench.open() as drive:
         assert await ask(drive, accept(first, inline(first, BODY, b"data"))) == NeedBodies()
@@ -191,13 +191,13 @@ async def test_bodies_come_with_the_record_alone_and_go_with_it(bench):
         assert await ask(drive, ReadBody(row=ROW, body=BODY, epoch=1)) == Body(None)
 
 
-async def test_what_is_too_old_to_be_introduced_is_refused(bench):
+async def test_a_new_version_that_is_too_old_is_refused(bench):
     ballot = at(bench, 20)
     async with bench.open() as drive:
         old = live(at(bench, 1)).versions[0]
         stale = replace(live(ballot), versions=(replace(old, version_ballot=ballot),))
         assert await ask(drive, accept(ballot, stale)) == Expired()
-        # A version that stands in the register already may be carried on for ever.
+        # A version that is already in the register may be carried forward indefinitely.
         await expect(drive, accept(ballot, live(at(bench, 1))), Accepted)
 
 
@@ -228,7 +228,7 @@ async def test_a_fence_holds_for_one_bucket_and_outlives_a_crash(bench):
         await expect(drive, query(bucket_epoch=2), Value)
 
 
-async def test_nothing_is_accepted_below_a_fence_that_has_answered(bench):
+async def test_nothing_is_accepted_below_an_acknowledged_fence(bench):
     ballot = at(bench, 1)
     order: list[str] = []
     async with bench.open() as drive:
@@ -247,7 +247,7 @@ async def test_nothing_is_accepted_below_a_fence_that_has_answered(bench):
         drive.submit(Fence(bucket=BUCKET, bucket_epoch=2), done)
         await accepting.first()
         await fenced.first()
-        # Before the fence, or refused; never accepted behind its back.
+        # Each accept either precedes the fence or is refused.
         assert "Accepted" not in order[order.index("fenced") :]
 
 
@@ -286,7 +286,7 @@ async def test_a_corrupt_row_has_no_vote_until_a_higher_ballot_repairs_it(bench)
         assert await ask(drive, query()) == Value(held)
 
 
-async def test_many_rows_at_once_keep_apart(bench):
+async def test_concurrent_writes_to_many_rows_do_not_interfere(bench):
     ballot = at(bench, 1)
     rows = [object_row(BUCKET, b"%03d" % number) for number in range(200)]
     async with bench.open() as drive:

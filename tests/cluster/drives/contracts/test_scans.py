@@ -1,4 +1,4 @@
-"""Every drive scans alike: byte order, exact pages, tombstones, one witness for each common prefix."""
+"""Every drive scans in byte order, with exact pages, tombstones, and one witness for each common prefix."""
 
 from hypothesis import HealthCheck, given, settings, strategies as st
 from msgspec.structs import replace
@@ -26,7 +26,7 @@ def scan(start=START, stop=STOP, limit=100, delimiter=b"", prefix=b"", skip=Skip
 
 
 async def fill(bench, drive, *, lives=(), unchosen=(), dead=(), undead=()):
-    """Rows: live and chosen, live and not known chosen, tombstones that are chosen or not."""
+    """Writes live rows and tombstones, of which only some are known to be chosen."""
     ballot = at(bench, 1)
     for keys, state, is_chosen in (
         (lives, live(ballot), True),
@@ -38,14 +38,14 @@ async def fill(bench, drive, *, lives=(), unchosen=(), dead=(), undead=()):
             await expect(drive, accept(ballot, state, object_row(BUCKET, key)), Accepted)
             if is_chosen:
                 await expect(drive, learn(ballot, object_row(BUCKET, key)), Done)
-    # Chosen flags are durable with what was committed after them.
+    # Chosen flags become durable with the next commit.
     await expect(
         drive, accept(ballot, live(ballot), object_row(BucketId(b"z" * 16), b"z")), Accepted
     )
 
 
 async def pages(drive, limit, **how):
-    """All pages: the rows of each."""
+    """Returns the rows of each page."""
     cursor, found = START, []
     while cursor is not None:
         page = await expect(drive, scan(cursor, limit=limit, **how), Page)
@@ -60,7 +60,7 @@ def keys_of(rows):
     return [object_key(row.row) for row in rows]
 
 
-async def test_a_scan_returns_all_rows_of_the_range_in_order_tombstones_too(bench):
+async def test_a_scan_returns_all_rows_of_the_range_in_order_including_tombstones(bench):
     async with bench.open() as drive:
         await fill(bench, drive, lives=[b"b", b"a", b"\xff"], dead=[b"d"], undead=[b"e"])
         page = await expect(drive, scan(), Page)
@@ -74,7 +74,7 @@ async def test_a_scan_returns_all_rows_of_the_range_in_order_tombstones_too(benc
         assert len(everything.rows) == 6
 
 
-async def test_pages_meet_without_gap_or_repeat(bench):
+async def test_consecutive_pages_have_no_gaps_or_duplicates(bench):
     keys = [b"%02d" % number for number in range(10)]
     async with bench.open() as drive:
         await fill(bench, drive, lives=keys)
@@ -117,14 +117,14 @@ async def test_a_witness_is_live_or_not_known_chosen(bench):
         )
         page = await expect(drive, scan(delimiter=b"/"), Page)
         assert keys_of(page.rows) == [b"b/2", b"c/2"]
-        # The next witness of the same prefix is found from behind the first.
+        # A scan that starts after the first witness finds the next one of the same prefix.
         again = await expect(
             drive, scan(RowKey(object_row(BUCKET, b"b/2") + b"\0"), delimiter=b"/"), Page
         )
         assert keys_of(again.rows) == [b"b/3", b"c/2"]
 
 
-async def test_prefixes_wider_than_a_page_are_left_in_one_step(bench):
+async def test_prefixes_larger_than_a_page_are_skipped_in_one_step(bench):
     many = [b"m/%04d" % number for number in range(300)]
     async with bench.open() as drive:
         await fill(bench, drive, lives=[b"a", *many, b"z"])
@@ -143,7 +143,7 @@ async def test_a_corrupt_row_is_shown_as_such(bench):
         assert [row.ballot is None for row in page.rows] == [False, True, False]
 
 
-async def test_what_is_known_to_be_dead_can_be_left_out(bench):
+async def test_rows_known_to_be_deleted_can_be_omitted(bench):
     async with bench.open() as drive:
         marked, ballot = object_row(BUCKET, b"f"), at(bench, 1)
         marker = KeyState(versions=(replace(version(ballot), delete_marker=True),))
@@ -232,8 +232,8 @@ KEYS = st.text("ab/", min_size=1, max_size=5).map(str.encode)
     max_examples=15,
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
-async def test_rolled_up_pages_are_what_a_model_says(bench, rows, limit, prefix):
-    """Any rows, any prefix: keys without the delimiter as they are, prefixes by their first witness."""
+async def test_rolled_up_pages_match_a_model(bench, rows, limit, prefix):
+    """Keys without the delimiter are listed unchanged, and each common prefix by its first witness."""
     first, last = object_row(BUCKET, prefix), successor(object_row(BUCKET, prefix))
     expected, seen = [], set()
     for key in sorted(rows):

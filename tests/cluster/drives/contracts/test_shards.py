@@ -75,7 +75,7 @@ async def test_blocks_may_be_read_into_given_buffers(bench, blocks):
 
 
 @SIZES
-async def test_what_was_not_closed_is_not_there(bench, blocks):
+async def test_a_shard_that_was_not_closed_does_not_exist(bench, blocks):
     shard, other = header(1), header(2)
     async with bench.open() as drive:
         aborted = drive.open_stage(shard, 0)
@@ -131,8 +131,8 @@ async def test_abort_after_close_changes_nothing(bench):
 
 
 @SIZES
-async def test_a_shard_is_written_again_only_when_its_late_stage_was_taken_back(bench, blocks):
-    """A PUT gives a slow drive up while this commits the shard; repair may come at the same moment."""
+async def test_a_shard_is_rewritten_only_after_its_late_stage_is_withdrawn(bench, blocks):
+    """A PUT abandons a slow drive that is committing the shard, and a repair may start at the same moment."""
     shard = header()
 
     async def is_written():
@@ -231,7 +231,7 @@ async def test_a_new_drive_does_not_trust_the_staged_bits_of_its_predecessor(ben
         assert (await drive.status()).missing_shards == 1
 
 
-async def test_a_full_drive_takes_no_shards_but_votes_and_deletes(bench):
+async def test_a_full_drive_refuses_shards_but_still_votes_and_deletes(bench):
     shard, ballot = header(), at(bench, 1)
     async with bench.open() as drive:
         await stage(drive, header(2), LARGE)
@@ -258,7 +258,7 @@ async def test_a_failed_commit_fails_the_stage(bench):
 
 
 @SIZES
-async def test_superseded_data_goes_when_the_new_state_is_chosen_and_not_before(bench, blocks):
+async def test_superseded_data_is_removed_only_when_the_new_state_is_chosen(bench, blocks):
     first, second = at(bench, 1), at(bench, 2)
     shard = header(1, first)
     async with bench.open() as drive:
@@ -284,14 +284,14 @@ async def test_superseded_data_goes_when_the_new_state_is_chosen_and_not_before(
         assert (await drive.status()).missing_shards == 0
 
 
-async def test_data_of_every_write_that_this_drive_missed_goes_too(bench):
+async def test_data_superseded_by_missed_writes_is_also_removed(bench):
     """The ring remembers what each operation removed; a drive that was away learns only the last state."""
     first, third = at(bench, 1), at(bench, 3)
     shard = header(1, first)
     async with bench.open() as drive:
         await stage(drive, shard, LARGE)
         await expect(drive, accept(first, stored(first, shard)), Accepted)
-        # The second state, elsewhere, removed the shard; the third is what comes here.
+        # The drive misses the second state, which removed the shard, and receives the third.
         state = tombstone(at(bench, 2), (shard.data_id,))
         ring = (*state.ring, *tombstone(third).ring)
         await expect(drive, accept(third, type(state)(ring=ring), base=at(bench, 2)), Accepted)
@@ -304,7 +304,7 @@ async def test_data_of_every_write_that_this_drive_missed_goes_too(bench):
         await until(is_gone)
 
 
-async def test_a_dead_bucket_takes_its_rows_and_data_along(bench):
+async def test_deleting_a_bucket_removes_its_rows_and_data(bench):
     ballot, other = at(bench, 1), object_row(BucketId(b"z" * 16), b"key")
     shard = header(1, ballot)
     fence = Fence(bucket=BUCKET, bucket_epoch=2)
@@ -331,7 +331,9 @@ async def test_a_dead_bucket_takes_its_rows_and_data_along(bench):
         await expect(drive, query(other), Value)
 
 
-async def test_a_faulty_drive_serves_its_files_but_neither_votes_nor_denies_a_shard(bench, request):
+async def test_a_faulty_drive_serves_files_but_neither_votes_nor_reports_a_shard_absent(
+    bench, request
+):
     if "postgres" in request.node.name:
         pytest.skip("its shards are in the database of its index")
     async with bench.open() as drive:

@@ -1,4 +1,4 @@
-"""A MemoryDrive has the faults of real drives: data is lost, torn, damaged or late, but wrong bytes never get out."""
+"""A MemoryDrive loses, tears, corrupts and delays data like a real drive, but never returns wrong bytes."""
 
 import pytest
 import trio
@@ -85,7 +85,7 @@ async def test_an_unacknowledged_batch_survives_completely_or_not_at_all(autojum
             assert not any(is_there for is_flying, is_there in parts if not is_flying)
             seen |= kept
             bench.crash()
-        async with bench.open() as drive:  # what was there once stays
+        async with bench.open() as drive:  # a batch that survived once stays
             assert [(await expect(drive, query(row), Value)).register for row in rows] == there
     assert seen == {False, True}
 
@@ -95,7 +95,7 @@ async def refused(writing):
         await writing.close(bytes(64))
 
 
-async def test_a_write_that_fails_takes_the_drive_out():
+async def test_a_failed_write_takes_the_drive_out_of_service():
     failed = set()
     for seed in range(30):
         bench = MemoryBench()
@@ -115,7 +115,7 @@ async def test_a_write_that_fails_takes_the_drive_out():
     assert len(failed) == 2  # blocks of a shard, and batches of the index
 
 
-async def test_a_lying_fsync_shows_at_the_crash_as_a_torn_shard():
+async def test_an_ignored_fsync_leaves_a_torn_shard_after_a_crash():
     served = set()
     for _ in range(20):
         bench = MemoryBench()
@@ -132,7 +132,7 @@ async def test_a_lying_fsync_shows_at_the_crash_as_a_torn_shard():
     assert len(served) > 2
 
 
-async def test_rotten_and_misdirected_blocks_are_noticed():
+async def test_corrupt_and_misdirected_blocks_are_detected():
     bench = MemoryBench()
     async with bench.open() as drive:
         assert not drive.disk.rot(bench.runtime.rng)

@@ -1,4 +1,4 @@
-"""Commits of small objects wait for the writers that were there lately, and never for long."""
+"""Commits of small objects wait briefly for as many writers as were recently active."""
 
 import itertools
 
@@ -59,7 +59,7 @@ async def test_writers_that_come_one_after_the_other_share_a_commit(drive, autoj
     assert drive.sizes[0] >= 5
 
 
-async def test_a_writer_that_is_left_alone_waits_little_and_soon_not_at_all(drive, autojump_clock):
+async def test_a_single_remaining_writer_waits_briefly_and_soon_not_at_all(drive, autojump_clock):
     times = [await drive.put() for _ in range(15)]
     assert 2 * COMMIT_SECONDS < max(times) <= 5 * COMMIT_SECONDS
     assert times[-1] == pytest.approx(COMMIT_SECONDS)
@@ -87,7 +87,7 @@ async def test_a_drive_that_fails_meanwhile_answers_at_once_and_commits_nothing(
     assert drive.sizes == []
 
 
-async def test_the_last_of_many_writers_waits_in_vain_twice_at_most(autojump_clock, drive):
+async def test_the_last_of_many_writers_waits_needlessly_at_most_twice(autojump_clock, drive):
     await drive.put()
     await drive.put()
     assert await drive.put() == pytest.approx(COMMIT_SECONDS)

@@ -81,7 +81,7 @@ def write(group, name, told):
     group.when_durable(group.seq, lambda durable: told.append((name, durable)))
 
 
-async def test_a_tick_is_one_batch_and_what_comes_during_the_commit_is_the_next(commits, disk):
+async def test_a_tick_forms_one_batch_and_writes_during_its_commit_form_the_next(commits, disk):
     told = []
     write(commits, "a", told)
     write(commits, "b", told)
@@ -140,7 +140,7 @@ async def test_in_a_long_tick_one_commit_follows_the_other(commits, disk):
     assert commits.durable == 2
 
 
-async def test_a_drive_that_fails_confirms_nothing_any_more(commits, disk, failures):
+async def test_a_failed_drive_acknowledges_nothing_further(commits, disk, failures):
     told = []
     write_in_one_tick(commits, disk, told)
     commits.fail("it hangs")
@@ -151,7 +151,7 @@ async def test_a_drive_that_fails_confirms_nothing_any_more(commits, disk, failu
 
 @contextlib.asynccontextmanager
 async def three_drives_commit(operations):
-    """Gives the disks, each of which holds a commit of the same tick, and what the writers have been told."""
+    """Provides the disks, each blocked in a commit of the same tick, and the results of the writers."""
     disks, told = {name: Disk() for name in "abc"}, []
     async with contextlib.AsyncExitStack() as stack:
         groups = [await stack.enter_async_context(committing(one, print)) for one in disks.values()]
@@ -162,7 +162,7 @@ async def three_drives_commit(operations):
         yield disks.values(), told
 
 
-async def test_a_drive_that_hangs_does_not_hold_the_answers_of_the_others():
+async def test_a_hung_drive_does_not_delay_the_replies_of_the_others():
     async with three_drives_commit(4) as ((first, second, _), told):
         first.gate.release()
         await until(lambda: told == [("a", True)] * 4)
@@ -171,7 +171,7 @@ async def test_a_drive_that_hangs_does_not_hold_the_answers_of_the_others():
         await until(lambda: told[4:] == [("b", False)] * 4)
 
 
-async def test_batch_numbers_go_on_after_a_restart(disk):
+async def test_batch_numbers_continue_after_a_restart(disk):
     async with committing(disk, print, durable=41) as group:
         disk.gate.release(10)
         told = []
@@ -192,7 +192,7 @@ async def test_waiting_for_the_filling_batch_commits_it_even_when_empty(commits,
 
 
 @pytest.mark.parametrize("error", [apsw.IOError("disk I/O error"), OSError(5, "bad")])
-async def test_a_failed_commit_tells_all_waiters_and_nothing_is_written_after_it(
+async def test_a_failed_commit_notifies_all_waiters_and_stops_further_writes(
     commits, disk, failures, error
 ):
     told = []
@@ -213,7 +213,7 @@ async def test_a_failed_commit_tells_all_waiters_and_nothing_is_written_after_it
     await commits.drain()
 
 
-async def test_giving_up_on_a_hanging_commit_tells_its_waiters_once(commits, disk, failures):
+async def test_abandoning_a_hung_commit_notifies_its_waiters_once(commits, disk, failures):
     told = []
     write(commits, "a", told)
     await until(lambda: commits.in_flight)

@@ -16,7 +16,7 @@ from tests.support.topology.layouts import make_layout
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_no_crash_upgrade_or_long_absence_of_a_peer_condemns_a_sound_drive(seed):
+def test_crashes_upgrades_and_absent_peers_cause_no_false_rollback_alarm(seed):
     async def story(rng, _trace):
         async with trio.open_nursery() as nursery:
             drive = MemoryDrive(DriveId(bytes(16)), SimRuntime(Random(seed)), nursery)

@@ -1,4 +1,4 @@
-"""Another SQLite program may look into an index. Nothing is lost by it, and damage is still noticed."""
+"""Another SQLite program may open an index without losing data or hiding damage."""
 
 import shutil
 import subprocess
@@ -24,7 +24,10 @@ db.close()
 
 
 def look(directory, sql=COUNT):
-    """What `sqlite3 meta.db` does. A process of its own: two SQLites in one process would break each other's locks."""
+    """Opens the index as `sqlite3 meta.db` does.
+
+    It uses a separate process, because two copies of SQLite in one process would break each other's locks.
+    """
     command = [sys.executable, "-c", PROGRAM, directory / INDEX_FILE, sql]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
@@ -69,7 +72,7 @@ def directory(request):
     return request.getfixturevalue(request.param)
 
 
-def test_after_another_program_has_looked_every_row_is_there(directory):
+def test_no_row_is_lost_when_another_program_opens_the_index(directory):
     for _ in range(2):
         assert look(directory) == "[(99,)]"
         assert read_all(directory) == BODIES
@@ -95,8 +98,8 @@ def test_the_shared_memory_file_of_an_earlier_release_is_ignored_and_removed(dir
 
 
 @pytest.mark.parametrize("change", ["DELETE FROM body WHERE id % 2", "VACUUM"])
-def test_what_another_program_writes_never_mixes_with_what_was_there(directory, change):
-    """Either its change is there as a whole, or none of it, or the drive says that it is damaged."""
+def test_a_write_by_another_program_is_never_applied_partially(directory, change):
+    """The change is either complete or absent, or else the drive reports damage."""
     look(directory)
     look(directory, change)
     try:
@@ -106,7 +109,7 @@ def test_what_another_program_writes_never_mixes_with_what_was_there(directory, 
     assert found in (BODIES, {n: None if n % 2 else body for n, body in BODIES.items()})
 
 
-def test_damage_elsewhere_is_noticed_after_another_program_has_looked(stopped):
+def test_damage_is_still_detected_after_another_program_opened_the_index(stopped):
     read_all(stopped)
     index = Index(stopped, writable=True)
     index.checkpoint()
@@ -122,7 +125,7 @@ def test_damage_elsewhere_is_noticed_after_another_program_has_looked(stopped):
         read_all(stopped)
 
 
-def test_an_index_that_is_made_anew_takes_nothing_from_a_former_log(stopped):
+def test_a_recreated_index_ignores_the_previous_log(stopped):
     (stopped / INDEX_FILE).unlink()
     (stopped / f"{INDEX_FILE}-wal").unlink()
     assert set(read_all(stopped).values()) == {None}

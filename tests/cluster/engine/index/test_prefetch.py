@@ -1,4 +1,4 @@
-"""The lookups of a cold index are at the disk together, and those of a cached one cost no further thread."""
+"""Lookups in a cold index run concurrently, and those in a cached index need no extra thread."""
 
 import threading
 from contextlib import closing

@@ -57,7 +57,7 @@ def index(tmp_path):
     opened.close()
 
 
-def test_a_row_is_read_as_it_was_written_and_a_missing_one_is_not_there(index):
+def test_a_row_reads_back_as_written_and_a_missing_row_is_absent(index):
     row = head(b"a")
     index.apply(heads(row))
     assert index.heads([row.row, object_row(BUCKET, b"b")]) == {row.row: row}
@@ -69,12 +69,12 @@ def test_a_row_is_read_as_it_was_written_and_a_missing_one_is_not_there(index):
     assert index.heads([row.row]) == {}
 
 
-def test_more_rows_than_one_statement_takes(index):
+def test_rows_beyond_the_limit_of_one_statement_are_handled(index):
     rows = [head(b"%04d" % number) for number in range(333)]
     index.apply(Batch(heads={r.row: r for r in rows}, chosen={r.row for r in rows[:100]}))
     assert len(index.heads([row.row for row in rows])) == 333
     assert index.count("head") == 333
-    # Flags in a batch's own heads come with the rows: `chosen` is for the others.
+    # Rows written by the batch carry their own flags, so `chosen` applies to other rows.
     assert index.heads([rows[0].row])[rows[0].row].flags == LIVE | CHOSEN
 
 
@@ -83,7 +83,9 @@ def test_more_rows_than_one_statement_takes(index):
     ("limit", "largest"),
     [(5, 0), (50, 0), (50, MAX_JOINED_BYTES - 999), (50, MAX_JOINED_BYTES + 1)],
 )
-def test_a_page_shows_any_bytes_as_they_are_and_tells_of_a_damaged_row(index, limit, largest, crc):
+def test_a_page_returns_arbitrary_bytes_unchanged_and_reports_a_damaged_row(
+    index, limit, largest, crc
+):
     """Rows are joined, and those that are too large for that come one by one."""
     rng = random.Random(1)
     contents = [
@@ -154,7 +156,7 @@ def test_a_batch_is_written_as_a_whole_or_not_at_all(index, others):
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_every_change_does_the_same_as_in_the_simulators_index(index, seed):
+def test_every_change_has_the_same_effect_as_in_the_simulated_index(index, seed):
     rng, rowids, memory = random.Random(seed), itertools.count(1), MemoryIndex()
     for _ in range(30):
         batch = some_batch(rng, rowids)
@@ -247,7 +249,7 @@ def test_a_reader_sees_what_is_committed_and_cannot_write(index, tmp_path):
     reader.close()
 
 
-def test_the_log_stays_in_place_and_says_how_much_it_holds(tmp_path):
+def test_the_log_file_is_kept_and_its_size_is_reported(tmp_path):
     index = Index(tmp_path, writable=True)
     index.apply(Batch(bodies={number: bytes(3000) for number in range(100)}))
     assert index.log_bytes >= 100 * PAGE_BYTES
@@ -262,7 +264,7 @@ def heal_rows(index):
     return list(index._db.execute("SELECT data_id, position, owner, reason FROM heal"))
 
 
-def test_missing_shards_is_added_only_where_the_shard_is_missing(index):
+def test_a_repair_entry_is_added_only_if_the_shard_is_missing(index):
     shard = ShardRow(data_id=DATA, position=1, owner=OWNER, payload_bytes=5)
     index.apply(Batch(shards=[shard], repair={(DATA, 1): OWNER, (OTHER, 1): OWNER}))
     assert heal_rows(index) == [(OTHER, 1, OWNER, "not staged at commit")]
@@ -303,7 +305,7 @@ def test_a_small_shard_that_is_written_again_leaves_no_body_behind(index):
     assert (index.body(1), index.body(2)) == (None, b"data")
 
 
-def test_control_values_and_fences_come_back(index):
+def test_control_values_and_fences_round_trip(index):
     index.apply(
         Batch(
             ctl={"ceiling_ms": b"77", "epoch": b"3", "gc_floor": Ballot(5, 0, 1).pack()},
@@ -363,9 +365,7 @@ def test_a_checkpoint_restarts_the_log_though_a_reader_held_it_up_at_first(index
     reader._db.execute("BEGIN")
     assert reader.body(3) is not None
     index.apply(Batch(bodies={4: b"small"}))
-    with pytest.raises(
-        apsw.BusyError
-    ):  # one that stays is not waited for: the writer would wait, too
+    with pytest.raises(apsw.BusyError):  # waiting for a long reader would also block the writer
         checkpointer.checkpoint()
     reader.close()
     checkpointer.close()
@@ -417,7 +417,7 @@ def test_a_log_that_is_truncated_gives_its_space_back_and_loses_nothing(tmp_path
     again.close()
 
 
-def test_long_reads_end_with_their_slice(index, monkeypatch):
+def test_long_reads_stop_at_the_end_of_their_time_slice(index, monkeypatch):
     rows = [
         HeadRow(
             RowKey(b"b" * 17 + b"%03d" % n),

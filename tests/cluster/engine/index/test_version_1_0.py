@@ -1,4 +1,4 @@
-"""A drive says in which set the owner of a body lives only if it knows."""
+"""A drive reports the set of a body's owner only if that set is known."""
 
 from msgspec.structs import replace
 

@@ -17,7 +17,7 @@ async def commit(drive, number=1):
 
 
 async def fail_writes(slots, index):
-    """Give a drive an I/O error, and more at each opening until the fault is ended. Returns its id."""
+    """Injects an I/O error that recurs at each opening until the fault is cleared. Returns the drive's id."""
     drive = slots.drives[index]
     slots.pretend(drive.drive_id, InjectedDiskFault.ERRORS)
     assert not await commit(drive, 99)

@@ -1,4 +1,4 @@
-"""How large the ballast of a drive is."""
+"""Tests the size of a drive's ballast."""
 
 from pathlib import Path
 

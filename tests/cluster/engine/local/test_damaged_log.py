@@ -1,4 +1,4 @@
-"""Damage in the committed part of a log never passes for a crash, and other damage costs nothing."""
+"""Damage in the committed part of a log is never mistaken for a crash, and other damage loses no data."""
 
 import random
 from contextlib import contextmanager
@@ -105,7 +105,7 @@ def test_a_clean_stop_leaves_nothing_to_damage(bench):
     assert (bench.root / LOG).stat().st_size == 0
 
 
-def test_the_remains_of_several_torn_commits_are_no_damage(bench):
+def test_the_remains_of_several_torn_commits_do_not_count_as_damage(bench):
     with opened(bench) as directory:
         fill(directory)
     for size in (200_000, 100_000, 20_000, 20_000):
@@ -125,7 +125,7 @@ def test_an_unreadable_end_is_a_loss_unless_the_last_commit_is_known(bench):
         assert (directory.durable, directory.rollback) == (COMMITS - 1, "")
 
 
-def test_a_log_that_ends_before_its_checkpoint_is_not_laid_over_it(bench):
+def test_a_log_that_ends_before_its_checkpoint_is_not_replayed(bench):
     with opened(bench) as directory:
         ends = fill(directory)
         directory.checkpoint(0, 1 << 30)

@@ -32,13 +32,13 @@ def hung(formed, impatient):
         os.close(os.open(copy, os.O_RDWR | os.O_NONBLOCK))
 
 
-def test_what_a_call_raises_is_raised_and_the_directory_can_be_asked_again(tmp_path):
+def test_an_error_propagates_and_the_directory_stays_usable(tmp_path):
     with pytest.raises(ZeroDivisionError):
         call_for_directories(lambda _: 1 // 0, [tmp_path])
     assert call_for_directories(str, [tmp_path]) == {tmp_path: str(tmp_path)}
 
 
-def test_behind_a_call_that_hangs_no_others_pile_up(tmp_path, impatient):
+def test_calls_do_not_pile_up_behind_a_hung_call(tmp_path, impatient):
     hangs, works = tmp_path / "hangs", tmp_path / "works"
     gate, calls = threading.Event(), []
 
@@ -82,7 +82,7 @@ def test_a_start_goes_on_without_a_directory_that_hangs(formed, hung, ids):
     mark_formed(plan, FileOps())
 
 
-def test_a_fault_is_remembered_though_a_disk_hangs_that_should_remember_it(formed, hung):
+def test_a_fault_is_recorded_although_one_of_the_recording_disks_hangs(formed, hung):
     failed = inspect_directory(formed[0]).format.drive
     assert store_fault(formed[1:], failed, "worn out", FileOps())
     for directory in formed[2:]:

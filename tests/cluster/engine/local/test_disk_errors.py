@@ -1,4 +1,4 @@
-"""The errors of a disk are counted once for each place, stay with the disk, and lead to advice when they grow."""
+"""Disk errors are counted once per location, persist with the disk, and produce advice when they increase."""
 
 from pathlib import Path
 

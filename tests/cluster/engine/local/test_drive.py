@@ -1,4 +1,4 @@
-"""What a LocalDrive does beyond the common contract: locks, guards, bad disks, full file systems, crashes, garbage."""
+"""Tests LocalDrive beyond the common contract, with locks, bad disks, full file systems, crashes and garbage."""
 
 import errno
 import shutil
@@ -101,7 +101,7 @@ async def test_a_damaged_index_takes_the_drive_out_and_never_votes_absent(bench)
         assert bench.runtime.events[-1].state is DriveState.FAULTY
 
 
-async def test_a_failed_sync_takes_the_drive_out_and_tells(bench):
+async def test_a_failed_sync_takes_the_drive_out_of_service_and_is_reported(bench):
     async with bench.open() as drive:
         assert not drive.health.out_of_service.is_set()
         bench.tools.failing = "sync"
@@ -158,7 +158,7 @@ async def test_a_disk_that_reads_nothing_leaves_service_after_a_few_shards(bench
 
 
 @pytest.mark.parametrize("loss", ["gone", "exchanged", "emptied"])
-async def test_a_directory_that_is_not_the_one_that_was_opened_is_missing(bench, loss):
+async def test_a_drive_whose_directory_was_swapped_counts_as_missing(bench, loss):
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     async with bench.open() as drive:
         match loss:
@@ -210,7 +210,7 @@ async def test_a_hung_commit_fails_the_drive_and_releases_all_waiters(bench):
         assert len(waiting.replies) == 1
 
 
-async def test_a_directory_is_not_opened_again_while_an_old_commit_may_land(bench):
+async def test_a_directory_is_not_reopened_while_an_old_commit_may_still_complete(bench):
     """The late commit would replace new promises by old ones."""
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     gate = threading.Event()
@@ -394,11 +394,11 @@ async def test_too_many_waiting_operations_are_refused_at_once(bench):
         assert drive.state is DriveState.ACTIVE
 
 
-# -- what is left behind
+# -- cleanup of leftovers
 
 
 @pytest.mark.parametrize("how", ["abort", "error", "cancel"])
-async def test_a_stage_that_comes_to_nothing_leaves_no_file_and_no_row(bench, how):
+async def test_an_abandoned_stage_leaves_no_file_and_no_row(bench, how):
     shard = header()
     async with bench.open() as drive:
         writing = drive.open_stage(shard, 0, for_repair=how == "cancel")  # which waits for its row
@@ -469,13 +469,13 @@ async def test_a_shard_is_replaced_only_by_a_complete_one(bench):
         aborted.abort()
         del aborted
         await until(lambda: len(files_of(bench)) == 1)
-        await drive.read_blocks(header(), 1, [8])  # what was good still is
+        await drive.read_blocks(header(), 1, [8])  # the intact data is unchanged
         await stage(drive, header(), LARGE)
         assert len(await drive.read_blocks(header(), 0, [BLOCK, 8])) == 2
         assert (await drive.status()).missing_shards == 0
 
 
-async def test_an_unfinished_repair_goes_after_a_crash(bench):
+async def test_an_unfinished_repair_is_removed_after_a_crash(bench):
     async with bench.open() as drive:
         await stage(drive, header(), LARGE)
         left = drive.open_stage(header(), 0)
@@ -494,7 +494,7 @@ async def lose_row(drive, shard):
     await drive._commits.drain()
 
 
-async def test_after_a_crash_torn_files_go_and_whole_ones_get_their_rows_back(bench):
+async def test_after_a_crash_torn_files_are_removed_and_complete_ones_regain_their_rows(bench):
     torn, whole, lost, rotten = (header(number) for number in range(1, 5))
     away = replace(header(6), home=3)
     async with bench.open() as drive:
@@ -530,7 +530,7 @@ async def test_after_a_crash_torn_files_go_and_whole_ones_get_their_rows_back(be
             assert len(await drive.read_blocks(shard, 0, [BLOCK])) == 1
 
 
-async def test_looking_for_files_without_rows_goes_on_after_a_stop(bench):
+async def test_the_search_for_files_without_rows_resumes_after_a_stop(bench):
     async with bench.open() as drive:
         await stage(drive, header(), LARGE)
         await lose_row(drive, header())
@@ -538,7 +538,7 @@ async def test_looking_for_files_without_rows_goes_on_after_a_stop(bench):
     hour = attrs.evolve(bench.settings, free_seconds=3600)
     quick, bench.settings = bench.settings, hour
     async with bench.open():
-        pass  # stopped before it has looked
+        pass  # stopped before the search
     bench.settings = quick
     async with bench.open() as drive:
         assert drive.directory.was_clean
@@ -558,7 +558,7 @@ async def discard(drive, count):
     await drive._commits.drain()
 
 
-async def test_garbage_goes_at_once_where_the_drive_would_soon_be_full(bench):
+async def test_garbage_is_removed_without_throttling_on_a_nearly_full_drive(bench):
     gib = 1 << 30
     bench.settings = attrs.evolve(
         bench.settings, collect_seconds=0.2, collect_batch=2, min_free_bytes=2 * gib
@@ -596,7 +596,7 @@ async def test_chosen_flags_are_written_together(bench, monkeypatch):
     async with bench.open() as drive:
         rows = await put_rows(bench, drive, [b"1", b"2", b"3"])
         assert await stored_flags(drive, rows) == [False] * 3
-        rows += await put_rows(bench, drive, [b"4", b"5"])  # its commit takes the flags along
+        rows += await put_rows(bench, drive, [b"4", b"5"])  # its commit includes the flags
         assert await stored_flags(drive, rows) == [True] * 4 + [False]
         assert await are_chosen(drive, rows) == [True] * 5
 
@@ -644,7 +644,7 @@ async def test_a_drive_without_work_sleeps_until_the_next_commit(bench):
         await until(lambda: len(looks) > before)
 
 
-async def test_garbage_goes_before_its_time_where_the_drive_would_soon_be_full(bench):
+async def test_garbage_is_removed_early_on_a_nearly_full_drive(bench):
     gib = 1 << 30
     room = {"free": 5 * gib}
     bench.settings = attrs.evolve(
@@ -664,9 +664,7 @@ async def test_garbage_goes_before_its_time_where_the_drive_would_soon_be_full(b
 
 
 @pytest.mark.parametrize("at_once", [1, 250])
-async def test_a_closed_upload_takes_its_part_rows_and_their_data_with_it(
-    bench, at_once, monkeypatch
-):
+async def test_closing_an_upload_removes_its_part_rows_and_their_data(bench, at_once, monkeypatch):
     monkeypatch.setattr(superseded, "PARTS_AT_ONCE", at_once)
     upload = UploadId(b"u" * 16)
     first, second, third = (at(bench, step) for step in (1, 2, 3))
@@ -697,7 +695,7 @@ async def test_a_closed_upload_takes_its_part_rows_and_their_data_with_it(
         assert isinstance(await ask(drive, prepare(at(bench, 4), row)), Promise)
 
 
-async def test_errors_of_a_drives_own_tasks_do_not_leave_the_drive(bench):
+async def test_errors_in_the_tasks_of_a_drive_do_not_propagate(bench):
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, checkpoint_bytes=0)
     async with bench.open() as drive:
         drive.directory.checkpointer.checkpoint = _raise(apsw.IOError("disk I/O error"))
@@ -712,7 +710,7 @@ def _raise(error):
     return broken
 
 
-async def test_a_copy_of_the_directory_is_a_drive_like_the_first(bench, tmp_path):
+async def test_a_copy_of_the_directory_opens_as_an_equivalent_drive(bench, tmp_path):
     ballot = at(bench, 1)
     async with bench.open() as drive:
         await expect(drive, accept(ballot, live(ballot)), Accepted)
@@ -836,7 +834,7 @@ def held(owner, method):
         may_go.set()
 
 
-async def test_a_shard_that_a_reader_missed_because_it_was_late_is_no_damage(bench):
+async def test_a_late_shard_that_a_reader_missed_does_not_count_as_damage(bench):
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)  # it arrived before the report of the reader
         for number in (1, 2):
@@ -848,7 +846,9 @@ async def test_a_shard_that_a_reader_missed_because_it_was_late_is_no_damage(ben
         assert not [event for event in bench.runtime.events if isinstance(event, ShardDamaged)]
 
 
-async def test_a_shard_that_arrives_while_a_read_misses_it_is_no_damage(bench, monkeypatch):
+async def test_a_shard_that_arrives_during_a_failing_read_does_not_count_as_damage(
+    bench, monkeypatch
+):
     async with bench.open() as drive:
         find = drive._rows.find
 

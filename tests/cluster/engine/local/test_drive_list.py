@@ -1,4 +1,4 @@
-"""The list of a node's drives changes while the node runs, and no interruption leaves a start in doubt."""
+"""A running node can change its list of drives, and an interruption never leaves the list ambiguous."""
 
 import contextlib
 import shutil
@@ -24,7 +24,7 @@ NEW = DriveId(b"n" * 16)
 
 
 class PowerCutError(Exception):
-    """Nothing happens after it."""
+    """A simulated power cut, which stops all further writes."""
 
 
 def drives_of(plan):
@@ -100,7 +100,7 @@ def test_a_drive_that_was_away_gets_the_list_and_keeps_its_faults(formed, ids, e
     assert not store_list(plan, [empty.with_name("gone")], FILES)
 
 
-def test_a_directory_with_a_use_is_refused_with_its_reason(formed, ids, empty, tmp_path):
+def test_a_directory_in_use_is_refused_with_the_reason(formed, ids, empty, tmp_path):
     plan = plan_for(formed, ids)
     (tmp_path / "letters").mkdir()
     (tmp_path / "letters" / "dear").touch()

@@ -38,7 +38,7 @@ def root(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("error", [Crash(), OSError(errno.EIO, "failed")], ids=["crash", "error"])
 @pytest.mark.parametrize(("before", "after"), [(False, True), (True, True), (True, False)])
-def test_a_move_can_end_at_any_step(root, ssd, before, after, error):
+def test_a_move_can_be_interrupted_at_any_step(root, ssd, before, after, error):
     def fail():
         raise error
 

@@ -20,7 +20,7 @@ from cluster.engine.local.format import (  # fmt: skip
 from tests.support.drives.directories import FILES
 
 
-def test_damaged_copies_are_healed_from_a_good_one(formed):
+def test_damaged_copies_are_repaired_from_an_intact_one(formed):
     (formed[0] / COPIES[0]).write_bytes(b"{}")
     (formed[0] / COPIES[2]).unlink()
     assert inspect_directory(formed[0]).content is DirectoryContent.FORMATTED
@@ -29,7 +29,7 @@ def test_damaged_copies_are_healed_from_a_good_one(formed):
 
 
 @given(st.binary(max_size=300))
-def test_any_bytes_are_a_format_or_an_error(junk):
+def test_arbitrary_bytes_decode_to_a_format_or_raise_an_error(junk):
     with pytest.raises(FormatError):
         decode_format(junk)
 
@@ -48,7 +48,7 @@ def test_any_change_to_a_format_is_found(formed):
     assert decode_format(encode_format(replace(form, forming=True))).forming
 
 
-def test_one_process_holds_a_drive(formed):
+def test_only_one_process_can_lock_a_drive(formed):
     lock = DriveLock(formed[0])
     with pytest.raises(ConfigError, match="in use"):
         DriveLock(formed[0])

@@ -35,7 +35,7 @@ class Files(FileOps):
 
 
 class Store:
-    """An index with the bodies ALL, which knows what it should hold."""
+    """An index that starts with the bodies in ALL, together with its expected contents."""
 
     def __init__(self, root):
         self.path, self.files, self.numbers = root / INDEX_FILE, Files(), set()

@@ -1,4 +1,4 @@
-"""When a drive is full, and when it takes no records either."""
+"""Tests the thresholds at which a drive refuses shards, and at which it also refuses records."""
 
 import pytest
 
@@ -45,9 +45,7 @@ def test_repaired_shards_leave_space_for_their_commits():
         (OUT_OF_SPACE, 3073, ACTIVE),
     ],
 )
-def test_the_state_follows_the_free_space_and_is_left_later_than_it_is_entered(
-    before, free_mib, after
-):
+def test_the_state_follows_the_free_space_with_hysteresis(before, free_mib, after):
     assert room(free_mib << 20).decide_state(before) is after
 
 
@@ -55,7 +53,7 @@ def test_the_state_follows_the_free_space_and_is_left_later_than_it_is_entered(
     "state",
     [DriveState.REBUILDING, DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG],
 )  # fmt: skip
-def test_other_states_are_not_for_the_free_space_to_end(state):
+def test_free_space_does_not_affect_other_drive_states(state):
     assert room(0).decide_state(state) is state
 
 
@@ -105,7 +103,7 @@ def test_repairs_leave_the_last_inodes():
 
 
 @pytest.mark.parametrize("before", [ACTIVE, READONLY])
-def test_a_file_system_that_reports_no_size_takes_everything(before):
+def test_a_file_system_that_reports_no_size_is_never_full(before):
     space = room(0, total=0)
     assert (space.decide_state(before), space.is_short) == (ACTIVE, False)
     assert space.reserve(5 * GIB)

@@ -122,7 +122,7 @@ async def test_a_group_syncs_each_file_and_each_directory_once(bench):
             assert await drive.read_blocks(header(number), 0, [BLOCK] * 2) == BLOCKS
 
 
-async def test_only_many_writers_wait_for_each_other(bench, monkeypatch):
+async def test_syncs_are_grouped_only_if_there_are_many_writers(bench, monkeypatch):
     async with opened(bench) as drive:
         monkeypatch.undo()
         groups, files = count_groups()
@@ -190,7 +190,7 @@ async def test_cancelled_writers_leave_no_files_and_fail_no_others(bench):
         assert bench.drive.state is DriveState.ACTIVE
 
 
-async def test_a_sync_that_hangs_lets_all_writers_go_and_its_late_error_is_kept(bench):
+async def test_a_hung_sync_releases_all_writers_and_its_late_error_is_kept(bench):
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=3.0)
     async with opened(bench) as drive:
         async with waiting_group(bench, drive) as (errors, _):

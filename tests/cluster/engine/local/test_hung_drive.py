@@ -72,7 +72,7 @@ async def test_a_hung_write_or_sync_fails_the_drive_and_releases_all_waiters(ben
             assert (await drive.status()).state is DriveState.HUNG
 
 
-async def test_a_read_that_hangs_takes_the_drive_out(bench, gate):
+async def test_a_hung_read_takes_the_drive_out_of_service(bench, gate):
     bench.settings = attrs.evolve(bench.settings, **QUICK)
     with trio.fail_after(60):
         async with bench.open() as drive:
@@ -127,14 +127,12 @@ async def test_a_stop_does_not_wait_for_a_write_that_hangs_and_is_not_clean(benc
     await drive.wait_closed()
     async with bench.open() as drive:
         assert not drive.directory.was_clean
-        # The thread may have finished the file by now; without a row it is no shard.
+        # The thread may have finished the file by now, but a file without a row is not a shard.
         assert await drive.stat_shard(header().data_id, 0) is None
 
 
 @pytest.mark.parametrize("verb", ["create", "append", "sync_file"])
-async def test_a_cancelled_write_goes_at_once_and_its_file_when_the_thread_is_through(
-    bench, gate, verb
-):
+async def test_a_cancelled_write_returns_at_once_and_its_file_is_removed_later(bench, gate, verb):
     def files():
         return list(list_shards(bench.root))
 
@@ -215,7 +213,7 @@ async def test_a_drive_is_opened_off_the_trio_thread(bench):
     assert all(passed)
 
 
-async def test_an_opening_that_hangs_can_be_cancelled_and_keeps_nothing(bench, gate):
+async def test_a_hung_open_can_be_cancelled_and_leaks_nothing(bench, gate):
     arrived, begun = hang(bench.tools, "sync_directory", gate), trio.current_time()
     async with trio.open_nursery() as nursery:
 
@@ -237,7 +235,7 @@ async def test_an_opening_that_hangs_can_be_cancelled_and_keeps_nothing(bench, g
             await trio.sleep(0.02)
 
 
-# -- the threads alone
+# -- the threads without a drive
 
 
 async def test_work_returns_its_result_or_its_error():
@@ -250,7 +248,7 @@ async def test_work_returns_its_result_or_its_error():
         await threads.wait_idle()
 
 
-async def test_the_age_of_work_counts_from_when_it_runs_and_not_from_when_it_waits(gate):
+async def test_the_age_of_work_excludes_its_time_in_the_queue(gate):
     threads = FileThreads()
     begun, second = threading.Event(), threading.Event()
     async with trio.open_nursery() as nursery:
@@ -268,8 +266,8 @@ async def test_the_age_of_work_counts_from_when_it_runs_and_not_from_when_it_wai
         second.set()
 
 
-async def test_the_time_in_which_the_whole_machine_stood_still_does_not_count(gate):
-    """A drive that is taken for hung is out for good, and after a suspension every drive would seem to hang."""
+async def test_time_during_which_the_machine_was_suspended_does_not_count(gate):
+    """Otherwise every drive would appear hung after a suspension, and be taken out of service."""
     threads = FileThreads()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(threads.run, lambda: gate.wait(120))
@@ -279,7 +277,7 @@ async def test_the_time_in_which_the_whole_machine_stood_still_does_not_count(ga
         gate.set()
 
 
-async def test_long_work_is_not_watched_and_abandoned_work_still_is(gate):
+async def test_the_watchdog_ignores_long_work_but_not_abandoned_work(gate):
     threads = FileThreads()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(lambda: threads.run(lambda: gate.wait(120), may_take_long=True))
@@ -298,7 +296,7 @@ async def test_long_work_is_not_watched_and_abandoned_work_still_is(gate):
     assert scope.cancelled_caught
 
 
-async def test_a_drive_that_is_given_up_begins_nothing_more():
+async def test_an_abandoned_drive_starts_no_further_work():
     threads = FileThreads()
     threads.fail("worn out")
     threads.fail("again")

@@ -161,7 +161,9 @@ def verify_totals(directory):
 
 @pytest.mark.parametrize("each", [1, pytest.param(1000, marks=pytest.mark.long)])
 @pytest.mark.parametrize("tree", TREES)
-def test_any_page_is_cut_out_unless_everything_depends_on_it(sample, tmp_path, tree, each):
+def test_any_damaged_page_is_dropped_unless_the_whole_index_depends_on_it(
+    sample, tmp_path, tree, each
+):
     (root,) = (page for name, path, _, page in sample[1] if (name, path) == (tree, "/"))
     kinds = ("internal", "leaf", "overflow")
     for page in [root, *(one for kind in kinds for one in find(sample, tree, kind)[-each:])]:
@@ -202,9 +204,7 @@ def read_heads(rows, index):
     return index.heads(rows)
 
 
-def test_a_read_sees_the_range_that_it_has_caused_which_lasts_until_it_is_refilled(
-    sample, tmp_path
-):
+def test_a_read_reports_the_range_that_it_found_lost_until_that_is_refilled(sample, tmp_path):
     with copied(sample, tmp_path) as directory:
         damage(directory, find(sample, "head", "leaf")[9:10], b"\0")
         rows, losses = read(directory, lambda index: (index.scan(b"", None, 1000), index.losses))
@@ -275,7 +275,7 @@ def test_damaged_free_pages_are_overwritten(sample, directory):
     verify(directory, sample, ())
 
 
-def test_no_page_is_cut_out_while_an_older_version_could_open_the_drive(sample, directory):
+def test_no_page_is_dropped_while_an_older_version_could_open_the_drive(sample, directory):
     layout = encode_layout(replace(LAYOUT, feature_level=SECOND_LEVEL))
     directory.apply(Batch(ctl={"layout": layout}))
     damage(directory, find(sample, "head", "leaf")[:1])
@@ -299,7 +299,7 @@ class DisconnectedFiles(FileOps):
         return super().read(fd, buffers, offset)
 
 
-def test_no_page_is_cut_out_while_the_disk_fails_as_a_whole(sample, tmp_path):
+def test_no_page_is_dropped_while_the_whole_disk_fails(sample, tmp_path):
     files = DisconnectedFiles()
     with copied(sample, tmp_path, files) as directory:
         damage(directory, find(sample, "head", "leaf")[:1])
@@ -310,7 +310,7 @@ def test_no_page_is_cut_out_while_the_disk_fails_as_a_whole(sample, tmp_path):
 
 
 @pytest.mark.parametrize("content", [b"\xa5", b"\0"])
-def test_no_page_is_cut_out_while_the_disk_returns_only_garbage(sample, tmp_path, content):
+def test_no_page_is_dropped_while_the_disk_returns_only_garbage(sample, tmp_path, content):
     class Confused(FileOps):
         is_confused = False
 
@@ -327,7 +327,7 @@ def test_no_page_is_cut_out_while_the_disk_returns_only_garbage(sample, tmp_path
             LivePages(directory.writer, directory.index_file).confirm(BadPageError(page))
 
 
-def test_a_page_that_is_intact_on_a_second_reading_is_not_cut_out(sample, directory):
+def test_a_page_that_is_intact_on_a_second_read_is_not_dropped(sample, directory):
     page = find(sample, "head", "leaf")[0]
     content = directory.index_file.read_cached(offset_of(page), PAGE_BYTES)
     damage(directory, [page])

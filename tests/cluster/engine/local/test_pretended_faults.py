@@ -1,4 +1,4 @@
-"""A drive of a running node can be made slow, hanging or full, and is itself again afterwards."""
+"""A drive of a running node can be made slow, hung or full, and recovers afterwards."""
 
 import pytest
 import trio
@@ -15,7 +15,7 @@ def bench(tmp_path):
     return LocalBench(tmp_path)
 
 
-async def test_a_hanging_drive_answers_when_that_is_over(bench):
+async def test_a_hung_drive_answers_when_the_fault_is_cleared(bench):
     async with bench.open() as drive:
         drive.pretend(InjectedDiskFault.HANG)
         written = trio.Event()

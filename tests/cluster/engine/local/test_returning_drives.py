@@ -25,7 +25,7 @@ def machine(tmp_path):
     return Machine(tmp_path)
 
 
-async def test_drives_that_all_hang_return_when_their_calls_do(machine):
+async def test_hung_drives_return_to_service_when_their_calls_complete(machine):
     machine.settings = attrs.evolve(SETTINGS, hung_seconds=1.0)
     async with machine.open() as slots:
         for drive in slots.by_id:
@@ -68,7 +68,7 @@ async def test_a_drive_is_not_opened_again_while_one_of_its_calls_hangs(machine)
         gate.set()
 
 
-async def test_drives_return_when_their_errors_have_passed_also_after_a_restart(machine):
+async def test_drives_return_after_transient_errors_even_across_a_restart(machine):
     async with machine.open() as slots:
         first, *others = [await fail_writes(slots, index) for index in range(3)]
         assert "storectl drive readmit" in slots.drives[0].reason
@@ -157,7 +157,7 @@ async def test_damage_that_an_error_left_in_the_index_is_found_before_the_drive_
         slots.pretend(drive, InjectedDiskFault.NONE)
         await until_true(lambda: slots.keepers[drive].fault is FaultKind.CORRUPTION)
         assert await outcomes(slots, drive) == ["refused"]
-        index.write_bytes(intact)  # it was the cable
+        index.write_bytes(intact)  # the error was transient
         assert await outcomes(slots, drive) == ["readmitted"]
 
 

@@ -1,4 +1,4 @@
-"""A drive that opens with fewer commits than it called durable goes out of service: the lost ones may hold votes."""
+"""A drive that has lost durable commits goes out of service, because they may have contained votes."""
 
 import copy
 
@@ -23,7 +23,7 @@ from tests.support.transport.pair import ask as call, between_two_nodes
 
 
 def put(number):
-    """A register, written for the first time."""
+    """Writes a new register."""
     ballot = Ballot(number, 0, 1)
     return Accept(
         row=object_row(BUCKET, b"%d" % number), ballot=ballot, epoch=1, bucket_epoch=1, base=BALLOT_ZERO,
@@ -39,7 +39,7 @@ async def write(bench, drive, count, incarnation=1):
         await expect(drive, accept(ballot, live(ballot), row), Accepted)
 
 
-async def test_a_drive_that_has_all_its_commits_stays(tmp_path):
+async def test_a_drive_with_all_its_commits_stays_in_service(tmp_path):
     bench = LocalBench(tmp_path)
     async with bench.open() as drive:
         await write(bench, drive, 3)
@@ -55,7 +55,7 @@ async def test_a_drive_that_has_all_its_commits_stays(tmp_path):
         assert drive.state is DriveState.ACTIVE
 
 
-async def test_a_drive_that_has_lost_commits_is_out(tmp_path):
+async def test_a_drive_that_lost_commits_leaves_service(tmp_path):
     bench = LocalBench(tmp_path)
     async with bench.open() as drive:
         await write(bench, drive, 2)
@@ -76,7 +76,7 @@ async def test_a_drive_that_has_lost_commits_is_out(tmp_path):
 
 
 @pytest.mark.parametrize("was_rolled_back", [False, True])
-async def test_a_forced_recovery_only_forgives_the_rollbacks_that_it_knew_of(
+async def test_a_forced_recovery_accepts_only_the_rollbacks_known_at_that_time(
     tmp_path, was_rolled_back
 ):
     """A drive that was rebuilding refills, too. If it forgets commits afterwards, that must still be noticed."""
@@ -142,7 +142,7 @@ async def test_a_rollback_is_detected_after_every_restart(pair):
         assert again.state is DriveState.FAULTY
 
 
-def test_a_cluster_goes_on_without_a_drive_that_has_forgotten():
+def test_a_cluster_continues_without_a_rolled_back_drive():
     async def main(rng, trace):
         async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, bucket):
             drive = world.drives[0]

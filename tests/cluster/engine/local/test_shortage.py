@@ -21,7 +21,7 @@ LARGE = [bytes(BLOCK), b"the rest"]
 
 
 class Survivor(ThreadRuntime):
-    """Goes on after a bug, as a node does."""
+    """Continues after a bug, as a node does."""
 
     def emit(self, event):
         self.events.append(event)
@@ -47,18 +47,18 @@ def no_files_left():
         MemoryError(), RuntimeError("can't start new thread"), apsw.NoMemError(), apsw.CantOpenError(), KeyError("a bug"),
     ],
 )  # fmt: skip
-def test_shortages_and_bugs_pass(error):
+def test_shortages_and_bugs_are_transient(error):
     assert classify_error(error) is ErrorClass.TRANSIENT
 
 
 @pytest.mark.parametrize(
     "error", [apsw.IOError("disk"), apsw.CorruptError("malformed"), OSError(errno.EIO, "")]
 )
-def test_errors_of_the_disk_do_not(error):
+def test_disk_errors_are_not_transient(error):
     assert classify_error(error) is ErrorClass.BROKEN
 
 
-async def test_a_drive_without_files_left_fails_requests_and_stays(tmp_path):
+async def test_a_descriptor_shortage_fails_requests_but_not_the_drive(tmp_path):
     bench = LocalBench(tmp_path)
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
@@ -80,7 +80,7 @@ async def test_a_drive_without_files_left_fails_requests_and_stays(tmp_path):
         await stage(drive, header(3), LARGE)
 
 
-async def test_a_thread_that_cannot_be_started_is_not_the_drives_fault():
+async def test_a_failure_to_start_a_thread_does_not_fail_the_drive():
     """The test asks for stacks that are too large for the machine."""
     gate, all_threads = threading.Event(), trio.CapacityLimiter(100)
 
@@ -103,7 +103,7 @@ async def test_a_thread_that_cannot_be_started_is_not_the_drives_fault():
 
 
 @pytest.mark.parametrize("error", [MemoryError(), KeyError("a bug")])
-async def test_a_commit_that_fails_without_the_drives_fault_costs_it_a_new_start(tmp_path, error):
+async def test_a_commit_failure_not_caused_by_the_disk_restarts_the_drive(tmp_path, error):
     bench = LocalBench(tmp_path)
     bench.runtime = Survivor()
     async with bench.open() as drive:

@@ -1,4 +1,4 @@
-"""Missing drives come back into service, and drives come and go. See test_returning_drives for those that fail."""
+"""Missing drives return to service, and drives can be added and removed. See test_returning_drives for failures."""
 
 import shutil
 import threading
@@ -46,7 +46,7 @@ async def test_an_absent_drive_returns_to_its_slot(machine):
     assert all(isinstance(drive, LocalDrive) for drive in first)
 
 
-async def test_a_drive_that_was_away_at_the_start_comes_in_at_another_place(machine):
+async def test_a_drive_that_was_absent_at_startup_can_return_at_another_path(machine):
     async with machine.open():
         pass
     machine.directory(0).rename(machine.root / "away")
@@ -55,7 +55,7 @@ async def test_a_drive_that_was_away_at_the_start_comes_in_at_another_place(mach
         assert machine.count(DriveNotOpened) == 1
         shutil.copytree(
             machine.directory(1), machine.directory(0)
-        )  # a clone of another drive is not it
+        )  # a clone of another drive is not accepted
         await trio.sleep(0.1)
         await until(slots, "missing", "active", "active")
         shutil.rmtree(machine.directory(0))
@@ -89,7 +89,7 @@ async def test_a_drive_without_space_for_its_index_returns_when_space_is_freed(
         is_full = True
         slots.drives[1].submit(Fence(bucket=BucketId(bytes(16)), bucket_epoch=2), replies.append)
         await until(slots, "active", "exhausted", "active")
-    async with machine.open() as slots:  # nor does the next start hold it against the drive
+    async with machine.open() as slots:  # the next start sees no fault either
         await until(slots, "active", "exhausted", "active")
         is_full = False
         await until(slots, "active", "active", "active")
@@ -114,7 +114,7 @@ async def test_a_drive_of_another_version_is_shown_and_the_others_start(machine)
         await until(slots, "active", "active", "active")
 
 
-async def test_a_drive_of_another_process_is_an_error_of_the_start_only(machine):
+async def test_a_drive_locked_by_another_process_is_an_error_only_at_startup(machine):
     async with machine.open() as slots:
         with pytest.raises(BaseExceptionGroup) as refused:
             async with machine.open():
@@ -160,7 +160,7 @@ async def test_a_node_starts_without_a_drive_whose_opening_hangs_and_takes_it_in
         gate.set()
 
 
-async def test_drives_come_and_go_while_the_others_serve(machine):
+async def test_drives_are_added_and_removed_while_the_others_serve(machine):
     async with machine.open() as slots:
         await until(slots, "active", "active", "active")
         others, (old, *_) = slots.drives[1:], slots.by_id
@@ -184,7 +184,7 @@ async def test_drives_come_and_go_while_the_others_serve(machine):
         assert old not in slots.by_id
 
 
-async def test_a_dead_drive_can_be_let_go(machine):
+async def test_a_dead_drive_can_be_removed(machine):
     async with machine.open() as slots:
         shutil.rmtree(machine.directory(1))
         machine.directory(1).mkdir()
@@ -200,7 +200,7 @@ async def test_a_dead_drive_can_be_let_go(machine):
 
 
 @pytest.mark.parametrize("lost", ["shards", "shards/3a", "shards/ff"])
-async def test_lost_directories_for_shards_are_made_anew(machine, lost):
+async def test_lost_shard_directories_are_recreated(machine, lost):
     kept, directory = machine.directory(0) / "shards/00/kept", machine.directory(0) / lost
     async with machine.open() as slots:
         shutil.rmtree(directory)

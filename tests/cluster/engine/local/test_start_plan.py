@@ -1,4 +1,4 @@
-"""A start formats, opens or leaves alone each directory: a table of the cases."""
+"""Tests whether a starting node formats, opens or ignores each directory."""
 
 import contextlib
 import errno
@@ -58,7 +58,7 @@ def test_lost_and_found_is_not_foreign(tmp_path, ids):
     assert states(plan_for([tmp_path / "a"], ids)) == ["active"]
 
 
-def test_drives_that_changed_places_are_recognised(formed, ids):
+def test_drives_that_swapped_paths_are_recognised(formed, ids):
     formed[0].rename(formed[0].with_name("x"))
     formed[1].rename(formed[0])
     formed[0].with_name("x").rename(formed[1])
@@ -67,7 +67,7 @@ def test_drives_that_changed_places_are_recognised(formed, ids):
     assert plan.slots[0].path == formed[1]
 
 
-def test_a_copy_is_left_out_and_the_drive_that_stayed_in_its_place_serves(formed, ids):
+def test_a_copy_is_ignored_and_the_drive_at_the_original_path_serves(formed, ids):
     shutil.rmtree(formed[0])
     shutil.copytree(formed[1], formed[0])
     plan = plan_for(formed, ids)
@@ -76,7 +76,7 @@ def test_a_copy_is_left_out_and_the_drive_that_stayed_in_its_place_serves(formed
     assert "copy" in plan.slots[0].reason
 
 
-def test_which_one_is_the_copy_is_known_from_where_the_drives_were_last(formed, ids, tmp_path):
+def test_the_copy_is_identified_from_the_last_known_paths(formed, ids, tmp_path):
     moved = [path.rename(tmp_path / f"new{n}") for n, path in enumerate(formed)]
     last = {inspect_directory(path).format.drive: path for path in moved}
     shutil.rmtree(moved[0])
@@ -87,7 +87,7 @@ def test_which_one_is_the_copy_is_known_from_where_the_drives_were_last(formed, 
     assert states(plan_for(moved, ids, last_paths=last)) == ["wrong"] + ["active"] * 5
 
 
-def test_a_drive_that_goes_is_not_replaced_by_its_copy(formed, ids, tmp_path):
+def test_a_drive_that_disappears_is_not_replaced_by_its_copy(formed, ids, tmp_path):
     """The running node searches for the drive, and must not write to the copy."""
     shutil.rmtree(formed[0])
     shutil.copytree(formed[1], formed[0])
@@ -110,7 +110,7 @@ def test_directories_of_another_cluster_or_node_are_left_out(formed, ids, tmp_pa
     assert "another node" in plan.slots[5].reason
 
 
-def test_drives_of_several_nodes_of_one_cluster_are_called_that(formed, ids):
+def test_drives_of_several_nodes_of_one_cluster_are_reported_as_such(formed, ids):
     own = inspect_directory(formed[0]).format
     for path in formed[3:]:
         write_format(path, replace(inspect_directory(path).format, node=own.node ^ 1), FILES)
@@ -120,7 +120,7 @@ def test_drives_of_several_nodes_of_one_cluster_are_called_that(formed, ids):
         plan_for(formed[3:], ids, owner=(own.cluster, own.node))
 
 
-def test_which_cluster_is_the_nodes_own_is_a_matter_of_numbers_or_of_memory(formed, ids, tmp_path):
+def test_the_cluster_of_a_node_is_determined_by_majority_or_by_stored_state(formed, ids, tmp_path):
     others = [tmp_path / f"other{n}" for n in range(3)]
     plan = form(others, ids)
     half = [*formed[:3], *others]
@@ -133,7 +133,7 @@ def test_which_cluster_is_the_nodes_own_is_a_matter_of_numbers_or_of_memory(form
         plan_for(formed, ids, owner=mine)
 
 
-def test_more_directories_than_drives_are_left_out(formed, ids, tmp_path):
+def test_surplus_directories_are_ignored(formed, ids, tmp_path):
     (tmp_path / "letters").mkdir()
     (tmp_path / "letters" / "dear").touch()
     shutil.copytree(formed[2], tmp_path / "copy")
@@ -155,14 +155,14 @@ def test_an_empty_directory_among_drives_that_were_all_moved_is_a_missing_drive(
     assert plan.slots[3].path == moved[3]
 
 
-def test_a_drive_that_was_not_named_is_not_taken_in(formed, ids):
+def test_an_unlisted_drive_is_not_adopted(formed, ids):
     plan = plan_for(formed[:5], ids)
     assert states(plan) == ["active"] * 5 + ["missing"]
     assert "was not named" in plan.slots[5].reason
     assert find_drive(plan.slots[5], plan) == plan.slots[5]
 
 
-def test_a_directory_that_cannot_be_read_keeps_no_other_from_serving(formed, ids):
+def test_an_unreadable_directory_does_not_stop_the_others_from_serving(formed, ids):
     shutil.rmtree(formed[4])
     formed[4].symlink_to(formed[4])
     plan = plan_for(formed, ids)
@@ -182,7 +182,7 @@ def test_a_first_start_syncs_the_directories_in_which_it_creates_others(tmp_path
     assert tmp_path.parent not in synced
 
 
-def test_a_first_start_that_was_cut_off_anywhere_is_finished(tmp_path, ids):
+def test_a_first_start_that_was_interrupted_at_any_step_is_completed(tmp_path, ids):
     class Cut(FileOps):
         def __init__(self, after):
             self.left = after
@@ -206,7 +206,7 @@ def test_a_first_start_that_was_cut_off_anywhere_is_finished(tmp_path, ids):
         assert all((path / "shards" / "ff").is_dir() for path in paths)
 
 
-def test_a_fault_is_remembered_by_the_others(formed, ids):
+def test_a_fault_is_recorded_on_the_other_drives(formed, ids):
     failed = inspect_directory(formed[3]).format.drive
     store_fault([path for path in formed if path != formed[3]], failed, "fsync failed", FILES)
     plan = plan_for(formed, ids)
@@ -214,7 +214,7 @@ def test_a_fault_is_remembered_by_the_others(formed, ids):
     assert "fsync failed" in plan.slots[3].reason
 
 
-def test_faults_that_different_drives_remember_count_together(formed, ids):
+def test_faults_recorded_on_different_drives_are_merged(formed, ids):
     first, second = (inspect_directory(formed[n]).format.drive for n in (2, 3))
     store_fault([formed[0]], first, "fsync failed", FILES)
     store_fault([formed[1], formed[4]], second, "hung", FILES)

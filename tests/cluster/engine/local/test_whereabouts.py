@@ -1,4 +1,4 @@
-"""What counts as a sign that drives were copied or moved, and what must not."""
+"""Tests the detection of drives that were copied or moved."""
 
 import shutil
 from pathlib import Path
@@ -37,12 +37,12 @@ RECORDED = {
         pytest.param({"hardware": ("c",)}, "other network adapters", id="cloned machine"),
     ],
 )
-def test_signs(change, sign):
+def test_signs_of_a_copy_or_a_move_are_detected(change, sign):
     found = find_move(RECORDED, {root: replace(one, **change) for root, one in RECORDED.items()})
     assert sign in found if sign else not found
 
 
-def test_one_drive_that_was_copied_to_a_new_disk_is_no_sign():
+def test_copying_one_drive_to_a_new_disk_does_not_count_as_a_copied_store():
     first = Path("/d1")
     copied = replace(RECORDED[first], inode=9, changed_ns=9)
     assert not find_move(RECORDED, {**RECORDED, first: copied})

@@ -1,4 +1,4 @@
-"""What is written past the page cache is the same file, whatever the pieces, and also where the file system refuses."""
+"""Direct I/O writes the same file for any sizes of writes, even if the file system does not support it."""
 
 import errno
 import os
@@ -20,7 +20,7 @@ SIZES = [
 
 
 class Refusing(FileOps):
-    """A file system that knows no writes past the cache. `late`: it says so only when it is written to."""
+    """A file system without direct I/O. If `late` is set, the error occurs only on a write."""
 
     def __init__(self, *, late: bool) -> None:
         self.late, self.is_on = late, False
@@ -50,7 +50,7 @@ def test_pieces_become_one_file(tmp_path: Path, sizes: list[list[int]], files: F
     assert (tmp_path / "file").read_bytes() == b"".join(b"".join(call) for call in calls)
 
 
-def test_other_errors_are_the_callers(tmp_path: Path) -> None:
+def test_other_errors_propagate_to_the_caller(tmp_path: Path) -> None:
     files = FileOps()
     path = tmp_path / "file"
     path.touch()

@@ -43,7 +43,7 @@ CUTS = 4
 async def fail_and_return(root, form, log, fault):
     """Record the error, and the work after it. Returns whether the drive came back into service."""
     files = RecordingFiles(log)
-    # A checkpoint would save the commits that the disk is to forget.
+    # A checkpoint would persist the commits that the disk must lose in this test.
     settings = attrs.evolve(SETTINGS, checkpoint_bytes=1 << 30) if fault.forgets else SETTINGS
 
     def open_drive(**checks):

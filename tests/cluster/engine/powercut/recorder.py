@@ -1,9 +1,9 @@
-"""Every write, truncation and sync of a drive, in order; and the states that a power cut at any point may leave behind.
+"""Records the writes, truncations and syncs of a drive, and builds the states that a power cut may leave.
 
-SIGKILL proves nothing about fsync: the page cache survives it. Here the index runs on a VFS that records below the
-checksum VFS, and shard files go through a recording FileOps. A state after a cut holds what was synced, and any part of
-what was not: none of it, all of it, or a random subset torn at 512 bytes. A new file whose directory was not synced may be
-missing altogether. A sync can be made to fail: then the real file stands for the page cache, and the log for the disk.
+SIGKILL proves nothing about fsync, because the page cache survives it. Here the index runs on a recording VFS below the
+checksum VFS, and shard files go through a recording FileOps. A state after a cut holds all synced writes, and none,
+all, or a random subset of the others, torn at 512 bytes. A new file whose directory was not synced may be missing. If a
+sync is made to fail, the real file represents the page cache, and the log represents the disk.
 """
 
 import errno
@@ -25,7 +25,9 @@ SECTOR = 512
 
 @attrs.frozen
 class Io:
-    """One entry of the log: write, truncate, sync, failed-sync, create, sync-dir, unlink, or ack (a promise to a client)."""
+    """One entry of the log: write, truncate, sync, failed-sync, create, sync-dir, unlink, or ack (a promise to a
+    client).
+    """
 
     kind: str
     path: str = ""
@@ -162,7 +164,7 @@ class _File:
     durable: bytearray = attrs.field(factory=bytearray)
     pending: list = attrs.field(factory=list)
     entry_durable: bool = False
-    replaced: "_File | None" = None  # what the name means until the directory is synced
+    replaced: "_File | None" = None  # the file at this name until the directory is synced
     # What was durable before each of the last syncs.
     before_syncs: deque = attrs.field(factory=lambda: deque([b""], maxlen=FORGOTTEN_SYNCS))
 

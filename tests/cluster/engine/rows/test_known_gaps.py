@@ -1,4 +1,4 @@
-"""A known gap never hides a row, whatever is written while it is searched; and new keys cost few reads."""
+"""A known gap never hides a row that is written during its search, and new keys cost few reads."""
 
 import random
 
@@ -14,7 +14,7 @@ KEYS = [RowKey(bytes([n])) for n in range(12)]
 
 
 class Disk:
-    """An index whose commits land, and whose reads run and are answered, when a test says so."""
+    """An index whose commits, reads and replies are triggered by the test."""
 
     def __init__(self, limit=100):
         self.index, self.batch, self.in_flight = MemoryIndex(), Batch(), None
@@ -37,18 +37,18 @@ class Disk:
         self.rows.discard(row)
 
     def commit(self, _=None):
-        """The batch in flight lands, and the next one begins."""
+        """Completes the batch in flight, and begins the next one."""
         if self.in_flight is not None:
             self.index.apply(self.in_flight)
         self.in_flight, self.batch = self.batch, Batch()
 
     def miss(self, row):
-        """A client asks for a row: if the drive does not know better, it reads the index, and finds nothing."""
+        """Looks up an absent row, which reads the index unless the row is known to be absent."""
         if row not in self.rows and row not in self.gaps:
             self.gaps.find_gap(row)
 
     def miss_and_put(self, row):
-        """Those who waited for the read write the row, and its commit lands, before the search begins."""
+        """Looks up an absent row, then writes and commits it before the search begins."""
         if row not in self.rows and row not in self.gaps:
             self.put(row)
             self.commit()
@@ -111,7 +111,7 @@ def test_a_bucket_that_was_empty_needs_one_search():
     assert sum(put_new(disk, row) for row in rows) == 1
 
 
-def test_rising_names_among_others_need_few_searches():
+def test_ascending_keys_among_existing_ones_need_few_searches():
     disk, rows = Disk(limit=50), names(3000)
     for row in (rows[0], rows[-1]):
         disk.put(row)
@@ -120,7 +120,7 @@ def test_rising_names_among_others_need_few_searches():
     assert sum(put_new(disk, row) for row in rows[1:-1]) < 200
 
 
-def test_searches_that_are_of_no_use_become_rare():
+def test_unproductive_searches_become_rare():
     disk, rows = Disk(limit=100), names(40_000)
     random.Random(1).shuffle(rows)
     for row in rows[:20_000]:

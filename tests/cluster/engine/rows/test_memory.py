@@ -1,4 +1,4 @@
-"""A drive keeps the rows of clients in memory, and reads its index only where it has a reason."""
+"""A drive caches the rows that clients use, and reads its index only when necessary."""
 
 import trio
 from msgspec.structs import replace
@@ -65,7 +65,7 @@ async def test_rows_that_are_compared_and_surely_absent_do_not_fill_the_cache(au
         assert not await reads_index(drive, expect(drive, query(), Value))
 
 
-async def test_writes_are_no_reason_to_search_the_index_for_undecided_rows(autojump_clock):
+async def test_writes_do_not_trigger_an_index_search_for_undecided_rows(autojump_clock):
     bench = MemoryBench()
     ballot = at(bench, 1)
     async with bench.open() as drive:
