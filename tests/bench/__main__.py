@@ -1,10 +1,9 @@
-"""One JSON line a row, then a table of figures, aims and verdicts; or, with --base, the ratios of two commits.
+"""Prints a JSON line for each row, and then a table of results and targets. With --base, it compares two commits.
 
 With the project's first version as the base, it shows all floors of speed and memory that the project has promised; with
 671d32b, the limits on the CPU time of HTTPS and of a cluster. With --peer, it compares storectl with another store.
 
-Every case has nodes of its own. The exit status is 1 where a case could not be run to its end; a missed aim is a
-finding.
+Every case has its own nodes. The exit status is 1 if a case could not finish. A missed target is only reported.
 """
 
 import argparse
@@ -87,7 +86,7 @@ COMPARED = [
     "large",
     "streamed",
     "list",
-]  # what shows most changes in ten minutes
+]  # these reveal most changes within ten minutes
 WITH_NETWORK = {"cluster", "transport"}  # they need the MTU of an ordinary network
 WITH_CPU_LIMITS = ["https", "cluster", "middle"]
 WITH_OWN_FLOORS = ["gateways", "list", "memory"]  # which need no other commit
@@ -180,7 +179,7 @@ def _count_pairs(wanted, minutes):
 
 
 def _compare_with_peer(peer, chosen, bench, pairs, chart):
-    """Runs each setup on both stores, one right after the other and each first in turn."""
+    """Runs each setup on both stores back to back, alternating which goes first."""
     source = bench.scratch / "peer"
     other = versus.MINIO if peer == "minio" else paired.check_out(peer, source)
     servers = [(bench, versus.OURS), (attrs.evolve(bench, source=source), other)]
@@ -216,7 +215,7 @@ def _compare_on_disks(chosen, shape, pairs, *, quick):
 
 
 def _compare(chosen, scratch, commit, pairs):
-    """Runs each case on both commits, one right after the other and each first in turn."""
+    """Runs each case on both commits back to back, alternating which goes first."""
     source = scratch / "base"
     name = paired.check_out(commit, source)
     pins = paired.other_pins(*(Path(at, paired.REQUIREMENTS).read_text() for at in (source, ".")))
@@ -228,7 +227,7 @@ def _compare(chosen, scratch, commit, pairs):
     order = [("base", source), ("here", None)]
     for number in pairs:
         rows = {"base": {}, "here": {}}
-        order.reverse()  # what the first run leaves to the disk must not always meet the same side
+        order.reverse()  # the first run's writeback must not always affect the same side
         for case in chosen:
             for side, its_source in order:
                 print(f"pair {number}: {case}, {side}", flush=True)

@@ -1,4 +1,4 @@
-"""The cases that load a running node: small, middle and large objects, listings, memory, the index, bytes on disk."""
+"""Benchmarks of a running node: objects of several sizes, listings, memory, the index, and write amplification."""
 
 import base64
 import hashlib
@@ -85,7 +85,7 @@ def large(bench):
 
 
 def https(bench):
-    """Bodies of 1 and 16 MiB over TLS."""
+    """Measures bodies of 1 and 16 MiB over TLS."""
     with bench.fresh_node(room=coded(356 * MIB), tls=True) as node:
         for mib, count, clients in ((1, 100, 8), (16, 16, 4)):
             loads = node.put_and_get(f"{mib}m-", count, mib * MIB, clients)
@@ -97,7 +97,7 @@ def https(bench):
 
 
 def streamed(bench):
-    """1 MiB in signed chunks, with a checksum in the trailer."""
+    """Measures uploads of 1 MiB in signed chunks, with a checksum in the trailer."""
     with bench.fresh_node(room=coded(100 * MIB)) as node:
         bench.report(
             "streamed.put-1m", "PUT 1 MiB in signed chunks with a trailer, 8 clients",
@@ -106,7 +106,7 @@ def streamed(bench):
 
 
 def listing(bench):
-    """Pages of 1,000 keys, and deletes of as many."""
+    """Measures listing pages of 1,000 keys, and deletes of as many."""
     count = 3000 if bench.quick else 20_000
     with bench.fresh_node() as node:
         node.put_many("list/", count, 16, 64)
@@ -129,7 +129,7 @@ def _list_first(bench, node, keys):
     asked = (f"list-type=2&max-keys=1&prefix={quote(key, safe='')}" for key in keys)
     lists = [node.request("GET", "/bench", query=query) for query in asked]
     node.get_again(gets, 16, seconds=1)  # the first GET of a key costs more
-    # In short turns: a shared machine changes its speed within seconds.
+    # The loads alternate quickly, because the speed of a shared machine changes within seconds.
     turns = [[node.get_again(one, 16, seconds=0.5) for one in (gets, lists)] for _ in range(6)]
     get_cpu, list_cpu = (mean(one.cpu for one in loads) for loads in zip(*turns, strict=True))
     rate = mean(listed.result.rate for _, listed in turns)
@@ -167,17 +167,17 @@ def memory(bench):
 
 
 def amplification_4k(bench):
-    """Bytes on disk for objects that are rows."""
+    """Measures the bytes written to disk for inline objects."""
     _amplification(bench, "written-4k.put", "4 KiB", 4 * KIB, 2000 if bench.quick else 20_000, 32)
 
 
 def amplification_64k(bench):
-    """Bytes on disk for objects whose shards are rows."""
+    """Measures the bytes written to disk for objects whose shards are rows."""
     _amplification(bench, "written-64k.put", "64 KiB", 64 * KIB, 400 if bench.quick else 4000, 16)
 
 
 def amplification_16m(bench):
-    """Bytes on disk for objects whose shards are files."""
+    """Measures the bytes written to disk for objects whose shards are files."""
     _amplification(bench, "written-16m.put", "16 MiB", 16 * MIB, 16 if bench.quick else 64, 4)
 
 

@@ -1,4 +1,4 @@
-"""Bodies as SDKs send them by default: aws-chunked, every chunk signed, a checksum in the trailer, which is signed, too."""
+"""Encodes bodies as SDKs do by default, as aws-chunked with signed chunks and a signed checksum trailer."""
 
 import base64
 import hashlib

@@ -1,4 +1,4 @@
-"""The cases of cleaning up. They wait until tombstones may be purged, so each takes more than a quarter of an hour."""
+"""Benchmarks of garbage collection. Each waits until tombstones may be purged, which takes over 15 minutes."""
 
 import hashlib
 import os
@@ -12,7 +12,7 @@ from tests.bench.report import Row
 from tests.support.disks.fill import key_of
 from tests.support.e2e.live_index import read_live_index
 
-# Bytes of objects, and how often each size is: in the record, shards in rows, shards in files.
+# Object sizes and their frequencies, for inline objects, shards in the index, and shards in files.
 SIZES = {200: 4, 3 * KIB: 4, 20 * KIB: 4, 50 * KIB: 4, 150 * KIB: 2, 600 * KIB: 1}
 CLIENTS = 16
 _HOUR = 3600.0
@@ -21,7 +21,7 @@ _SYSTEM_ROWS = 20  # at most: layout, keys, buckets
 
 
 def space(bench):
-    """The used bytes after overwrites and deletions, against a new store with the same objects."""
+    """Compares the used bytes after overwrites and deletions with those of a new store with the same objects."""
     count, rng = 10_000 if bench.quick else 100_000, random.Random(1)
     sizes = rng.choices(list(SIZES), list(SIZES.values()), k=count)
     changes = [
@@ -59,7 +59,7 @@ def _change(node, changes):
 
 
 def deletions(bench):
-    """The time from the last deletion until no drive has a row of the keys."""
+    """Measures the time from the last deletion until no drive has a row of the keys."""
     count = 50_000 if bench.quick else 1_000_000
     with bench.fresh_node(room=count * 6 * KIB) as node:
         assert node.node.stop() == 0, "the node did not stop well"

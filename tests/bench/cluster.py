@@ -32,7 +32,7 @@ def cluster(bench):
 
 
 def _measure(node, small, large):
-    """Case, size of the bodies and costs, by the name of the row."""
+    """Returns the case, the body size and the costs, by row name."""
     found = {}
     for name, what, size, count, clients in (
         ("4k", "4 KiB", SMALL, small, 24),

@@ -34,7 +34,7 @@ from tests.support.e2e.process_usage import (
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 DRIVES = 6
-RESERVE_BYTES = 2 * GIB  # the logs of six drives, and what is left to the machine
+RESERVE_BYTES = 2 * GIB  # the logs of six drives, and a reserve for the machine
 ALL = 600.0  # seconds for a load that ends by itself
 
 
@@ -72,7 +72,7 @@ class LoadedNode:
     database_pid: int | None = None  # a server whose processes count as the node's
 
     def request(self, method, path, **more):
-        """A signed request for `measure`."""
+        """Returns a signed request for `measure`."""
         keys = self.node.access_key, self.node.secret_key
         return signed(self.node.endpoint, keys, method, path, **more)
 
@@ -89,9 +89,9 @@ class LoadedNode:
     def put_many(
         self, prefix, count, size, clients=32, bucket="bench", *, in_chunks=False, seconds=ALL
     ):
-        """Store `count` objects PREFIX0, PREFIX1, … of the same random bytes; `in_chunks`: as SDKs send them.
+        """Stores `count` objects PREFIX0, PREFIX1, … with the same random bytes.
 
-        `seconds`: only as many as that time allows.
+        With `in_chunks`, they are encoded as SDKs do. With `seconds`, it stops after that time.
         """
         body = os.urandom(size)
         if in_chunks:
@@ -170,7 +170,7 @@ class Bench:
     base: dict
     quick: bool
     seconds: float
-    source: Path | None = None  # another checkout, whose servers are measured; None: this one's
+    source: Path | None = None  # the checkout to measure, or None for this one
     wrapper: tuple[str, ...] = ()  # a command that runs each node
     rows: list[Row] = attrs.field(factory=list)
     keys: tuple[str, str] = attrs.field(
@@ -209,7 +209,7 @@ class Bench:
 
     @contextlib.contextmanager
     def fresh_cluster(self, room=0, *, tls=False, workers=1, **settings):
-        """Three nodes that share the drives of one. See fresh_node."""
+        """Yields three nodes that together have as many drives as one. See fresh_node."""
         directory = self.make_scratch(room)
         place = Place(
             source=self.source or HERE,
@@ -238,7 +238,7 @@ class Bench:
         return Path(tempfile.mkdtemp(dir=self.scratch))
 
     def report(self, row, case, measured, *, size=0, baseline="", **more):
-        """Add the row of a load whose bodies have `size` bytes."""
+        """Adds the row of a load whose bodies have `size` bytes."""
         rate = measured.result.rate
         counted = rate * size / MIB if baseline.endswith("MiB/s") else rate
         self.add(
@@ -260,7 +260,7 @@ class Bench:
         )
 
     def add(self, row):
-        """Print a row, and keep it for the table."""
+        """Prints a row, and keeps it for the table."""
         self.rows.append(row)
         print(json_line(row), flush=True)
 

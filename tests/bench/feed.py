@@ -1,4 +1,4 @@
-"""What the change feed costs: small PUTs go to a bucket without subscribers and to one with a subscriber, in turn."""
+"""Measures the cost of the change feed, with small PUTs that alternate between buckets with and without a subscriber."""
 
 import statistics
 import tempfile

@@ -12,7 +12,7 @@ from tests.support.e2e.process_usage import cpu_seconds, family, peak_rss_mib, r
 
 
 def idle(bench):
-    """Six drives: a new node of one worker, the same after many writes, and a new node of two workers."""
+    """Measures nodes of six drives: a new one with one worker, the same after many writes, and one with two workers."""
     with bench.fresh_node() as node:
         _measure_idle(bench, node, "idle.node", "CPU for each second")
         count = 1000 if bench.quick else 20_000

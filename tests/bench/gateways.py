@@ -22,7 +22,7 @@ CLIENTS = 6  # for bodies
 
 
 def gateways(bench):
-    """Small objects over HTTP from 32 clients, and bodies over HTTPS."""
+    """Measures small objects over HTTP from 32 clients, and bodies over HTTPS."""
     small, volume = (2000, 192 * MIB) if bench.quick else (10_000, 768 * MIB)
     with bench.fresh_node(NODE_WORKERS=WORKERS) as loaded:
         measure = partial(_measure_share, bench, loaded.node)

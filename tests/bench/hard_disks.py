@@ -1,4 +1,4 @@
-"""Compares storectl with MinIO on models of hard disks (tests/disks), where seeks and flushes decide. It needs root."""
+"""Compares storectl with MinIO on models of hard disks (tests/disks), where seeks and flushes dominate. It needs root."""
 
 import contextlib
 import itertools
@@ -58,7 +58,7 @@ class Meter:
         return time.monotonic() - self._begun
 
     def sample(self, amount, **others):
-        """Returns the sample for so much work."""
+        """Returns the sample for this amount of work."""
         seconds, before = self.seconds, self._before
         busy = [100 * (one.counters() - before[one]).busy_seconds / seconds for one in before]
         return Sample(amount / seconds, statistics.mean(busy), max(busy), **others)
@@ -232,7 +232,7 @@ CASES = {
 
 
 def compare(chosen, shape, pairs, *, is_quick):
-    """Runs each case on both stores, each first in turn. Returns a Markdown table, and whether a case has failed."""
+    """Runs each case on both stores, in alternating order. Returns a Markdown table, and whether a case has failed."""
     enter_mount_namespace()
     rows, has_failed = defaultdict(lambda: {name: {} for name in SERVERS}), False
     for number in pairs:

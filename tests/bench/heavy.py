@@ -63,7 +63,7 @@ def fill_stopped(node, bucket, count, *options):
 
 
 def _started(loaded, row, case, count, note):
-    """Start the stopped node, with nothing of its drives in the page cache, and ask it."""
+    """Starts the stopped node with a cold page cache, and sends it a request."""
     node = loaded.node
     for number in range(1, node.drives + 1):
         forget_pages(node.drive(number))

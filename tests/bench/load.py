@@ -1,4 +1,4 @@
-"""The load generator: processes with raw sockets, keep-alive, requests signed in advance, so that the server is what is measured."""
+"""The load generator. It uses raw keep-alive sockets and requests signed in advance, so the server is the bottleneck."""
 
 import contextlib
 import datetime as dt
@@ -17,7 +17,7 @@ from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import sign_request
 from tests.support.e2e.client import trusting_context
 
-GRACE_SECONDS = 60.0  # for the answers that are under way when the time is over
+GRACE_SECONDS = 60.0  # for responses that are in flight at the deadline
 
 
 @attrs.frozen

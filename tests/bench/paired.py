@@ -1,7 +1,6 @@
-"""Two commits side by side: the same load on the servers of both in turn, and the ratios of each pair of runs.
+"""Compares two commits by running the same load on each in turn, and reports the ratios of each pair of runs.
 
-The cases and the load generator are this checkout's; the other commit gives the server alone, from a copy that is
-removed afterwards.
+The cases and the load generator come from this checkout. A temporary copy of the other commit provides only its server.
 """
 
 import re
@@ -42,7 +41,7 @@ def _git(*arguments: str) -> "subprocess.CompletedProcess[bytes]":
 
 
 def other_pins(theirs: str, ours: str) -> list[str]:
-    """The packages that the other commit asks for in other versions than this environment has."""
+    """Returns the packages that the other commit pins to versions other than the installed ones."""
     return sorted(set(_PIN.findall(theirs)) - set(_PIN.findall(ours)))
 
 
@@ -64,7 +63,7 @@ class Pair:
 
 
 def legend(pairs: int, others: float) -> str:
-    """How to read the table; `others` is the part of the processors' time that went to other programs."""
+    """Returns the legend of the table. `others` is the fraction of CPU time that other programs used."""
     return (
         f"Medians of {pairs} pairs. Ratio: here ÷ base, with the least and the most of all pairs. A difference is one that all pairs show; "
         f"where there is none, one ratio in {2 ** (pairs - 1)} looks like it by chance. Other programs had {others:.0%} of the processors' "
@@ -75,7 +74,7 @@ def legend(pairs: int, others: float) -> str:
 def summary(
     pairs: Sequence[Pair], floors: Mapping[str, float], cpu_limits: Mapping[str, float]
 ) -> str:
-    """What all pairs say, as Markdown: a line for each row that some pair has on both sides.
+    """Summarizes all pairs as Markdown, with a line for each row that some pair has on both sides.
 
     `floors` has the least ratios of the rates, and `cpu_limits` the highest ratios of CPU time, by row.
     """

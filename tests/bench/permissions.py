@@ -1,4 +1,4 @@
-"""What policies and quotas cost: one node serves root on a plain bucket, and a user on a guarded one, in turn."""
+"""Measures the cost of policies and quotas, alternating between root on a plain bucket and a restricted user."""
 
 import itertools
 import json
@@ -8,7 +8,7 @@ from tests.bench.core import KIB
 from tests.bench.load import signed
 from tests.bench.report import Row
 
-PAIRS = 40  # many short ones: what else the machine does must fall on both sides
+PAIRS = 40  # many short rounds spread the machine's noise over both sides
 NAME = "bench"
 _OF_USER = {
     "Version": "2012-10-17",
@@ -41,7 +41,7 @@ _OF_BUCKET = {
 
 
 def permissions(bench):
-    """4 KiB, as `small`. The ratio is the server's CPU for a request of root ÷ that for one of the user."""
+    """Measures objects of 4 KiB. The ratio is the server's CPU time for a request of root ÷ that for one of the user."""
     with bench.fresh_node() as node:
         sides = [
             ((node.node.access_key, node.node.secret_key), "bench"),

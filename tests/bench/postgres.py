@@ -1,4 +1,4 @@
-"""One drive in PostgreSQL beside one drive in a directory, with the database on the same machine."""
+"""Compares one drive in PostgreSQL with one drive in a directory, with the database on the same machine."""
 
 from tests.bench.core import KIB, MIB
 from tests.support.postgres.server import new_schema, running_postgres
@@ -7,7 +7,7 @@ LOADS = (("4k", 4 * KIB, 3000, 16), ("64k", 64 * KIB, 1000, 16), ("1m", MIB, 200
 
 
 def postgres(bench):
-    """PUTs and GETs of four sizes. The CPU time includes that of the database."""
+    """Measures PUTs and GETs of four sizes. The CPU time includes that of the database."""
     # The server's user may be unable to enter the scratch directory, and /tmp may be in memory.
     with running_postgres("/var/tmp") as server:
         server.configure("autovacuum", "off")  # its processes would end while they are measured

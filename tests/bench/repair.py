@@ -1,4 +1,4 @@
-"""The cases of repair: a lost drive is rebuilt, one that was away gets what it has missed, and the code changes."""
+"""Benchmarks of rebuilding a lost drive, of catching up after an absence, and of changing the erasure code."""
 
 import concurrent.futures
 import itertools
@@ -27,7 +27,7 @@ _LIMIT_SECONDS = 600.0
 
 
 def rebuild(bench):
-    """Objects of 1 to 64 MiB with an equal share of the bytes, which are not in the page cache.
+    """Measures the rebuild of uncached objects of 1 to 64 MiB. Each size has an equal share of the bytes.
 
     Real drives have a disk each. One disk for all has to read four bytes for each that it writes; so the case also runs
     with the other drives in memory.

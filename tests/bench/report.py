@@ -15,11 +15,11 @@ COLUMNS = (
 
 @attrs.frozen(kw_only=True)
 class Row:
-    """One line of the table. None: not measured in this case.
+    """One line of the table. None means that the case does not measure the value.
 
-    `ops` and `mib_s` are a second; `cpu_us` (of the server), `disk_kib` (the whole machine's) and `own_kib` (the
-    server's) are for each operation; `rss_mib` is the server's peak; `seconds` is what a start took; `ratio` is to
-    `baseline`; `share` is the part of the event loops' CPU time that the storage process has.
+    `ops` and `mib_s` are per second. `cpu_us` (of the server), `disk_kib` (of the whole machine) and `own_kib` (of the
+    server) are per operation. `rss_mib` is the server's peak, and `seconds` is the startup time. `ratio` is relative to
+    `baseline`. `share` is the storage process's fraction of the event loops' CPU time.
     """
 
     row: str  # CASE.WHAT, a key of AIMS; only CASE where it failed

@@ -59,7 +59,7 @@ def get_stream(endpoint, keys, path):
 
 
 def _open(endpoint, keys, method, path):
-    """A connection, and the headers of a request whose body is not signed."""
+    """Returns a connection, and the headers of a request whose body is not signed."""
     host = urllib.parse.urlsplit(endpoint).netloc
     items = [(b"host", host.encode())]
     head = RequestHead(

@@ -1,4 +1,4 @@
-"""The bench itself: it judges by its aims, counts the right device, and neither hangs nor leaves anything behind."""
+"""The benchmark harness checks its targets, measures the right device, and neither hangs nor leaves anything behind."""
 
 import contextlib
 import json
@@ -44,7 +44,7 @@ def put_row(**figures):
     return Row(row="small.put", case="PUT", **figures)
 
 
-def test_a_row_on_its_bounds_reaches_its_aim():
+def test_a_row_exactly_at_its_bounds_meets_its_target():
     assert put_row(ratio=0.28, p99_ms=40, disk_kib=100).verdict == "reached"
 
 
@@ -60,12 +60,12 @@ def test_a_missed_bound_is_named(figures, missed):
     assert put_row(**figures).verdict == missed
 
 
-def test_a_row_must_measure_what_it_aims_at():
+def test_a_row_must_measure_every_column_that_has_a_target():
     with pytest.raises(AssertionError):
         put_row(ratio=0.3, p99_ms=1)
 
 
-def test_a_case_that_failed_still_names_its_aims():
+def test_a_case_that_failed_still_names_its_targets():
     row = Row(row="small", case="small", error="NoSpaceError: no room")
     assert row.verdict == "FAILED: NoSpaceError: no room"
     assert (
@@ -74,14 +74,14 @@ def test_a_case_that_failed_still_names_its_aims():
     )
 
 
-def test_every_case_has_aims_and_every_aim_a_case_and_known_columns():
+def test_every_case_has_targets_and_every_target_a_case_and_known_columns():
     assert {name.partition(".")[0] for name in AIMS} == set(CASES)
     assert {*FLOORS, *CPU_LIMITS, *CPU_AIMS} <= AIMS.keys()
     assert {column for aim in AIMS.values() for column in aim} <= set(COLUMNS)
     assert aim_text("middle.put") == "none set"
 
 
-def test_lines_and_table_show_aim_and_verdict():
+def test_lines_and_table_show_target_and_verdict():
     row = put_row(ratio=0.3, p99_ms=1, disk_kib=1, note="a note")
     line = json.loads(json_line(row))
     assert (line["verdict"], line["note"], line["seconds"]) == ("reached", "a note", None)
@@ -241,7 +241,7 @@ def disk_directory():
 
 @pytest.mark.long
 @pytest.mark.e2e
-def test_filled_keys_are_normal_objects_and_streams_come_back(disk_directory):
+def test_filled_keys_are_normal_objects_and_streams_round_trip(disk_directory):
     count = 1500  # more than one batch of the loader
     with Bench(disk_directory, {}, True, 0.1).fresh_node() as node:
         node.ask("PUT", "/filled")

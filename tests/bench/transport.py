@@ -20,7 +20,7 @@ IN_FLIGHT = 16
 
 
 def transport(bench):
-    """Two processes, a core each: TCP alone, QUIC with small and with jumbo datagrams, and the default of nodes."""
+    """Measures TCP, QUIC with small and jumbo datagrams, and the default, between two processes with a core each."""
     tune_malloc()  # as nodes do
     for name, prefer, size in (
         ("tls", "tcp", 0),

@@ -1,4 +1,4 @@
-"""The files in deploy/ keep up with the project."""
+"""The files in deploy/ are consistent with the project."""
 
 import re
 import tomllib

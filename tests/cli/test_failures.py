@@ -19,7 +19,7 @@ from cluster.topology.agreement import LayoutConflictError
         (PermissionError("no such right"), exits.FAILED),
     ],
 )
-def test_an_error_in_a_group_ends_the_process_as_itself(error, status, capsys):
+def test_an_error_in_an_exception_group_keeps_its_exit_status(error, status, capsys):
     with pytest.raises(SystemExit) as caught, exit_on_error():
         raise ExceptionGroup("of a nursery", [error])
     assert caught.value.code == status

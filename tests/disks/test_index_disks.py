@@ -162,7 +162,7 @@ def test_copies_are_forked_and_salvaged_with_copies_of_their_indexes(tmp_path):
         assert (copy / "drive1/meta.db").resolve().is_relative_to(copy)
 
 
-def test_crowded_indexes_are_spread_again(tmp_path):
+def test_indexes_that_share_too_few_ssds_are_spread_again(tmp_path):
     with running_store(tmp_path, Shape(ssds=3)) as store:
         store.move_indexes(f"--to={store.ssds[0].path}", "--force")
         store.move_indexes()

@@ -18,7 +18,7 @@ from tests.support.waiting import block_until
     [("xfs", "drive+ssd"), ("ext4", "drive+ssd"), ("xfs", "ssd"), ("ext4", "drive")],
 )
 @pytest.mark.parametrize("way", ["out", "across", "back"])
-def test_one_whole_index_is_left(tmp_path, way, file_system, victims):
+def test_one_complete_index_remains(tmp_path, way, file_system, victims):
     with ExitStack() as stack:
         disks = {
             name: stack.enter_context(mounted_disk(tmp_path / name, file_system, GIB))

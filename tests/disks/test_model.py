@@ -1,4 +1,4 @@
-"""The model disks have the faults that they are told to have, and leave nothing behind."""
+"""The model disks have the faults that are injected, and leave nothing behind."""
 
 import os
 import random

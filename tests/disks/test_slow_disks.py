@@ -22,7 +22,7 @@ def test_a_cold_listing_succeeds_and_lets_reads_pass(tmp_path):
         store.set_slowness(1)
         listing, waits = pool.submit(store.bucket.list_names, "data/", "/"), []
         for key in itertools.takewhile(lambda _: not listing.done(), keys):
-            # The time for which the disks work does not grow on a busy machine, as that of the clock does.
+            # Unlike wall-clock time, the busy time of the disks does not grow on a loaded machine.
             before = {disk: disk.counters() for disk in store.disks}
             store.bucket.check(key)
             waits.append(max((disk.counters() - before[disk]).busy_seconds for disk in before))

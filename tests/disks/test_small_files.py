@@ -58,7 +58,7 @@ def test_all_small_files_are_repaired_by_a_scrub_and_by_a_start(tmp_path, fault)
             assert all(any((disk.path / name).read_bytes()) for name in ON_A_DRIVE)
 
 
-def test_a_node_restarts_on_a_full_state_disk_and_outlives_a_hung_and_a_dead_one(tmp_path):
+def test_a_node_restarts_on_a_full_state_disk_and_survives_a_hung_and_a_dead_one(tmp_path):
     audit = {"STORECTL_AUDIT_FILE": str(tmp_path / "node0/state/audit.log")}
     with running_store(tmp_path, Shape(workers=2, drives=1), settings=audit) as store:
         (node,), (disk,) = store.nodes, store.state_disks

@@ -120,7 +120,7 @@ def check_promise(terminal, load, promised):
     block_until(is_whole, SECONDS)
 
 
-def test_the_story_of_growth_is_true(clone):
+def test_the_growth_tutorial_works(clone):
     s3 = free_port(6)
     page = move(move((ROOT / "docs/tutorial-growth.md").read_text(), "900", s3), "400", s3 + 3)
     sections = [re.findall(r"^    \$ (.*)$", one, re.MULTILINE) for one in page.split("\n## ")]

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def commands_of(page: str) -> list[str]:
-    """What a reader would type: the lines behind a dollar sign."""
+    """Returns the commands that a reader would type, which follow a dollar sign."""
     return re.findall(r"^    \$ (.*)$", (ROOT / page).read_text(), re.MULTILINE)
 
 
@@ -32,7 +32,7 @@ CLUSTER_BEGINS = TUTORIAL.index("make cluster")
 
 @contextlib.contextmanager
 def started(command: str, clone: Path, environment: Mapping[str, str]) -> Iterator[Path]:
-    """Runs a command that stays until Ctrl-C; gives the file with what it says, once it has said everything."""
+    """Runs a command that continues until Ctrl-C, and yields its output file once the startup messages are complete."""
     said = clone / "said"
     with said.open("wb") as output:
         process = subprocess.Popen(
@@ -52,7 +52,7 @@ def started(command: str, clone: Path, environment: Mapping[str, str]) -> Iterat
 
 
 def shell(script: str, clone: Path, environment: Mapping[str, str]) -> str:
-    """What the commands print. What they have started in the background is ended."""
+    """Returns the output of the commands, and stops their background processes."""
     ending = "set -euo pipefail; trap 'kill $(jobs -p) && wait || true' EXIT\n"
     told = subprocess.run(
         ["bash", "-c", ending + script], cwd=clone, env=environment, timeout=SECONDS,
@@ -82,7 +82,7 @@ def test_the_readme_says_how_to_run_the_tests():
     assert "`make test`" in (ROOT / "README.md").read_text()
 
 
-def test_the_story_of_one_node_is_true(clone):
+def test_the_single_node_tutorial_works(clone):
     start, *others = TUTORIAL[:CLUSTER_BEGINS]
     environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")
     with started(start, clone, environment) as said:
@@ -97,7 +97,7 @@ def test_the_story_of_one_node_is_true(clone):
 
 
 @pytest.mark.long
-def test_the_story_of_a_cluster_is_true(clone):
+def test_the_cluster_tutorial_works(clone):
     start, *others = TUTORIAL[CLUSTER_BEGINS:]
     s3 = free_port(6)
     peers = s3 + 3
@@ -112,13 +112,13 @@ def test_the_story_of_a_cluster_is_true(clone):
         told = shell(script, clone, environment)
         assert told.endswith("node 2 has not seen this\n")
         assert "node 2 was killed" in said.read_text()
-    with started(start, clone, environment):  # takes the data up again
+    with started(start, clone, environment):  # reuses the existing data
         again = f". storectl-cluster/env\naws --endpoint-url http://127.0.0.1:{s3 + 1} s3 cp s3://story/news -"
         assert shell(again, clone, environment) == "node 2 has not seen this\n"
 
 
 @pytest.mark.long
-def test_a_port_that_is_taken_ends_the_whole_cluster_and_is_named(clone):
+def test_a_port_in_use_stops_the_whole_cluster_and_is_reported(clone):
     s3 = free_port(6)
     environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(s3 + 3))
     with socket.create_server(("127.0.0.1", s3 + 1)):

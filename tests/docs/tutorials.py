@@ -12,14 +12,14 @@ SECONDS = 600
 
 
 def move(script: str, port: str, first: int) -> str:
-    """The script with other ports: what was at `port`1 is at `first`."""
+    """Returns the script with other ports, so that `port`1 becomes `first`."""
     return re.sub(
         rf"127\.0\.0\.1:{port}(\d)", lambda found: f"127.0.0.1:{first + int(found[1]) - 1}", script
     )
 
 
 def settings(**ports: str) -> dict[str, str]:
-    """The environment of a reader who has installed aws-cli."""
+    """Returns the environment of a reader who has installed aws-cli."""
     path = f"{AWS}:{os.environ['PATH']}"
     return os.environ | NO_RESERVE | ports | {
         "STORECTL_ADMIN_LISTEN": "127.0.0.1:0",

@@ -1,4 +1,4 @@
-"""Fuzz targets for what strangers can send to STS. Each returns whether the input was accepted."""
+"""Fuzz targets for what unauthenticated clients can send to STS. Each returns whether the input was accepted."""
 
 import functools
 import json

@@ -163,7 +163,7 @@ def receive_datagram(data):
 
 
 async def _answers_to(data):
-    """Returns what a listener sends for a datagram from an address that has proved itself."""
+    """Returns what a listener sends for a datagram from a validated address."""
     sent = []
     udp = SimpleNamespace(send=lambda reply, _address: sent.append(reply))
     listener = QuicListener(

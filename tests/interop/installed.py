@@ -1,4 +1,4 @@
-"""The place of the programs from conda-forge."""
+"""The location of the programs from conda-forge."""
 
 from tests.support.checkout import ROOT
 

@@ -46,7 +46,7 @@ class Sent(NamedTuple):
 
 class Seen(NamedTuple):
     status: int
-    content: object  # the code of an error, the telling elements of a document, or the body
+    content: object  # the code of an error, the significant elements of a document, or the body
     headers: Mapping[str, str]
 
 

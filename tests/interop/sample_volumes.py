@@ -28,7 +28,7 @@ WITHOUT_KMS = {
 }
 # Two pools. The first has two sets.
 ERASURE = {"drives": ("data{1...8}", "data{9...12}"), "MINIO_ERASURE_SET_DRIVE_COUNT": "4"}
-# A walk of the directories in the order of their names would not list these in the order of their keys.
+# A traversal of the directories in the order of their names would not list these in the order of their keys.
 NEIGHBOURS = ["tree/a-b", "tree/a/", "tree/a/b", "tree/a0", "tree/a.b/c", "tree/a_"]
 
 

@@ -80,7 +80,8 @@ def test_only_the_image_changes(tmp_path):
         mounts={"/data": volume}, **AS_DOCKER,
     )  # fmt: skip
     with open_engine(tmp_path, 4) as engine:
-        # The first job has the image's mc, and meets the import. The second has MinIO's, and meets a restart.
+        # The first job uses the image's mc and runs during the import. The second uses MinIO's and runs during a
+        # restart.
         for mounts in ({}, {"/usr/bin/mc": MC.resolve()}):
             job = Container(
                 names=["job"], entrypoint=["sh", "-c", JOB.read_text()], mounts=mounts,

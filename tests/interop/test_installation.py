@@ -80,7 +80,9 @@ def test_every_module_can_be_imported(install, tmp_path, versions):
         ("lowest newest lowest", "quic"),  # as during a rolling upgrade
     ],
 )
-def test_a_cluster_serves_its_clients_and_refuses_strangers(install, tmp_path, versions, transport):
+def test_a_cluster_serves_its_clients_and_refuses_unauthenticated_ones(
+    install, tmp_path, versions, transport
+):
     commands = [install(one) for one in versions.split()]
 
     def place_of(number):

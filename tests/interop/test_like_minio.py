@@ -1,4 +1,4 @@
-"""With the extension minio, a node does what a real MinIO does without being asked. Both get the same requests."""
+"""With the extension minio, a node has the default behaviour of a real MinIO. Both get the same requests."""
 
 import base64
 import hashlib
@@ -373,7 +373,7 @@ def test_the_steps_of_provisioning_jobs_succeed(sides):
         (f"admin user add s Größe {SECRET}", "ASCII"),
     ],
 )
-def test_what_is_not_imitated_is_refused_with_the_way_to_do_it(sides, line, advice):
+def test_unsupported_minio_features_are_refused_with_an_alternative(sides, line, advice):
     sides[1].must("mb --ignore-existing s/refused")
     done = sides[1].mc(line)
     assert done.returncode != 0

@@ -76,7 +76,7 @@ def allowed_to_strangers(http, server, s3, bucket):
     return {request for request in requests if is_allowed(*request)}
 
 
-def test_generated_policies_allow_strangers_nothing_new_and_the_report_names_what_they_lose(
+def test_generated_policies_give_no_new_anonymous_access_and_lost_access_is_reported(
     servers, tmp_path
 ):
     minio, node = servers

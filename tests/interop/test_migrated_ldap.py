@@ -270,7 +270,7 @@ def test_conditions_decide_the_same_after_a_migration_and_after_the_init_job(ser
     assert writable(node, keys) == expected
 
 
-def test_a_job_is_refused_until_it_reaches_the_copy_that_people_have(servers, tmp_path):
+def test_a_job_is_refused_until_it_changes_the_policy_copy_that_ldap_users_have(servers, tmp_path):
     world, file = servers[1], tmp_path / "policy.json"
     world.send(iam.SetPolicy("own", POLICIES["own"]))
     world.send(iam.SetPolicy("own-ldap", accept_policy(json.loads(POLICIES["own"]), for_ldap=True)))

@@ -68,7 +68,7 @@ def count_versions(s3):
         return 0
 
 
-def test_an_empty_last_part_is_not_taken_for_corruption(servers):
+def test_an_empty_last_part_is_not_mistaken_for_corruption(servers):
     minio, node = servers
     with closing(connect(minio)) as old, closing(connect(node)) as new:
         old.create_bucket(Bucket="streamed")

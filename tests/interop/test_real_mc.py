@@ -1,4 +1,4 @@
-"""What the tests expect of the image's mc is what MinIO's client does on MinIO."""
+"""The behaviour that the tests expect of the image's mc matches that of MinIO's client on MinIO."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""`storectl server` takes the place of a real MinIO on its volumes, and gives it back."""
+"""`storectl server` replaces a real MinIO on its volumes, and the switch can be undone."""
 
 import json
 import random

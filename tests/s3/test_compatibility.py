@@ -1,4 +1,4 @@
-"""The list of supported operations is what the server does."""
+"""The list of supported operations matches the server."""
 
 from tests.support.s3.compatibility import FILE, NOTES, write
 

@@ -1,4 +1,4 @@
-"""Nothing reaches storage without a good signature; and what every answer carries."""
+"""No request reaches storage without a valid signature, and every response has the common headers."""
 
 import hashlib
 import json
@@ -59,7 +59,7 @@ async def test_without_a_signature_only_acls_are_read(method, target):
 
 @pytest.mark.parametrize("kind", ["unknown key", "wrong secret", "header and query"])
 @pytest.mark.parametrize(("method", "target"), TARGETS)
-async def test_storage_is_not_reached_without_a_good_signature(method, target, kind):
+async def test_storage_is_not_reached_without_a_valid_signature(method, target, kind):
     events = []
     answer = await served(gateway(Untouchable(), events), request(method, target, kind))
     assert answer.status in {400, 403}
@@ -93,7 +93,7 @@ def request_v2(method, path, bucket="", secret=SECRET, **more):
 @pytest.mark.parametrize(
     ("method", "path"), [("GET", "/bucket/key"), ("PUT", "/bucket/key"), ("DELETE", "/bucket/")]
 )
-async def test_version_2_is_held_to_the_same(method, path):
+async def test_version_2_gets_the_same_checks(method, path):
     closed = gateway(Untouchable(), [], signature_v2=False)
     assert b"turned off" in (await closed.handle(request_v2(method, path), Empty())).body
     wrong = await gateway(Untouchable(), []).handle(request_v2(method, path, secret="x"), Empty())
@@ -156,7 +156,7 @@ async def test_version_2_names_a_bucket_and_an_operation_as_headers_do():
     ]
 
 
-async def test_a_copy_by_url_does_not_tell_which_keys_exist():
+async def test_a_copy_by_url_does_not_reveal_which_keys_exist():
     async def operation(context, asked):
         raise NotFoundError("key")
 
@@ -169,7 +169,7 @@ async def test_a_copy_by_url_does_not_tell_which_keys_exist():
 
 
 @pytest.mark.parametrize(("method", "target"), TARGETS)
-async def test_a_good_signature_is_let_through(method, target):
+async def test_a_valid_signature_is_accepted(method, target):
     reached = []
 
     async def operation(context, asked):
@@ -241,7 +241,7 @@ async def test_a_head_that_is_refused_is_answered_with_an_id_and_logged():
     assert event.request_id.encode() == headers[b"x-amz-request-id"]
 
 
-async def test_health_needs_no_signature_and_is_no_bucket():
+async def test_the_health_path_needs_no_signature_and_is_not_a_bucket():
     for target, status in (("/-/live", 200), ("/-/ready", 200), ("/-/other", 404)):
         assert (
             await gateway(Untouchable(), []).handle(request("GET", target, "none"), Empty())
@@ -255,7 +255,7 @@ async def test_health_needs_no_signature_and_is_no_bucket():
 
 
 class Upload(Empty):
-    """A body that says whether it was asked for."""
+    """A body that records whether it was read."""
 
     length = 5
 
@@ -277,7 +277,7 @@ class Upload(Empty):
         (b"if-match", b"*", 200),
     ],
 )
-async def test_a_doomed_upload_is_refused_before_its_body_is_asked_for(header, value, status):
+async def test_an_upload_that_must_fail_is_refused_before_its_body_is_read(header, value, status):
     objects = FakeObjects()
     subject = gateway(objects, [])
     await subject.handle(request("PUT", "/bucket"), Empty())
@@ -299,10 +299,10 @@ async def test_a_doomed_upload_is_refused_before_its_body_is_asked_for(header, v
         (NotFoundError("upload"), (b"<Code>NoSuchUpload<", b"<UploadId>up<")),
         (NotFoundError("key"), (b"<Code>NoSuchKey<", b"<Key>key<")),
         (NotFoundError("bucket"), (b"<Code>NoSuchBucket<", b"<BucketName>bucket<")),
-        (StaleBucketError(), (b"<Code>ServiceUnavailable<",)),  # the bucket may stand
+        (StaleBucketError(), (b"<Code>ServiceUnavailable<",)),  # the bucket may still exist
     ],
 )
-async def test_errors_name_what_they_are_about(error, facts):
+async def test_errors_name_their_resource(error, facts):
     async def operation(context, asked):
         raise error
 

@@ -15,7 +15,7 @@ UNKNOWN = "0" * 32  # a version id that names nothing
 
 @attrs.frozen
 class Row:
-    """A request on the world of `client` and the answer: its status, a code or the body, and some of its headers or texts."""
+    """A request to the store of `client`, with the expected status, error code or body, and some headers or texts."""
 
     method: str
     target: str
@@ -53,7 +53,7 @@ READS = [
     Row("GET", "k", {"If-Unmodified-Since": PAST}, "412 PreconditionFailed", {"Condition": "If-Unmodified-Since"}),
     Row("GET", "k", {"If-Modified-Since": "yesterday"}, "200 hello"),
     Row("GET", "absent", {"If-None-Match": "*"}, "404 NoSuchKey", {"Key": "absent"}),
-    # Ranges: one, clamped; what cannot be read is ignored.
+    # Only one range is served. It is clamped to the object, and a malformed one is ignored.
     Row("GET", "k", {"Range": "bytes=1-18446744073709551615"}, "206 ello", {"content-range": "bytes 1-4/5"}),
     Row("GET", "k", {"Range": "bytes=-99999999999999999999"}, "206 hello", {"content-range": "bytes 0-4/5"}),
     Row("GET", "k", {"Range": "bytes=99999999999999999999-"}, "416 InvalidRange", {"Content-Range": "bytes */5"}),
@@ -139,7 +139,8 @@ BUCKETS = [
 ]  # fmt: skip
 
 
-# In a bucket that keeps versions: `k` has a null version below another, `gone` a marker on top. Ids stand in braces.
+# In a versioned bucket, `k` has a null version below another, and `gone` has a delete marker on top. Braces mark
+# version ids.
 VERSIONS = [
     Row("GET", "gone", {}, "404 NoSuchKey", {"x-amz-delete-marker": "true", "x-amz-version-id": "{marker}"}),
     Row("HEAD", "gone", {}, "404 NoSuchKey", {"x-amz-delete-marker": "true"}),

@@ -1,4 +1,4 @@
-"""The verdict of the soak tells growth from noise and from caches that fill."""
+"""The verdict of the soak distinguishes growth from noise and from caches that fill."""
 
 import contextlib
 

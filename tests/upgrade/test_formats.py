@@ -54,6 +54,6 @@ def test_the_formats_are_those_that_were_frozen():
         ("New.00.first is required", True),
     ],
 )
-def test_a_new_field_must_be_one_that_both_versions_can_do_without(line, is_allowed):
+def test_a_new_field_must_be_optional_for_both_versions(line, is_allowed):
     known = {"Row is array, tag 1", "Settings is closed map", "Pair is tuple"}
     assert find_bad_additions(known, {line}) == ([] if is_allowed else [line])

@@ -39,7 +39,7 @@ def receive_event(node):
     return json.loads(bodies[0])["Records"][0]
 
 
-def test_the_store_has_its_contents_and_takes_changes(tmp_path, level):
+def test_a_frozen_store_can_be_read_and_changed(tmp_path, level):
     with running_frozen_store(tmp_path, level) as node, connect_s3(node) as s3:
         assert receive_event(node)["s3"]["object"]["key"] == "pending"
         assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))
@@ -71,6 +71,6 @@ def test_the_store_has_its_contents_and_takes_changes(tmp_path, level):
             assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == pattern(size)
 
 
-def test_its_parity_replaces_a_drive(tmp_path, level):
+def test_a_frozen_store_survives_the_loss_of_a_drive(tmp_path, level):
     with running_frozen_store(tmp_path, level, without_drive=1) as node:
         assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))

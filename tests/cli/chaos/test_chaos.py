@@ -1,4 +1,4 @@
-"""The chaos command finds what was lost, and touches no store that it did not make."""
+"""The chaos command detects lost data, and touches no store that it did not create."""
 
 import json
 import random
@@ -39,7 +39,7 @@ def bodies(*contents):
         ([(OLD, True, False), (None, False, True)], [None, OLD], [NEW]),
     ],
 )
-def test_only_what_was_acknowledged_or_may_have_happened_is_right(outcomes, right, wrong):
+def test_only_acknowledged_or_possibly_applied_writes_are_accepted(outcomes, right, wrong):
     for contents, is_right in ((right, True), (wrong, False)):
         for content, body in zip(contents, bodies(*contents), strict=True):
             records = told(*outcomes)
@@ -51,7 +51,7 @@ def test_only_what_was_acknowledged_or_may_have_happened_is_right(outcomes, righ
 
 
 @given(st.binary(max_size=300))
-def test_other_bytes_are_wrong(body):
+def test_different_bytes_are_reported_as_wrong(body):
     records = told((OLD, True, False))
     records.check_body("k", body)
     assert records.wrong == {"k": Wrong("k", f"{len(body)} wrong bytes")}
@@ -82,11 +82,11 @@ def test_the_verdict_names_what_is_lost(capsys):
     json.dumps(report.describe(verdict))
 
 
-def test_a_store_that_never_becomes_whole_is_no_success():
+def test_a_run_fails_if_the_store_never_recovers_fully():
     assert not Verdict(1, faults=[Fault("wipe drive", "", 1.0, None, ClientStats())]).is_good
 
 
-def test_a_retry_fails_a_planned_fault_alone():
+def test_a_retry_counts_as_a_failure_only_during_a_planned_fault():
     stats = ClientStats()
     stats.add("get", 0.2, "", tries=2)
     assert Verdict(1, faults=[Fault("kill node", "", 1.0, 1.0, stats.copy())]).is_good
@@ -96,7 +96,7 @@ def test_a_retry_fails_a_planned_fault_alone():
 
 
 @pytest.mark.parametrize("command", [["drive", "wipe", "d1"], ["node", "kill"]])
-def test_a_store_of_somebody_else_is_left_alone(tmp_path, command):
+def test_a_foreign_store_is_not_touched(tmp_path, command):
     state = tmp_path / "state"
     state.mkdir()
     called = [sys.executable, "-m", "cli.main", "chaos", *command, "--state", str(state)]

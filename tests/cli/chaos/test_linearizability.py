@@ -1,4 +1,4 @@
-"""The checker of version histories explains what S3 allows, and nothing else."""
+"""The checker of version histories accepts exactly the histories that S3 allows."""
 
 import functools
 from random import Random
@@ -105,12 +105,12 @@ ILLEGAL = {
 
 
 @pytest.mark.parametrize("history", LEGAL.values(), ids=LEGAL)
-def test_what_may_happen_is_explained(history):
+def test_legal_histories_are_accepted(history):
     assert find_violation(history) is None
 
 
 @pytest.mark.parametrize("history", ILLEGAL.values(), ids=ILLEGAL)
-def test_what_may_not_happen_is_not(history):
+def test_illegal_histories_are_rejected(history):
     assert find_violation(history).startswith("no order explains")
 
 
@@ -131,7 +131,7 @@ def test_writes_whose_responses_were_all_lost_need_no_search():
     assert find_violation([*puts, listed(30, *entries)], max_states=100) is None
 
 
-def test_a_search_that_is_cut_short_is_no_success():
+def test_an_incomplete_search_does_not_count_as_success():
     puts = [put(0, number, str(number), end=1) for number in range(9)]
     assert find_violation([*puts, listed(2)], max_states=100).startswith(
         "no order among 100 states"

@@ -1,4 +1,4 @@
-"""The ports of a chaos run stay its own while no node listens there."""
+"""The ports of a chaos run stay reserved while no node listens there."""
 
 import socket
 

@@ -242,7 +242,7 @@ def test_a_directory_is_the_same_when_it_is_read_in_several_passes(drives):
         assert list(scan_drives(drives, "plain", at_once)) == whole
 
 
-def test_an_unknown_format_is_refused_with_the_way_out(drive):
+def test_an_unknown_format_is_refused_with_advice(drive):
     path = drive / ".minio.sys/format.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | {"version": "2"}))
     with pytest.raises(ConfigError, match="start MinIO on the volume"):
@@ -258,7 +258,7 @@ def test_a_deleted_version_that_awaits_replication_stays_deleted(drive):
     assert (found.versions, found.findings) == ([], [])
 
 
-def test_the_files_of_the_longest_key_are_no_gaps(drive):
+def test_the_files_of_the_longest_key_are_not_gaps(drive):
     key = "/".join(["a" * 204] * 5)
     shutil.copytree(drive / "plain/described", drive / "plain" / key)
     assert findings([drive]) == {}

@@ -35,7 +35,7 @@ def test_the_list_of_drives_fits_80_columns(monkeypatch, is_summary):
         ({"state": "missing", "reason": "mount it"}, "waiting, because the new drive is missing: mount it", None),
     ],
 )  # fmt: skip
-def test_a_rebuild_says_how_far_it_is(changes, says, units):
+def test_a_rebuild_shows_its_progress(changes, says, units):
     assert output.describe_rebuild(replace(ROW, **changes)) == (says, units)
 
 

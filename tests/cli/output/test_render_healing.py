@@ -21,7 +21,7 @@ FIRST = ScrubProgress(begun_ms=1000, progress=0.25, corruptions=0)
         (ScrubProgress(), "unknown until all drives answer"),
     ],
 )
-def test_a_drive_that_does_not_answer_is_not_taken_for_one_that_was_never_scrubbed(
+def test_a_drive_that_does_not_answer_is_not_mistaken_for_one_that_was_never_scrubbed(
     capsys, other, says
 ):
     scrubs = [FINISHED, other]
@@ -42,6 +42,6 @@ def test_a_drive_that_does_not_answer_is_not_taken_for_one_that_was_never_scrubb
         (None, {"missing_shards": None, "state": "hung"}, ("waiting for drive 79d8b4c0, which is hung", None)),
     ],
 )  # fmt: skip
-def test_a_repair_says_what_is_left(total, changes, expected):
+def test_a_repair_shows_the_remaining_work(total, changes, expected):
     drive = replace(ROW, **{"missing_shards": total or 0, "is_complete": True} | changes)
     assert output.describe_repairs_left(total, [drive]) == expected

@@ -1,4 +1,4 @@
-"""The log never stops the node, whatever its reader does, and strangers cannot forge its lines."""
+"""The log never stops the node, whatever its reader does, and clients cannot forge its lines."""
 
 import json
 import os
@@ -19,7 +19,7 @@ FORGED = 'k\n2026-01-01T00:00:00.000+00:00 listening endpoint=evil status=200 "x
 
 
 def written(*events, as_json):
-    """What a log writes of these events."""
+    """Returns the output of a log for these events."""
     source, sink = os.pipe()
     log = Log(as_json=as_json, requests="all", fd=sink)
     for event in events:
@@ -141,7 +141,7 @@ def test_a_stop_does_not_wait_for_a_reader_that_stalls():
     writer.put("x" * 200_000 + "\n")
     writer.close(0.1)
     assert writer._thread.is_alive()  # and was not waited for
-    os.close(source)  # lets the thread go
+    os.close(source)  # unblocks the thread
     writer.close(10)
     os.close(sink)
 
@@ -185,7 +185,7 @@ def test_lines_of_several_workers_do_not_mix():
     assert sorted(b"".join(pieces).decode().splitlines(keepends=True)) == sorted(lines * 100)
 
 
-def test_each_line_of_a_gateway_tells_its_number():
+def test_each_line_of_a_gateway_has_its_number():
     source, sink = os.pipe()
     for as_json in (True, False):
         log = Log(as_json=as_json, requests="all", fd=sink, gateway=3)
@@ -202,6 +202,6 @@ def test_each_line_of_a_gateway_tells_its_number():
     ("operation", "status", "level"),
     [("Health", 503, "info"), ("Health", 500, "error"), ("GetObject", 503, "error")],
 )
-def test_the_negative_answer_of_a_health_check_is_no_error(operation, status, level):
+def test_a_failed_health_check_is_not_logged_as_an_error(operation, status, level):
     line = written(answered(operation=operation, status=status), as_json=True)
     assert json.loads(line)["level"] == level

@@ -1,4 +1,4 @@
-"""What this machine tells of a process."""
+"""The process services of the real runtime: task dumps, random bytes and the scheduling policy."""
 
 import os
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +9,7 @@ import trio.testing
 from cli.serve.runtime import BufferedRandom, use_batch_scheduling, waiting_tasks
 
 
-async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():
+async def test_a_hung_node_can_report_what_its_tasks_wait_for():
     async def wait_for_godot():
         await trio.sleep_forever()
 
@@ -35,7 +35,7 @@ def in_new_thread(work):
         return thread.submit(work).result()
 
 
-def test_a_policy_that_the_operator_has_chosen_stays():
+def test_a_scheduling_policy_that_the_operator_has_chosen_is_kept():
     def work():
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
         use_batch_scheduling()

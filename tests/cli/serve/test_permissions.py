@@ -67,7 +67,7 @@ def test_after_a_start_by_root_the_user_is_refused_until_the_files_are_handed_ba
 
 @needs_root
 @pytest.mark.parametrize("name", ["closed", "closed/new"])
-def test_a_state_directory_that_cannot_be_written_is_a_mistake_of_the_settings(store, name):
+def test_a_state_directory_that_cannot_be_written_is_a_configuration_error(store, name):
     root = store[0].parent
     (root / "closed").mkdir(mode=0o755)
     with as_user(), pytest.raises(ConfigError, match="--state"):

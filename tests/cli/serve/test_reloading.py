@@ -1,4 +1,4 @@
-"""Which settings a reload takes over."""
+"""Which settings a reload applies."""
 
 from functools import partial
 
@@ -22,7 +22,7 @@ TLS = "tls_certificate = 'cert'\ntls_key = 'key'"
         (TLS, "", None, "s3.tls_certificate,s3.tls_key"),
     ],
 )
-def test_a_reload_takes_over_what_it_can_and_names_the_rest(
+def test_a_reload_applies_the_reloadable_settings_and_names_the_others(
     tmp_path, before, after, changed, needs_restart
 ):
     file = tmp_path / "storectl.toml"

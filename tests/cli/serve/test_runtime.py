@@ -1,4 +1,4 @@
-"""A process can end though its threads hang."""
+"""A process can exit even if its threads hang."""
 
 import subprocess
 import sys
@@ -9,7 +9,7 @@ import pytest
 from cli.serve.runtime import deadline
 
 
-def test_a_stop_that_hangs_is_ended():
+def test_a_hung_shutdown_is_terminated():
     program = (
         "import threading, sys; from cli.serve.runtime import deadline\n"
         "with deadline(0.2, lambda: sys.stderr.write('giving up\\n')):\n"
@@ -24,7 +24,7 @@ def test_a_stop_that_hangs_is_ended():
 
 
 @pytest.mark.slow
-def test_a_stop_in_time_is_left_alone():
+def test_a_timely_shutdown_is_not_terminated():
     with deadline(0.2, lambda: None):
         pass
     time.sleep(0.4)  # the timer would have ended this process

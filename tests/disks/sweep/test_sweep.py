@@ -44,7 +44,7 @@ def test_cell(specimen_of, target, fault):
 
 
 @pytest.mark.parametrize("shape", [NODE, CLUSTER], ids=str)
-def test_a_sound_store_reports_nothing_and_writes_no_constant_file(specimen_of, shape):
+def test_a_healthy_store_reports_nothing_and_writes_no_constant_file(specimen_of, shape):
     specimen = specimen_of(shape)
     specimen.restore(Moment.STOPPED)
     defects = [

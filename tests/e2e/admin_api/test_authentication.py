@@ -37,7 +37,7 @@ def add_user(node, name, *statements, account=""):
     return connect(node, auth=Signature(pair["access_key"], pair["secret_key"]))
 
 
-def test_every_operation_refuses_strangers_and_callers_without_its_action(node):
+def test_every_operation_refuses_anonymous_callers_and_callers_without_its_action(node):
     user = add_user(node, "s3-only", {"Action": "*"})
     assert user.get("/caller").json()["name"] == "s3-only"
     described = [
@@ -71,7 +71,7 @@ def test_a_policy_allows_actions_under_its_conditions(node):
     }
 
 
-def test_some_operations_are_out_of_reach_of_any_policy(node):
+def test_no_policy_can_allow_some_operations(node):
     administrator = add_user(node, "administrator", {"Action": "admin:*"})
     assert administrator.post("/key/rotate-root").status_code == 403
     for path in (

@@ -1,4 +1,4 @@
-"""The generated OpenAPI description is true: schemathesis sends valid and invalid requests to a real node."""
+"""The generated OpenAPI description is accurate: schemathesis sends valid and invalid requests to a real node."""
 
 import os
 import subprocess

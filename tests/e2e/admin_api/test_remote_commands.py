@@ -44,7 +44,7 @@ def test_a_remote_command_prints_what_a_local_one_does(node, remote):
     assert remote("heal", "resume").returncode == 0
 
 
-def test_failures_have_their_exit_status_and_the_way_out(node, remote):
+def test_failures_have_their_exit_status_and_advice(node, remote):
     for variables, status, advice in (
         ({"STORECTL_CA_FILE": ""}, exits.UNREACHABLE, "--ca-file"),
         ({"STORECTL_CA_FILE": "/nothing"}, exits.UNREACHABLE, "CA file /nothing"),

@@ -1,4 +1,4 @@
-"""Clients of every node of a cluster that share their keys, retry as SDKs do, and record what they were told."""
+"""Clients of every node of a cluster that share their keys, retry as SDKs do, and record the responses."""
 
 import hashlib
 import http.client
@@ -23,7 +23,7 @@ KEYS = 6  # of a generation
 SIZES = (40, 40, 40, 5_000, 300_000)
 LARGE = 9_000_000
 DONE = {200, 204}
-DEFINITE = {*DONE, 404, 412}  # no client calls these an error
+DEFINITE = {*DONE, 404, 412}  # clients do not treat these as errors
 
 
 def body_of(value: str) -> bytes:
@@ -34,7 +34,7 @@ def body_of(value: str) -> bytes:
 
 
 def value_of(body: bytes) -> str:
-    """The value that a body belongs to, or what is wrong with it."""
+    """Returns the value that a body belongs to, or what is wrong with it."""
     value = body[:40].decode(errors="replace").strip()
     is_whole = re.fullmatch(r"[\d.]+:\d+", value) and body == body_of(value)
     return value if is_whole else f"wrong bytes: {len(body)}, {body[:80]!r}"
@@ -147,7 +147,7 @@ class RecordingClient:
             client.close()
 
     def do_something(self, generation: str, value: str) -> None:
-        """One operation on one of the generation's keys."""
+        """Performs one operation on one of the generation's keys."""
         key = f"{generation}/{self.rng.randrange(KEYS)}".encode()
         value = f"{value}:{self.rng.choice(SIZES)}"
         chance = self.rng.random()

@@ -1,4 +1,4 @@
-"""What is taken from a running store, and what it must not lose by it: processes killed, drives gone, emptied, damaged, full."""
+"""A running store loses no data when processes are killed, or when drives vanish or are emptied, damaged or full."""
 
 import contextlib
 import http.client
@@ -22,7 +22,7 @@ SIZES = (10, 4096, 5000, 70_000, 300_000, 2_000_000)
 
 
 class Load:
-    """Writers in threads; remembers what was acknowledged, and what was asked for without an answer."""
+    """Writer threads, which record the acknowledged and the unanswered writes."""
 
     def __init__(self, node: NodeProcess, bucket: str = "chaos", writers: int = 4) -> None:
         self.node, self.bucket = node, bucket
@@ -76,7 +76,7 @@ class Load:
         self.node.wait_for_shards(*(f"/{self.bucket}/{key}" for key in self.acknowledged))
 
     def verify(self) -> None:
-        """Every acknowledged object is there byte for byte, unless a later, unanswered write took its place."""
+        """Checks that every acknowledged object is intact, unless a later, unanswered write has replaced it."""
         client = self._client()
         assert self.acknowledged, "the load never got anything acknowledged"
         for key, size in self.acknowledged.items():
@@ -149,7 +149,7 @@ def states(node):
     return sorted(drive["state"] for drive in status["drives"])
 
 
-def test_a_drive_that_comes_back_is_taken_in_again(tmp_path):
+def test_a_drive_that_returns_is_used_again(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
             time.sleep(0.5)
@@ -160,7 +160,8 @@ def test_a_drive_that_comes_back_is_taken_in_again(tmp_path):
             block_until(lambda: states(node) == ["active"] * 6)
             time.sleep(0.3)
         load.verify()
-        # What was put meanwhile has one shard to spare, and it votes again: without two others there is a quorum.
+        # Objects that were written meanwhile have one spare shard. The drive votes again, so a quorum remains without
+        # two others.
         lose_directory(node.drive(5))
         load.verify()
         lose_directory(node.drive(6))
@@ -199,8 +200,8 @@ def test_a_start_with_too_few_drives_answers_503_and_recovers(tmp_path):
 
 
 @pytest.mark.mounts
-def test_two_drives_that_are_mounted_read_only_do_not_show_and_come_back(tmp_path):
-    """At a start: with files open for writing the kernel refuses to make a file system read-only."""
+def test_two_read_only_drives_do_not_affect_clients_and_recover(tmp_path):
+    """The drives change before a start, because a file system with files open for writing cannot become read-only."""
 
     def remount(number, how):
         subprocess.run(["mount", "-o", f"remount,bind,{how}", node.drive(number)], check=True)
@@ -313,7 +314,7 @@ def test_full_drives_refuse_cleanly_and_deletes_free_space(tmp_path):
         )
 
 
-def test_a_graceful_stop_finishes_what_is_under_way(tmp_path):
+def test_a_graceful_stop_finishes_requests_in_flight(tmp_path):
     with running_node(tmp_path) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         assert client.ask("PUT", "/stop")[0] == 200

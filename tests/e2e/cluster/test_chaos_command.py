@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["corrupt drive", "grow and shrink"])
-def test_a_short_run_finds_a_whole_store_and_leaves_nothing_behind(tmp_path, kind):
+def test_a_short_run_finds_an_intact_store_and_leaves_nothing_behind(tmp_path, kind):
     done = subprocess.run(
         [sys.executable, "-m", "cli.main", "chaos", "--minutes", "0.1", "--seed", "1", "--fault", kind, "--json"],
         capture_output=True, text=True, check=False, timeout=900, env=os.environ | {"TMPDIR": str(tmp_path)},

@@ -1,4 +1,4 @@
-"""Three real nodes: every node serves every object, and the death of one is a non-event for clients."""
+"""In a cluster of three real nodes, each serves every object, and the failure of one does not affect clients."""
 
 import contextlib
 import json
@@ -48,9 +48,7 @@ def keep_accounts_and_quotas(cluster, clients):
 
 
 @pytest.mark.parametrize("transport", ["auto", pytest.param("quic", marks=pytest.mark.long)])
-def test_every_node_serves_every_object_and_a_dead_one_is_not_missed(
-    tmp_path, monkeypatch, transport
-):
+def test_every_node_serves_every_object_even_when_one_is_down(tmp_path, monkeypatch, transport):
     transport = use_transport(monkeypatch, transport)
     calls, shards = ("quic", "tcp") if transport == "auto" else (transport, transport)
     with running_cluster(tmp_path) as cluster, contextlib.ExitStack() as stack:

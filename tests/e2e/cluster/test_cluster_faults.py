@@ -9,7 +9,7 @@ from tests.e2e.cluster.recorded_load import RecordedLoad
 from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-NOTICED_SECONDS = 2.0  # after its death a node is known to be dead
+NOTICED_SECONDS = 2.0  # the time until the failure of a node has been detected
 
 
 def restart(cluster: ClusterOfProcesses, *numbers: int) -> None:

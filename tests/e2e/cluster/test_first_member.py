@@ -47,7 +47,9 @@ def read_peer_address(node):
 @pytest.mark.parametrize(
     "command", [("node", "start"), pytest.param(("server",), marks=pytest.mark.long)]
 )
-def test_one_directory_becomes_a_cluster_and_a_later_member_is_left_alone(tmp_path, command):
+def test_one_directory_becomes_a_cluster_and_a_later_member_remains_as_the_only_node(
+    tmp_path, command
+):
     with start(tmp_path, "first", ALONE, command=command) as first:
         assert (
             ask(first, "PUT", "/bucket")[0] == ask(first, "PUT", "/bucket/key", CONTENT)[0] == 200

@@ -1,4 +1,4 @@
-"""What operators do wrong when they form a cluster or let a node in: each start says what to do, and changes nothing."""
+"""After an operator's mistake in forming or joining a cluster, the start says what to do and changes nothing."""
 
 import contextlib
 import re
@@ -30,7 +30,7 @@ def make_node(root, *arguments, drives=1):
 
 
 def refused(node):
-    """The exit status of a start that ends by itself, and what it says."""
+    """Returns the exit status and the output of a start that fails."""
     node.start(wait=False)
     try:
         status = node.process.wait(timeout=120)
@@ -136,7 +136,7 @@ def test_a_node_whose_clock_is_far_off_has_to_wait(tmp_path, first, token_file):
 
 
 def make_version(directory, file, constant):
-    """A checkout whose `constant`, 1 here, is 2."""
+    """Creates a checkout in which `constant` is 2 instead of 1."""
     for package in ("cli", "cluster", "ext", "s3"):
         shutil.copytree(
             ROOT / package, directory / package, ignore=shutil.ignore_patterns("__pycache__")
@@ -186,7 +186,7 @@ def test_a_node_that_was_about_to_join_does_not_form_its_own_store(tmp_path, fir
     assert "start it as before, with --seed" in log
 
 
-def test_a_first_node_that_is_stopped_while_it_waits_goes_on_with_its_tokens(tmp_path):
+def test_a_first_node_that_is_stopped_while_it_waits_keeps_its_tokens(tmp_path):
     port = free_port()
     peers = (f"--peer-listen=127.0.0.1:{port}", "--bootstrap=2", "--erasure=1+1")
     first = make_node(tmp_path / "first", *peers)
@@ -206,7 +206,7 @@ def test_a_first_node_that_is_stopped_while_it_waits_goes_on_with_its_tokens(tmp
             node.kill()
 
 
-def test_drives_too_few_for_the_code_end_the_first_node_with_the_number(tmp_path):
+def test_the_first_node_exits_with_the_required_number_if_the_code_needs_more_drives(tmp_path):
     port = free_port()
     peers = (f"--peer-listen=127.0.0.1:{port}", "--bootstrap=2", "--erasure=2+1")
     first = make_node(tmp_path / "first", *peers)
@@ -229,7 +229,7 @@ def test_drives_too_few_for_the_code_end_the_first_node_with_the_number(tmp_path
 
 
 @pytest.mark.long
-def test_a_lost_state_directory_is_made_anew_from_that_of_another_node(tmp_path):
+def test_a_lost_state_directory_is_recreated_from_that_of_another_node(tmp_path):
     with running_cluster(tmp_path, nodes=2, drives=1, erasure="1+1") as cluster:
         first, second = cluster.nodes
         assert second.stop() == 0
@@ -255,7 +255,7 @@ def test_drives_of_a_cluster_stay_in_it(tmp_path):
         second = cluster.nodes[1]
         used = tmp_path / "node1.token"
 
-        # The token was for the first nodes, and lets no other in now.
+        # The token was for the initial nodes, and admits no further node.
         peers = f"--peer-listen=127.0.0.1:{free_port()}"
         seed = f"--seed=127.0.0.1:{cluster.peer_ports[0]}"
         other = make_node(tmp_path / "other", seed, f"--token-file={used}", peers)
@@ -264,7 +264,7 @@ def test_drives_of_a_cluster_stay_in_it(tmp_path):
         assert status == exits.CONFIG
         assert "the token is used up" in log
 
-        # A store of its own does not come into another cluster.
+        # A node with its own store cannot join another cluster.
         other.arguments = ("--bootstrap=1",)
         other.start()
         assert other.stop() == 0

@@ -12,7 +12,8 @@ from tests.support.e2e.lan import NoNamespacesError, Wire, open_lan
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-REFUSED_SECONDS = 25.0  # two seconds until the others are missed, on a busy machine
+# two seconds to detect the loss of the others, plus a margin for a busy machine
+REFUSED_SECONDS = 25.0
 SERVED_AGAIN_SECONDS = 120.0
 SEVERED = Wire(loss=1)
 
@@ -28,7 +29,7 @@ def lan():
 
 
 def check_refusal(cluster, node, method):
-    """A node that cannot ask a majority says so in time, and that another try may help."""
+    """Checks that a node without a majority responds in time with a retryable error."""
     with contextlib.closing(cluster.client(node)) as client:
         begun = time.monotonic()
         status, headers, answer = client.ask(method, "/shared/from-the-minority", b"x")
@@ -37,7 +38,7 @@ def check_refusal(cluster, node, method):
 
 
 @pytest.mark.long
-def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path):
+def test_acknowledged_writes_survive_every_network_fault(lan, tmp_path):
     with running_cluster(tmp_path, place_of=lan.place) as cluster:
         with RecordedLoad(cluster) as load:
             load.go_on(20)
@@ -49,7 +50,8 @@ def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path
             lan.set_all(Wire())
             load.go_on(20)
             assert not load.errors
-            # What was written meanwhile lies on two nodes, and survives the loss of one only after its repair.
+            # Data that was written meanwhile is stored on two nodes, and survives the loss of one only after its
+            # repair.
             backlog = itemgetter("missing_shards", "catching_up")
             block_until(lambda: backlog(cluster.nodes[0].status()) == (0, 0))
 

@@ -274,7 +274,7 @@ def test_old_and_locked_versions_stay_under_the_old_name(console, page, node):
     assert versions(node, "vault") == [("deed", b"final"), ("deed", b"draft"), ("title", b"final")]
 
 
-def test_suspended_versioning_does_not_cost_an_old_version(console, page, node):
+def test_suspended_versioning_does_not_lose_an_old_version(console, page, node):
     fill_bucket(node, "paused", {"a/history": b"oldest", "a/plain": b"plain", "b/gone": b"hidden"})
     send_s3(node.state, "PUT", "paused", query={"versioning": ""}, body=VERSIONING)
     for key in "a/history", "a/gone":

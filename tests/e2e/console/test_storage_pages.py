@@ -315,7 +315,7 @@ def test_a_dialog_that_is_closed_early_still_reports_its_outcome(console, page, 
     submit(console, "Revoke")
 
 
-def test_uploads_go_where_the_page_says_and_are_not_dropped_in_silence(console, page, node):
+def test_uploads_go_where_the_page_says_and_are_not_dropped_silently(console, page, node):
     fill_bucket(node, "partial", {"logs/a": b"", "logs2": b""})
     console.visit("/objects/partial?prefix=logs")
     expect(page.locator("a.entry")).to_have_text(["logs (directory)", "logs2"])

@@ -53,7 +53,9 @@ def post(node, pair, form, service="iam", signed_form=None):
     return answer.status_code, "".join(re.findall("<Code>(.*)</Code>", answer.text))
 
 
-def test_a_user_gets_permissions_in_every_way_and_is_deleted_only_when_it_is_bare(node, iam):
+def test_a_user_gets_permissions_in_every_way_and_is_deleted_only_when_nothing_is_attached(
+    node, iam
+):
     pair, user = new_key(iam, "iam-ann"), {"UserName": "iam-ann"}
     s3, group = aws_client("s3", node, *pair), {"GroupName": "iam-staff"}
     arn = iam.create_policy(PolicyName="iam-read", PolicyDocument=READ, Path="/a/")["Policy"]["Arn"]

@@ -1,4 +1,4 @@
-"""Sign-ins and access that follows the directory, with a real node and a real slapd."""
+"""LDAP sign-ins and the synchronization of access with the directory, with a real node and a real slapd."""
 
 import json
 import time
@@ -178,7 +178,7 @@ def test_a_person_who_takes_the_name_of_another_loses_access_and_not_the_other(w
 
 
 @pytest.mark.parametrize(("id_attribute", "name"), [("", "amy"), ("dn", "abe")])
-def test_a_look_alike_gets_nothing_of_another_entry(world, tmp_path, id_attribute, name):
+def test_a_look_alike_name_gets_no_access_of_another_entry(world, tmp_path, id_attribute, name):
     node, slapd, alike = world.node, world.slapd, f"\u1d43{name[1:]}"
     world.connect(id_attribute=id_attribute)
     real, thief = world.add_writer(name), world.add_writer(f"not-{name}")
@@ -211,7 +211,7 @@ def test_a_look_alike_gets_nothing_of_another_entry(world, tmp_path, id_attribut
     assert world.sync()[f"ldap:{name}"] == "unresolved"
 
 
-def test_ordinary_names_of_other_languages_are_not_taken_for_look_alikes(world):
+def test_ordinary_names_of_other_languages_are_not_mistaken_for_look_alikes(world):
     for number, name in enumerate(["İpek", "ΝΙΚΟΣ", "Jörg  Strauß", "営業\uff08東京\uff09"]):
         world.add_writer(f"person{number}", f"cn={name},{PEOPLE}", cn=name)
         assert may_write(world.node, assume(world.node, f"person{number}"))
@@ -248,7 +248,7 @@ def test_a_person_who_leaves_the_trusted_group_loses_the_role(world):
     assert not may_write(world.node, session)
 
 
-def test_a_group_that_cannot_be_looked_up_is_named_and_holds_up_no_other(world):
+def test_a_group_that_cannot_be_looked_up_is_reported_and_blocks_no_other(world):
     slapd, deep = world.slapd, GROUPS
     world.connect()
     member = slapd.add_person("ulla")
@@ -323,7 +323,7 @@ def test_a_reset_that_asks_for_a_new_password_ends_the_sessions(world):
 
 
 @pytest.mark.long
-def test_a_directory_that_does_not_answer_in_full_removes_nobody(world):
+def test_an_incomplete_response_of_the_directory_removes_no_user(world):
     node, slapd = world.node, world.slapd
     world.add_writer("jan")
     key, session = world.new_key("jan"), assume(node, "jan")
@@ -421,7 +421,7 @@ def test_guessing_is_limited_whatever_the_spelling_but_a_busy_job_is_not(world):
     assert (statuses[:NAME_BURST], statuses[-1]) == ([400] * NAME_BURST, 429)
     form = {"user": "OLGA", "password": password_of("olga"), "is_ldap": True}
     assert connect(node, headers=CONSOLE).post("/session", json=form).status_code == 429
-    assume(node, "olga", address="127.0.0.7")  # strangers cannot lock her out
+    assume(node, "olga", address="127.0.0.7")  # other clients cannot lock her out
     sprayed = [ask_sts(node, f"who-{n}", address="127.0.0.8") for n in range(ADDRESS_BURST + 2)]
     assert sprayed[-1]["Code"] == "Throttling"
 

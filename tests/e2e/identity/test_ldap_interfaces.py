@@ -187,7 +187,8 @@ def test_the_variables_of_minio_connect_the_directory(world, tmp_path):
             assume(node, "ann")
         assert node.output().count("MinioSettingUnused name=MINIO_") == 1
         assert "ALWAYS verified" in node.output()
-    with running_in(data, line, ROOT) as node:  # the keys of its users are not deleted unasked
+    # the keys of its users are not deleted automatically
+    with running_in(data, line, ROOT) as node:
         block_until(lambda: "use force to remove them" in node.output())
     with running_in(data, line, environment | {"MINIO_IDENTITY_LDAP_ENABLE": "off"}) as node:
         assert "nobody can sign in" in ask_sts(node, "ann")["Message"]

@@ -72,7 +72,7 @@ def test_nothing_of_ldap_is_stored_before_the_upgrade(tmp_path):
         world.send(policy)
 
 
-def test_a_user_is_removed_a_month_after_its_person_has_left(tmp_path):
+def test_a_user_is_removed_a_month_after_leaving_the_directory(tmp_path):
     with connected_node(tmp_path) as world:
         people = {name: world.add_writer(name) for name in ("barred", "gone", "resting")}
         for name in people:
@@ -82,14 +82,14 @@ def test_a_user_is_removed_a_month_after_its_person_has_left(tmp_path):
         world.slapd.change(people["resting"], userAccountControl=["514"])
         states = world.sync()
         shift_clock(world.node.state, KEPT_MS + 60_000)
-        assert world.sync() == states  # the clock is in doubt
+        assert world.sync() == states  # the clock is not trusted
         done(world.node, "node", "accept-clock")
         assert world.sync() == {"ldap:barred": "left", "ldap:resting": "disabled"}
         keys = json.loads(done(world.node, "key", "list", "--json"))
         assert sorted(key["user"] for key in keys) == ["ldap:barred", "ldap:resting"]
 
 
-def test_a_server_that_hangs_holds_up_only_the_sign_ins(tmp_path):
+def test_a_server_that_hangs_delays_only_the_sign_ins(tmp_path):
     with connected_node(tmp_path) as world, running_slapd(tmp_path / "other") as other:
         world.add_writer("ann")
         key = world.new_key("ann")

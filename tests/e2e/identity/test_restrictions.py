@@ -23,7 +23,7 @@ OF_BUCKET = allowing("s3:GetObject", "arn:aws:s3:::data", Effect="Deny", Princip
 OF_TRUST = policy_of(trusting("root:root", "Deny", Action="sts:Assume"))
 
 
-def test_the_admin_api_refuses_it(node):
+def test_the_admin_api_refuses_an_ineffective_deny(node):
     for request in (
         iam.SetPolicy("idle", IDLE),
         iam.SetPolicy("idle", allowing("admin:CreateUser", Effect="Deny")),
@@ -47,7 +47,7 @@ def test_the_admin_api_refuses_it(node):
         ("iam", "create_role", {"RoleName": "idle", "AssumeRolePolicyDocument": OF_TRUST}),
     ],
 )
-def test_the_apis_of_aws_refuse_it(node, service, method, arguments):
+def test_the_apis_of_aws_refuse_an_ineffective_deny(node, service, method, arguments):
     client = aws_client(service, node, node.access_key, node.secret_key)
     with pytest.raises(ClientError, match=r"MalformedPolicy.*without effect"):
         getattr(client, method)(**arguments)
@@ -63,7 +63,7 @@ def test_sts_refuses_a_deny_of_admin_actions_that_it_cannot_verify(node):
         client.assume_role(**ROLE, Policy=policy_of(allow, deny))
 
 
-def test_apply_refuses_it_before_any_change(node, tmp_path):
+def test_apply_refuses_an_ineffective_deny_before_any_change(node, tmp_path):
     declared = {"policies": {"earlier": json.loads(allowing("s3:*")), "idle": json.loads(IDLE)}}
     (tmp_path / "store.json").write_text(json.dumps(declared))
     assert "without effect" in node.storectl("apply", str(tmp_path / "store.json")).stderr

@@ -127,7 +127,7 @@ def test_the_trust_policy_and_the_policies_of_the_caller_decide_together(store):
     assert allowed == [named, permitted]
 
 
-def test_a_deny_or_a_narrowed_key_beats_a_trust_policy_that_names_the_caller(store):
+def test_a_deny_or_a_narrowed_key_overrides_a_trust_policy_that_names_the_caller(store):
     but_one = {"Effect": "Deny", "Action": "sts:*", "NotResource": "arn:aws:iam::root:role/one"}
     users = [
         store.user(denying("sts:AssumeRole")),
@@ -158,7 +158,7 @@ def test_conditions_test_the_external_id_and_the_name_of_the_session(store):
     assert not store.may_assume(user, role, RoleSessionName=user)
 
 
-def test_a_missing_role_of_this_store_is_not_taken_for_a_placeholder(store):
+def test_a_missing_role_of_this_store_is_not_mistaken_for_a_placeholder(store):
     user = store.user(allowing("s3:*"))
     assert store.may_assume(user, "missing", "123456789012")
     for account in ("root", "000000000001", "tenant"):
@@ -315,7 +315,7 @@ def test_the_role_of_another_account_stays_within_it(node, store):
     assert http.get("/roles").status_code == 403
 
 
-def test_a_deny_of_an_older_admin_action_also_covers_the_new_ways_to_the_same_end(node, store):
+def test_a_deny_of_an_older_admin_action_also_covers_its_newer_equivalents(node, store):
     denied = ["admin:AttachPolicy", "admin:DetachPolicy", "admin:CreateAccessKey"]
     denied += ["admin:SetProvider", "admin:AttachGroupPolicy"]
     denied += ["admin:AddUser", "admin:RemoveUser", "admin:DisableEncryptionKey"]

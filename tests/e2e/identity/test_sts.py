@@ -81,7 +81,7 @@ def test_a_session_gains_nothing_and_ends_with_its_key(node):
     assert code(s3.get_object, Bucket="data", Key="open/1") == "InvalidAccessKeyId"
 
 
-def test_a_session_policy_binds_the_root_key_and_beats_a_bucket_policy(node):
+def test_a_session_policy_binds_the_root_key_and_overrides_a_bucket_policy(node):
     root = aws_client("s3", node, node.access_key, node.secret_key)
     root.create_bucket(Bucket="public")
     root.put_bucket_policy(

@@ -1,4 +1,4 @@
-"""`storectl layout code` on a real node: what it refuses, and that clients cannot tell a recoded object from its original."""
+"""`storectl layout code` on a real node refuses invalid changes, and clients see no difference in a recoded object."""
 
 import base64
 import hashlib
@@ -132,7 +132,7 @@ def test_the_advice_does_not_count_a_new_drive_that_has_failed(tmp_path):
         assert node.status()["code_advice"]["code"] == "1+1"
 
 
-def test_a_drive_that_holds_up_a_change_is_not_told_to_wait_for_its_end(tmp_path):
+def test_the_advice_for_a_drive_that_blocks_a_change_is_not_to_wait_for_that_change(tmp_path):
     with running_node(tmp_path, drives=4, arguments=("--erasure=3+1",)) as node:
         said(node, "heal", "pause")
         said(node, "layout", "code", "2+1", "--yes", "--no-wait")

@@ -88,7 +88,7 @@ def test_a_node_in_maintenance_serves_but_is_not_ready(tmp_path):
         assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
 
 
-def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
+def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
     with cluster_with_unused_nodes(tmp_path) as cluster:
         first, second, third = cluster.nodes
         own, other, guest = map(id_of, cluster.nodes)
@@ -104,7 +104,8 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         assert [names[one] for one in (own, other, guest)] == [f"{host}:{port}" for port in cluster.peer_ports]  # fmt: skip
         status, why = refused(second, "node", "remove", host)
         assert (status, names[guest] in why) == (exits.CONFIG, True)
-        assert refused(second, "node", "remove", names[guest])[0] == exits.USAGE  # nobody confirms
+        # the prompt is not confirmed
+        assert refused(second, "node", "remove", names[guest])[0] == exits.USAGE
         said(second, "node", "remove", names[guest], "--yes")
         block_until(lambda: [row["node"] for row in said(first, "node", "list")] == [own, other])
         block_until(lambda: third.status()["warnings"] == [REMOVED])

@@ -45,7 +45,7 @@ def write(node):
 
 
 def check(node):
-    """Everything is read."""
+    """Reads and verifies all objects."""
     with client_of(node) as client:
         for key, size in SIZES.items():
             status, _, body = client.ask("GET", f"/kept/{key}")
@@ -53,7 +53,7 @@ def check(node):
 
 
 def pull(node, number, *, put_in):
-    """The disk dies, and an empty one takes its place."""
+    """Replaces a disk with an empty one."""
     lose_directory(node.drive(number))
     if put_in:
         node.drive(number).mkdir()
@@ -100,7 +100,7 @@ def test_the_path_of_an_unnamed_drive_is_formatted_only_on_request(tmp_path):
 
 
 def kill_until_whole(node):
-    """The process dies again and again while drives are filled. Each life gets longer, so that it comes to an end."""
+    """Kills the process repeatedly while drives are filled. Each run is longer, so that the work eventually finishes."""
     for life in (0.1, 0.3, 0.9):
         time.sleep(life)
         node.kill()
@@ -111,7 +111,7 @@ def kill_until_whole(node):
 
 
 @pytest.mark.long
-def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
+def test_a_replacement_and_a_move_survive_kills_at_any_moment(tmp_path):
     with running_node(tmp_path) as node:
         write(node)
         pull(node, 1, put_in=True)
@@ -246,7 +246,7 @@ def operate_on_another_node(asked, owner):
 
 
 def operate_on_a_node_that_is_down(asked, drive):
-    """What needs the drive's own node is refused, with the name of that node."""
+    """Checks that operations that need the drive's own node are refused with the name of that node."""
     for request, status in (
         (ReplaceDrive(drive.drive, "/mnt/new"), 503),
         (AddDrive("/mnt/new", node=drive.node_name), 503),

@@ -148,7 +148,7 @@ def fill_and_scrub_drives(nodes, metrics):
         done(node, "scrub", "start", path)
     metrics.has("drive_scrub_progress_ratio", 1, path=path)
     metrics.has("drive_scrub_window_too_short", 0, path=path)
-    # Deleted files are no errors of the disk. The tests of failing disks see these change.
+    # Deleted files are not disk errors. The tests of failing disks see these change.
     metrics.has("drive_errors_total", 0, path=path)
     metrics.has("drive_lost_ranges", 0, path=path)
     metrics.has("drive_errors_growing", 0, path=path)

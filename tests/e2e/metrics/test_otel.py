@@ -1,4 +1,4 @@
-"""A node sends spans and metrics that an OTLP receiver can decode, and does not suffer when the receiver is down."""
+"""A node sends spans and metrics that an OTLP receiver can decode, and is unaffected when the receiver is down."""
 
 import contextlib
 import threading

@@ -43,7 +43,7 @@ def keys_in(s3, bucket):
     return {one["Key"] for one in s3.list_objects_v2(Bucket=bucket)["Contents"]}
 
 
-def test_damaged_data_stays_out_and_everything_arrives_once_it_is_restored(node, s3, tmp_path):
+def test_damaged_data_is_skipped_and_is_migrated_once_it_is_restored(node, s3, tmp_path):
     [drive] = drives = unpack_sample("single", tmp_path)
     damaged = {"described": "*/part.1", "parts": "*/part.7", "SHA1": "xl.meta"}
     files = [next((drive / "plain" / key).glob(pattern)) for key, pattern in damaged.items()]

@@ -69,7 +69,7 @@ def test_statuses_and_output_are_those_of_the_real_client(tmp_path):
         replay_mc_session(run, tmp_path, empty.endpoint, *KEYS)
 
 
-def test_a_job_in_old_spellings_gives_access_and_no_more(node, monkeypatch):
+def test_a_job_with_old_command_names_grants_exactly_its_access(node, monkeypatch):
     mc(f"-C here config host add --quiet --api S3v4 old {node.endpoint} {shlex.join(KEYS)}")
     assert Path("here/config.json").stat().st_mode & 0o077 == 0
     monkeypatch.setenv("MC_CONFIG_DIR", "here")
@@ -148,7 +148,7 @@ def test_rules_are_added_once_and_beside_others(hook):
         ("ls -C", "expected one argument"),
     ],
 )
-def test_everything_else_fails_with_the_way_out(tmp_path, line, message):
+def test_unsupported_commands_fail_with_advice(tmp_path, line, message):
     assert message in mc(line, status=1)
     assert not list(tmp_path.iterdir())
 
@@ -167,7 +167,7 @@ def test_a_health_check_does_not_load_the_client():
 
 @pytest.mark.parametrize("mode", ANONYMOUS_MODES)
 @pytest.mark.parametrize("prefix", ["", "a/"])
-def test_a_mode_leaves_other_statements_alone_and_can_be_taken_back(mode, prefix):
+def test_a_mode_leaves_other_statements_alone_and_can_be_undone(mode, prefix):
     public = {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": ["s3:GetObject"]}
     everything = public | {"Resource": ["arn:aws:s3:::b/*"]}
     listing = public | {"Action": ["s3:ListBucket"], "Resource": ["arn:aws:s3:::b"]}
@@ -183,7 +183,7 @@ def test_a_mode_leaves_other_statements_alone_and_can_be_taken_back(mode, prefix
     assert with_anonymous_mode(changed, "b", prefix, "none") == policy
 
 
-def test_a_policy_that_a_migration_has_renamed_answers_to_its_old_name():
+def test_a_policy_that_a_migration_has_renamed_is_found_by_its_old_name():
     def held_after(line):
         mc(f"admin policy {line}")
         return json.loads(mc("admin user info --json local moved")).get("policyName", "")

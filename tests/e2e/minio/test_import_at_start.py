@@ -69,7 +69,7 @@ def advised_variable(log):
     return dict(re.findall(r"set (STORECTL_\w+)=(\w+)", log))
 
 
-def test_clients_see_all_or_wait_and_a_restart_undoes_nothing(tmp_path):
+def test_clients_wait_for_the_complete_import_and_a_restart_undoes_nothing(tmp_path):
     server = server_on("single", tmp_path)
     (data,) = server.drives
     date_last_use(server, 3600)
@@ -220,7 +220,7 @@ def server_on_plain_files(directory):
 
 
 @pytest.mark.long
-def test_a_gap_in_a_policy_is_found_before_the_copying_and_diagnostics_is_none(tmp_path):
+def test_a_policy_gap_is_found_before_copying_and_the_diagnostics_policy_is_not_a_gap(tmp_path):
     server = server_on_plain_files(tmp_path)
     for name, content in {
         "users/ann/identity.json": {"credentials": {"accessKey": "ann", "secretKey": "ann-secret"}},
@@ -239,7 +239,7 @@ def test_a_gap_in_a_policy_is_found_before_the_copying_and_diagnostics_is_none(t
 
 
 @pytest.mark.long
-def test_an_original_that_has_decayed_is_not_blamed_on_its_copy(tmp_path):
+def test_corruption_of_an_original_is_not_attributed_to_its_copy(tmp_path):
     server = server_on("single", tmp_path)
     with server.serving():
         flip_byte(next(tmp_path.glob("data/plain/described/*/part.1")), 1000)

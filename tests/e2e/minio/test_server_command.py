@@ -95,7 +95,7 @@ def names_in(node, command, field):
 
 
 @pytest.mark.long
-def test_a_target_and_its_secrets_go_with_their_variables(tmp_path):
+def test_a_target_and_its_secrets_are_removed_with_their_variables(tmp_path):
     data = tmp_path / "data"
     line, plain = ("server", str(data), *ANY_PORTS), ROOT | {"MINIO_DEFAULT_BUCKETS": "inbox"}
     with Receiver() as old, Receiver() as new:
@@ -287,7 +287,7 @@ def test_the_provider_returns_to_the_callback_that_minio_has(tmp_path, has_role)
 
 
 @pytest.mark.long
-def test_a_provider_and_its_secret_go_with_their_variables(tmp_path):
+def test_a_provider_and_its_secret_are_removed_with_their_variables(tmp_path):
     data = tmp_path / "data"
     line = ("server", str(data), *ANY_PORTS)
     with running_provider(tmp_path) as provider:

@@ -1,4 +1,4 @@
-"""What a start makes of directories: drives that are not mounted, another cluster's, copies; and when it forms a store."""
+"""How a start treats unmounted, foreign and copied drives, and when it forms a new store."""
 
 import json
 import shutil
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.e2e
 
 
 def refused(node: NodeProcess) -> str:
-    """What a start says that must end with the status of a wrong setting."""
+    """Returns the output of a start that must exit with a configuration error."""
     node.start(wait=False)
     status = node.process.wait(timeout=120)
     node.process = None
@@ -23,7 +23,7 @@ def refused(node: NodeProcess) -> str:
 
 
 def unmount(node: NodeProcess) -> None:
-    """Leave an empty directory where each drive was."""
+    """Leaves an empty directory where each drive was."""
     for number in range(1, node.drives + 1):
         node.drive(number).rename(node.root / f"unmounted{number}")
         node.drive(number).mkdir()
@@ -59,14 +59,14 @@ def test_unmounted_drives_do_not_become_a_new_store(tmp_path):
         assert ask(node, "GET", "/kept/key") == (200, b"value")
 
 
-def test_a_store_of_one_drive_is_not_formed_anew_either(tmp_path):
+def test_an_unmounted_single_drive_does_not_become_a_new_store(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         node.stop()
         shutil.rmtree(node.drive(1))
         assert str(node.drive(1)) in refused(node)
 
 
-def test_a_new_store_is_formed_on_purpose_and_the_former_one_stays_whole(tmp_path):
+def test_a_new_store_is_formed_on_request_and_the_former_one_stays_intact(tmp_path):
     with running_node(tmp_path) as node:
         ask(node, "PUT", "/kept")
         ask(node, "PUT", "/kept/key", b"value")
@@ -88,7 +88,7 @@ def test_a_new_store_is_formed_on_purpose_and_the_former_one_stays_whole(tmp_pat
         client.close()
 
 
-def test_a_directory_too_many_is_shown_and_left_alone(tmp_path):
+def test_a_surplus_directory_is_reported_and_not_touched(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         node.stop()
         (tmp_path / "letters").mkdir()

@@ -1,4 +1,4 @@
-"""The example of docs/extending.md works as it stands there, and faulty extensions are refused or contained."""
+"""The example of docs/extending.md works as written, and faulty extensions are refused or contained."""
 
 import json
 import re

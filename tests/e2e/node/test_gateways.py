@@ -40,7 +40,7 @@ def has_ended(pid: int) -> bool:
 
 @contextlib.contextmanager
 def clients_of_all(node: NodeProcess, keys=None):
-    """Connected clients, so many that each gateway has one."""
+    """Connects enough clients for each gateway to have one."""
     gateways = gateways_of(node)
     before, clients = list(map(tcp_connections, gateways)), []
     with contextlib.ExitStack() as stack:
@@ -153,7 +153,7 @@ def test_a_revocation_and_a_quota_reach_every_gateway_before_the_command_ends(no
         assert statuses(clients, "GET", "/small/key") == {403}
 
 
-def test_every_gateway_tells_of_maintenance(node):
+def test_every_gateway_reports_maintenance(node):
     with clients_of_all(node) as clients:
         for wanted, status in ((["on", "--force"], 503), (["off"], 200)):
             done(node, "node", "maintenance", *wanted)
@@ -161,7 +161,7 @@ def test_every_gateway_tells_of_maintenance(node):
 
 
 @pytest.mark.long
-def test_a_gateway_takes_new_drives_into_use(node):
+def test_a_gateway_uses_new_drives(node):
     for number in (4, 5, 6):
         node.drive(number).mkdir()
     done(node, "drive", "add", *(str(node.drive(number)) for number in (4, 5, 6)), "--yes")
@@ -173,7 +173,7 @@ def test_a_gateway_takes_new_drives_into_use(node):
     check(node, "some")
 
 
-def test_a_gateway_that_is_killed_is_replaced_and_no_key_is_away_meanwhile(node):
+def test_a_killed_gateway_is_replaced_and_all_keys_stay_available(node):
     before = set(gateways_of(node))
     done(node, "chaos", "node", "kill-gateway", "--i-may-lose-data")
     check(node, "some")

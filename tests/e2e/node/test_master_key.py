@@ -1,4 +1,4 @@
-"""The master key is lost: a backup brings it back, and without one there are new secrets. Keys are rotated."""
+"""Recovery from a lost master key, with a backup or with new secrets, and the rotation of keys."""
 
 import json
 import os
@@ -36,7 +36,7 @@ def until_it_serves(node: NodeProcess, keys) -> None:
 
 @pytest.fixture
 def node(tmp_path):
-    """A store with an object and a user, whose node has drawn its root key pair itself."""
+    """A store with an object and a user, whose node has generated its root key pair itself."""
     started = NodeProcess(tmp_path, 6, "", "", gives_keys=False)
     started.start()
     try:
@@ -178,7 +178,7 @@ def test_a_configured_root_key_pair_must_be_changed_where_it_is_configured(tmp_p
         node.start()
 
 
-def test_a_replacement_that_was_cut_off_is_finished_and_a_given_root_key_pair_stays(tmp_path):
+def test_an_interrupted_replacement_is_finished_and_a_given_root_key_pair_stays(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         done(node, "user", "add", "ann", "--policy", "readonly")
         ann = json.loads(done(node, "key", "create", "ann", "--json"))

@@ -32,7 +32,7 @@ def count_further_heaps(node):
 
 
 @pytest.mark.long
-def test_an_idle_node_gives_its_buffers_back_and_serves_on(tmp_path):
+def test_an_idle_node_releases_its_buffers_and_keeps_serving(tmp_path):
     body = os.urandom(9 << 20)
 
     def put(number):

@@ -1,4 +1,4 @@
-"""The queues of a subscriber that is down stay within their limit, and nothing is lost without being told (ADR 61)."""
+"""The queues of a subscriber that is down stay within their limit, and every loss is reported (ADR 61)."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""The first start, the second, and those that are refused: each says what to do."""
+"""First starts, restarts, and refused starts with their advice."""
 
 import os
 import shutil
@@ -27,7 +27,7 @@ def test_an_empty_store_takes_little_space(tmp_path):
         assert sum(path.stat().st_blocks * 512 for path in paths) < 100 << 20
 
 
-def test_a_second_start_takes_the_data_up_again(tmp_path):
+def test_a_restart_finds_the_existing_data(tmp_path):
     with running_node(tmp_path) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/kept")
@@ -80,7 +80,7 @@ def test_a_second_process_on_the_same_drives_is_refused(tmp_path):
         assert "in use by another" in other.log.read_text()
 
 
-def test_an_address_that_is_taken_is_named(tmp_path):
+def test_an_address_in_use_is_reported(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
         node = NodeProcess(
@@ -99,7 +99,7 @@ def test_a_state_directory_on_a_drive_is_refused(tmp_path):
     assert "is on a drive" in log
 
 
-def test_a_start_that_was_cut_off_is_finished_by_the_next(tmp_path):
+def test_an_interrupted_start_is_finished_by_the_next(tmp_path):
     with running_node(tmp_path) as node:
         assert node.stop() == 0
     # As if the power had gone when two of six drives were formatted.
@@ -143,7 +143,7 @@ def test_a_missing_node_is_distinguished_from_a_broken_command(tmp_path):
 
 
 def rights_of_others(node):
-    """What others than the owner may do with anything that lies directly in a drive or in the state directory."""
+    """Returns the permissions of group and others on the entries of the drives and of the state directory."""
     paths = [
         node.state,
         *node.state.iterdir(),
@@ -152,7 +152,7 @@ def rights_of_others(node):
     return {path.name: path.stat().st_mode & 0o077 for path in paths if path.stat().st_mode & 0o077}
 
 
-def test_what_the_store_makes_is_its_own_users_alone(tmp_path):
+def test_only_the_owner_can_access_the_files_of_the_store(tmp_path):
     with running_node(tmp_path) as node:
         assert rights_of_others(node) == {}
         assert node.stop() == 0
@@ -175,7 +175,7 @@ def test_secrets_are_private_and_in_no_log(tmp_path):
         assert node.secret_key.encode() not in raw
 
 
-def test_a_log_that_nobody_reads_stops_no_request_and_no_stop(tmp_path):
+def test_an_unread_log_blocks_neither_requests_nor_shutdown(tmp_path):
     settings = {"STORECTL_LOG_REQUESTS": "all"}
     node = NodeProcess(tmp_path, 1, "AKSOME", "some-secret-key", settings=NO_RESERVE | settings)
     node.drive(1).mkdir()

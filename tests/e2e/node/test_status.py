@@ -1,4 +1,4 @@
-"""The status of the cluster promises no more than the drives know."""
+"""The cluster status claims only what the drives can confirm."""
 
 import json
 
@@ -12,7 +12,7 @@ from tests.support.waiting import block_until
 pytestmark = pytest.mark.e2e
 
 
-def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
+def test_the_status_does_not_rule_out_undetected_damage(tmp_path):
     with running_node(tmp_path, drives=6) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         assert client.ask("PUT", "/bucket")[0] == 200

@@ -1,4 +1,4 @@
-"""Stores for the tests of others: the examples of docs/testing.md run as they stand there, and nothing is left behind."""
+"""The examples of docs/testing.md run as written, and their temporary stores leave nothing behind."""
 
 import os
 import re
@@ -22,7 +22,7 @@ STORECTL = [sys.executable, "-m", "cli.main"]
 
 
 def example(heading):
-    """The last block of code in that section."""
+    """Returns the last block of code in that section."""
     section = (
         (ROOT / "docs/testing.md").read_text().split(f"\n## {heading}", 1)[1].split("\n## ")[0]
     )
@@ -77,7 +77,7 @@ def wait_until_empty(directory):
     block_until(lambda: not any(directory.iterdir()), describe=lambda: list(directory.iterdir()))
 
 
-def test_a_store_keeps_what_it_is_given_and_then_leaves_nothing(tmp_path):
+def test_a_temporary_store_keeps_objects_and_leaves_nothing_behind(tmp_path):
     with running_store(below=tmp_path) as store:
         client = Client(store.endpoint, store.access_key, store.secret_key)
         assert client.ask("PUT", "/bucket")[0] == 200

@@ -178,7 +178,7 @@ def test_an_outage_and_a_crash_lose_nothing_and_delay_no_other_target(scene):
     assert scene.info().dead_letters == 0
 
 
-def test_refused_messages_hold_up_no_others_and_are_replayed_or_discarded(scene):
+def test_refused_messages_block_no_others_and_are_replayed_or_discarded(scene):
     statuses = {"one": 400, "two": 422, "crashes": 500}
     with Receiver(lambda key: statuses.get(key, 200)) as hook:
         scene.add_target("webhook", hook.url)

@@ -25,7 +25,7 @@ def states(node):
 
 
 def break_disks(node, fault, *numbers):
-    """Pretend a fault on the drives with these numbers."""
+    """Simulates a fault on the drives with these numbers."""
     for row in send_request(node.state, ListDrives()):
         if row.path in {str(node.drive(number)) for number in numbers}:
             pretend(node.state, row.drive, fault)

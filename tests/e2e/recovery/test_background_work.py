@@ -1,4 +1,4 @@
-"""A node finds damage by itself and repairs it, says what is beyond repair, and obeys operators over restarts."""
+"""A node finds and repairs damage, reports what it cannot repair, and keeps the operator's settings across restarts."""
 
 import random
 import time
@@ -35,7 +35,7 @@ def wait_healed(node):
     block_until(lambda: said(node, "heal", "status")["missing_shards"] == 0)
 
 
-def test_damage_that_no_client_has_met_is_found_and_repaired(tmp_path):
+def test_damage_that_no_client_has_read_is_found_and_repaired(tmp_path):
     with running_node(tmp_path) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/bucket")
@@ -59,7 +59,7 @@ def test_damage_that_no_client_has_met_is_found_and_repaired(tmp_path):
         client.close()
 
 
-def test_what_is_beyond_repair_is_named_until_it_comes_back(tmp_path):
+def test_an_unrepairable_object_is_reported_until_it_is_readable_again(tmp_path):
     with running_node(tmp_path) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/photos")
@@ -80,7 +80,7 @@ def test_what_is_beyond_repair_is_named_until_it_comes_back(tmp_path):
         client.close()
 
 
-def test_a_pause_lasts_over_a_restart(tmp_path):
+def test_a_pause_survives_a_restart(tmp_path):
     with running_node(tmp_path) as node:
         assert said(node, "heal", "speed", "50") == {
             "paused": False,

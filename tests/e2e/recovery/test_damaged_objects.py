@@ -1,4 +1,4 @@
-"""Damaged objects of every kind hold up no others, are named, and can be given up, but readable ones cannot."""
+"""Damaged objects of every kind block no others, are reported, and can be given up, but readable ones cannot."""
 
 import base64
 import hashlib

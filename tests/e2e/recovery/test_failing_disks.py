@@ -38,7 +38,7 @@ def test_a_store_of_one_drive_starts_with_a_changed_digit_in_each_state_file(tmp
 
 
 @pytest.mark.long
-def test_errors_that_clients_meet_lead_to_advice_that_works(tmp_path):
+def test_errors_that_clients_encounter_lead_to_advice_that_works(tmp_path):
     place = Place(settings=NO_RESERVE | ADMIN_LISTENER)
     with running_cluster(
         tmp_path, nodes=3, drives=2, workers=2, place_of=lambda _: place

@@ -109,7 +109,7 @@ def test_a_backup_that_does_not_open_the_drives_is_named_before_the_fork(tmp_pat
         ask(copy, "PUT", "/data")
 
 
-def test_the_drives_of_a_store_that_once_moved_are_not_taken_for_copies(original, tmp_path):
+def test_the_drives_of_a_store_that_once_moved_are_not_mistaken_for_copies(original, tmp_path):
     node, parent = original
     moved, backup, passphrase = copy_of(node, tmp_path / "moved"), tmp_path / "b", tmp_path / "p"
     passphrase.write_text("a passphrase that is long enough")

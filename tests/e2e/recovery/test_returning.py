@@ -34,7 +34,7 @@ def outcomes(node, *named):
     return {row["outcome"] for row in said(node, "drive", "readmit", *named)}
 
 
-def test_a_node_of_two_workers_outlives_a_stall_and_errors_of_all_disks(tmp_path):
+def test_a_node_of_two_workers_survives_a_stall_and_errors_of_all_disks(tmp_path):
     with running_node(tmp_path, drives=3, arguments=("--workers", "2")) as node:
         assert write(node, "before") == 200
         fail_disks(node, 1, 2, 3)
@@ -71,7 +71,7 @@ def test_a_faulty_drive_is_rebuilt_in_its_directory_only_while_the_others_can_fi
         check(node, "before")
 
 
-def test_a_store_of_one_drive_says_how_to_go_on_when_its_index_is_damaged(tmp_path):
+def test_a_store_of_one_drive_says_how_to_recover_when_its_index_is_damaged(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         assert write(node, "before") == 200
         fail_disks(node, 1)

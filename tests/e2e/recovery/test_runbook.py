@@ -163,7 +163,8 @@ def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
         first.wait_logged("is_up=False")
         assert "storectl cluster recover" in warnings_of(first)
         assert "storectl cluster recover" in first.storectl("node", "retire", name).stderr
-        assert first.storectl("cluster", "recover").returncode == exits.USAGE  # nobody confirms
+        # the prompt is not confirmed
+        assert first.storectl("cluster", "recover").returncode == exits.USAGE
 
         cluster.nodes.append(NodeProcess(tmp_path / "node2", 3, first.access_key, first.secret_key))
         for number in (1, 2, 3):

@@ -154,7 +154,7 @@ def test_k_drives_give_every_version_and_are_not_changed(store, tmp_path):
     assert base64.b64decode(secret["checksum"]["value"]) == crc64nvme(body).to_bytes(8, "big")
 
 
-def test_faulty_marks_and_damage_in_different_places_cost_nothing(store, tmp_path):
+def test_faulty_marks_and_damage_in_different_places_lose_no_data(store, tmp_path):
     drives = store.copy(tmp_path, 1, 2, 3, 4, 5, 6)
     assert store_fault(drives, inspect_directory(drives[2]).format.drive, "rolled back", FileOps())
     for path in drives[0].rglob(f"{INDEX_FILE}*"):

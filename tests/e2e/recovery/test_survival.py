@@ -1,4 +1,4 @@
-"""What no client and no disk may do to a node: end it."""
+"""No client and no disk can crash a node."""
 
 import http.client
 import os
@@ -36,7 +36,7 @@ def test_an_object_that_cannot_be_read_to_its_end_costs_one_connection(tmp_path)
         assert "path=/bucket/photo" in line
 
 
-def test_a_client_that_is_killed_while_it_uploads_is_no_bug(tmp_path):
+def test_a_client_that_is_killed_while_it_uploads_is_not_logged_as_a_bug(tmp_path):
     with running_node(tmp_path) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/bucket")
@@ -62,7 +62,7 @@ def test_a_refusal_reaches_a_client_that_sends_everything_first(tmp_path):
         stranger.close()
 
 
-def test_more_idle_clients_than_files_may_be_open_take_nothing_from_the_drives(tmp_path):
+def test_idle_clients_cannot_use_up_the_file_descriptors_that_drives_need(tmp_path):
     with running_node(tmp_path) as node, ExitStack() as idle:
         assert node.stop() == 0
         node.wrapper = ("sh", "-c", 'ulimit -n 256 && exec "$0" "$@"')

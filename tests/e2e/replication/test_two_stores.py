@@ -276,7 +276,7 @@ def stepped_clock(request, pair):
 
 
 @pytest.mark.usefixtures("stepped_clock")
-def test_what_waits_when_the_filter_changes_arrives_if_it_still_matches(pair):
+def test_pending_changes_are_replicated_if_they_match_the_changed_filter(pair):
     name = pair.name
     tagged = {"Filter": {"Tag": {"Key": "k", "Value": "v"}}, "DeleteMarkerReplication": OFF}
     pair.link.cut()
@@ -304,7 +304,7 @@ def test_what_waits_when_the_filter_changes_arrives_if_it_still_matches(pair):
 
 
 @BOTH_KINDS
-def test_verify_reports_another_current_version_until_it_is_repaired_as_it_says(pair):
+def test_verify_reports_a_different_current_version_until_its_advice_is_followed(pair):
     here, there, name = pair.here, pair.there, pair.name
     pair.set_rules()
     for key in "deleted", "rolled back", "undeleted":
@@ -358,7 +358,7 @@ def test_two_directions_converge_without_a_loop(pair):
         there.delete_bucket_replication(Bucket=name)
 
 
-def test_an_object_with_a_customer_key_is_reported_and_holds_nothing_back(pair):
+def test_an_object_with_a_customer_key_is_reported_and_blocks_no_other(pair):
     pair.set_rules()
     key, prefix = bytes(32), "x-amz-server-side-encryption-customer-"
     values = {"key": key, "key-md5": hashlib.md5(key).digest()}

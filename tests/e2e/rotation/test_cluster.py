@@ -66,7 +66,7 @@ def connects_with_old_authority(former, cluster, number):
 
 
 @pytest.mark.long
-def test_the_command_asks_for_a_backup_and_before_sessions_end(tmp_path):
+def test_the_command_asks_for_a_backup_and_for_confirmation_before_sessions_end(tmp_path):
     with running_node(tmp_path, drives=2) as node:
         keys, backup = fill(node), str(tmp_path / "backup")
         assert ask(node, keys, "PUT", f"/{BUCKET}/old", b"old", headers=SSE_KMS)[0] == 200

@@ -25,7 +25,7 @@ def warns(node, text):
     return text in " ".join(node.status()["warnings"])
 
 
-def test_it_is_shut_out_at_once_under_load_and_rebuilt_later(tmp_path, monkeypatch):
+def test_a_stolen_node_is_locked_out_at_once_under_load_and_rebuilt_later(tmp_path, monkeypatch):
     monkeypatch.setenv("STORECTL_PASSPHRASE", "a long passphrase")
     with running_cluster(tmp_path, workers=2, place_of=lambda _: PLACE) as cluster:
         stolen, one, two = cluster.nodes
@@ -64,7 +64,7 @@ def test_it_is_shut_out_at_once_under_load_and_rebuilt_later(tmp_path, monkeypat
         load.check(new)
 
 
-def test_it_cannot_join_again_with_the_cluster_secret(tmp_path):
+def test_a_stolen_node_cannot_join_again_with_the_cluster_secret(tmp_path):
     place = Place(settings={**NO_RESERVE, "STORECTL_CLUSTER_SECRET": secrets.token_hex(32)})
     ports = [free_port() for _ in range(4)]
     options = ["--workers=1", "--erasure=2+1"]
@@ -90,7 +90,9 @@ def test_it_cannot_join_again_with_the_cluster_secret(tmp_path):
                 node.kill()
 
 
-def test_an_object_that_depends_on_it_needs_force_and_does_not_hold_up_the_rebuild(tmp_path):
+def test_an_object_that_depends_on_a_stolen_node_needs_force_and_does_not_block_the_rebuild(
+    tmp_path,
+):
     with running_cluster(tmp_path) as cluster:
         stolen, one, _ = cluster.nodes
         name = id_of(stolen)

@@ -83,7 +83,7 @@ def test_a_user_may_do_what_its_policy_allows(node, root, tmp_path):
     assert [bucket["Name"] for bucket in ann.list_buckets()["Buckets"]] == ["own"]
 
 
-def test_what_is_disabled_is_refused_within_the_bound_and_let_in_again(node, root):
+def test_disabled_credentials_are_refused_in_time_and_work_again_when_enabled(node, root):
     pair, bob = new_user(node, "bob", "readonly")
     by_version_2 = client(node, pair["access_key"], pair["secret_key"], "s3")
     for each in (bob, by_version_2):
@@ -157,7 +157,7 @@ def test_accounts_have_buckets_of_their_own(node, root):
         assert says in done(node, *command, status=status)
 
 
-def test_a_full_quota_refuses_what_is_new(node, root):
+def test_a_full_quota_refuses_new_data(node, root):
     root.create_bucket(Bucket="small")
     root.put_object(Bucket="small", Key="old", Body=b"x" * 1000)
     done(node, "bucket", "quota", "small", "--bytes", "10K", "--objects", "3")
@@ -226,7 +226,7 @@ def quota_row(node, bucket):
     return next(row for row in rows if row["bucket"] == bucket)
 
 
-def test_a_region_of_its_own_is_found_by_clients_that_look_elsewhere(tmp_path):
+def test_clients_configured_for_another_region_find_the_region_of_the_store(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         node.stop()
         settings = {"STORECTL_S3_REGION": "eu-west-1", "STORECTL_S3_SIGNATURE_V2": "false"}
@@ -238,13 +238,14 @@ def test_a_region_of_its_own_is_found_by_clients_that_look_elsewhere(tmp_path):
         region = asks.head_bucket(Bucket="own")["BucketRegion"]
         assert region == asks.get_bucket_location(Bucket="own")["LocationConstraint"] == "eu-west-1"
         again = client(node, node.access_key, node.secret_key)
-        assert again.head_object(Bucket="own", Key="k")["ContentLength"] == 1  # told by a header
+        # redirected by a header
+        assert again.head_object(Bucket="own", Key="k")["ContentLength"] == 1
         assert code(again.list_buckets) == "AuthorizationHeaderMalformed"
         old = client(node, node.access_key, node.secret_key, "s3")
         assert code(old.list_buckets) == "InvalidRequest"
 
 
-def test_commands_show_what_there_is_and_say_what_is_wrong(node, root, tmp_path):
+def test_commands_list_identities_and_explain_errors(node, root, tmp_path):
     done(node, "user", "add", "cid", "--policy", "readonly")
     done(node, "key", "create", "cid")
     users = json.loads(done(node, "user", "list", "--json"))
@@ -281,7 +282,7 @@ def test_commands_show_what_there_is_and_say_what_is_wrong(node, root, tmp_path)
     assert "cid" not in done(node, "key", "list")
 
 
-def test_it_outlives_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path):
+def test_identities_survive_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path):
     with running_node(tmp_path, arguments=()) as node:
         with_root = client(node, node.access_key, node.secret_key)
         with_root.create_bucket(Bucket="own")
@@ -300,7 +301,7 @@ def test_it_outlives_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path)
         assert pair["secret_key"].encode() not in raw
 
 
-def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(tmp_path):
+def test_when_too_few_drives_answer_cached_credentials_are_used_and_changes_fail(tmp_path):
     with running_node(tmp_path, drives=3) as node:
         node.stop()
         node.settings = {**node.settings, "STORECTL_ACCESS_OUTAGE_SECONDS": "8"}
@@ -308,10 +309,10 @@ def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(tmp_p
         pair, fay = new_user(node, "fay", "readwrite")
 
         def ask():
-            """A request that reaches no drive once the key is let in: such a bucket there cannot be."""
+            """Sends a request that reaches no drive after authentication, because its bucket name is invalid."""
             return code(fay.list_parts, Bucket="no_bucket", Key="k", UploadId="0" * 32)
 
-        assert ask() == "NoSuchBucket"  # the key is known from now on
+        assert ask() == "NoSuchBucket"  # the key is cached from now on
         for number in (1, 2):
             node.drive(number).rename(tmp_path / f"away{number}")
         status, tries = exits.OK, 0

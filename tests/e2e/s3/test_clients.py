@@ -57,8 +57,8 @@ def test_boto3_as_web_applications_use_it(node):
     run(in_environment("boto3", "python"), program, node.endpoint, node.access_key, node.secret_key)
 
 
-def test_a_url_that_carries_headers_is_heeded(node):
-    """As the SDK for JavaScript makes them. To ignore these leaves an empty object where a copy should be."""
+def test_headers_in_a_presigned_url_are_honoured(node):
+    """The SDK for JavaScript makes such URLs. Ignoring their headers would store an empty object instead of a copy."""
     credentials = Credentials(node.access_key, node.secret_key)
 
     def put(path, body=b"", **headers):

@@ -102,7 +102,7 @@ CLIENTS = {"boto3": use_boto3, "awscli": use_awscli, "rclone": use_rclone, "rest
 
 
 def use_all(turn, root):
-    """Every client at once."""
+    """Runs all clients concurrently."""
     with ThreadPoolExecutor(len(CLIENTS)) as pool:
         runs = []
         for name, use in CLIENTS.items():

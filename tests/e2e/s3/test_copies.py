@@ -107,7 +107,7 @@ def test_an_old_copy_is_refused_while_the_original_is_down(tmp_path):
 
 
 @pytest.mark.long
-def test_a_copy_that_meets_the_cluster_later_serves_nothing(tmp_path):
+def test_a_copy_that_connects_to_the_cluster_later_serves_nothing(tmp_path):
     with running_cluster(tmp_path) as cluster, outdated_copy(cluster, tmp_path / "copy") as copy:
         first, original, third = cluster.nodes
         for node in (first, third):

@@ -139,7 +139,7 @@ def test_share_links_upload_and_download_on_the_s3_port(node, key):
     assert fetch(link.url, "DELETE")[0] == 403
 
 
-def test_a_share_link_has_only_the_permissions_of_its_maker(node):
+def test_a_share_link_has_only_the_permissions_of_its_creator(node):
     keys = add_user(node, "sharer", rule("Allow", "s3:GetObject", "files/mine"))
     links = {}
     for key in ("mine", "other"):

@@ -1,4 +1,4 @@
-"""Lifecycle rules at work, with days of one second."""
+"""Lifecycle rules on a real node, with days that last one second."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from tests.support.waiting import block_until
 pytestmark = pytest.mark.e2e
 
 
-def test_objects_and_uploads_go_when_their_time_is_over(tmp_path):
+def test_objects_and_uploads_expire_on_time(tmp_path):
     short = NO_RESERVE | {"STORECTL_S3_LIFECYCLE_DAY_SECONDS": "1", "STORECTL_S3_UPLOAD_DAYS": "1"}
     node = NodeProcess(tmp_path, 1, "AKEXPIRY", "a-secret-for-expiry", settings=short)
     node.drive(1).mkdir()

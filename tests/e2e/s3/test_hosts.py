@@ -80,7 +80,7 @@ def test_root_starts_the_store_of_another_user_only_when_told_to(tmp_path):
 
 
 @needs_ipv6
-def test_clients_and_peers_come_over_ipv4_and_ipv6(tmp_path):
+def test_clients_and_peers_connect_over_ipv4_and_ipv6(tmp_path):
     port = free_port()
     first_options = (f"--peer-listen=:{port}", f"--peer-address=[::1]:{port}")
     with new_node(tmp_path / "first", *first_options, host="") as first:
@@ -112,7 +112,7 @@ def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, wo
         return certificate.public_bytes(Encoding.DER)
 
     def connect():
-        """The certificate of the node, and the statuses of three requests in a row."""
+        """Returns the certificate of the node, and the statuses of three requests in a row."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         host = node.endpoint.removeprefix("https://")

@@ -75,7 +75,7 @@ def is_ready(url, directory):
 
 
 def fetch(url, directory):
-    """Returns the status of a GET from CLIENT, which lies about itself."""
+    """Returns the status of a GET from CLIENT, which forges forwarding headers."""
     parts, options = urlsplit(url), {"source_address": (CLIENT, 0), "timeout": 60}
     if parts.scheme == "https":
         context = ssl.create_default_context(cafile=directory / "cert.pem")

@@ -57,7 +57,7 @@ def head(node, path, query=""):
     return {name: text for name, text in headers.items() if not re.search("^date|-id$|id-2", name)}
 
 
-def test_a_tiered_object_reads_as_before_and_its_copy_goes_with_it(node, remote):
+def test_a_tiered_object_reads_as_before_and_its_copy_is_deleted_with_it(node, remote):
     add_tier(node, "COLD", remote, "cold")
     ask(remote, "PUT", "/cold", VERSIONING, "versioning")
     ask(remote, "PUT", "/cold/of-someone-else", b"theirs")

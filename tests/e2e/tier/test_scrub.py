@@ -93,7 +93,7 @@ def test_losses_are_shown_everywhere_until_they_are_repaired_or_deleted(tmp_path
 
 @pytest.mark.e2e
 @pytest.mark.long
-def test_an_outage_is_no_loss_and_more_losses_than_fit_are_counted(tmp_path, remote):
+def test_an_outage_is_not_a_loss_and_losses_beyond_the_list_limit_are_counted(tmp_path, remote):
     count, any_size = (
         MOST_LOST_COPIES + 5,
         {"x-amz-transition-default-minimum-object-size": "varies_by_storage_class"},

@@ -118,7 +118,7 @@ async def test_no_secret_and_no_forged_field_is_recorded(store, autojump_clock):
     ]
 
 
-async def test_logs_of_logs_come_to_an_end(store, autojump_clock):
+async def test_logging_the_delivery_of_logs_does_not_loop(store, autojump_clock):
     await store.put("/logs?logging", logging_to("site", "logs/"))
     await store.send("HEAD", "/site")
     await trio.sleep(10 * INTERVAL)

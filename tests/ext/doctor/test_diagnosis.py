@@ -1,4 +1,4 @@
-"""The checks of `storectl doctor` find each problem, and nothing on a sound machine."""
+"""The checks of `storectl doctor` find each problem, and nothing on a healthy machine."""
 
 import time
 from pathlib import Path, PurePath

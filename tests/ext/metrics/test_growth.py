@@ -1,4 +1,4 @@
-"""The daily sizes of the store and its buckets survive restarts, and go with their buckets."""
+"""The daily sizes of the store and its buckets survive restarts, and are deleted with their buckets."""
 
 import contextlib
 from functools import partial

@@ -86,7 +86,7 @@ async def test_an_import_and_the_setting_keep_the_slash(lenient, headers):
 
 
 @pytest.mark.parametrize("key", ["/secret+", "//secret+", "%2Fsecret+"])
-async def test_policies_judge_the_key_that_is_used(key):
+async def test_policies_are_evaluated_on_the_effective_key(key):
     store = await new_store("secret+")
     rules = [rule("Allow", "*Object"), rule("Deny", "*Object", "app/secret+")]
     store.grant(grants_of((json.dumps({"Statement": rules}),)))

@@ -58,7 +58,7 @@ def test_a_message_of_mc_on_a_processor_without_aes_is_decrypted():
 
 
 @pytest.mark.parametrize("field", ["statement", "Statements"])
-def test_a_policy_with_an_unknown_field_is_not_taken_for_an_empty_one(field):
+def test_a_policy_with_an_unknown_field_is_not_mistaken_for_an_empty_one(field):
     document = {field: [statement("Allow", "s3:GetObject")]}
     assert not inherits_policy(document)
     with pytest.raises(PolicyError, match=field):
@@ -288,7 +288,7 @@ def test_another_zip_file_is_refused(tmp_path):
         read_iam_export(tmp_path / "empty.zip")
 
 
-def test_people_of_a_directory_get_their_own_form_of_a_policy_that_users_have_too():
+def test_ldap_users_get_their_own_form_of_a_policy_that_local_users_also_have():
     export = {
         "policies": {
             "home": policy(statement("Allow", "s3:*", "b/${aws:username}/*")),

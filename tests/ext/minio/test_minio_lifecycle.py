@@ -61,7 +61,7 @@ def test_a_rule_reads_back_as_it_was_written_and_needs_the_extension(action):
         (rule(OF_MARKER, about="<Prefix>live</Prefix>"), (4, 5)),
     ],
 )
-async def test_a_key_goes_with_all_its_versions(client, autojump_clock, written, left):
+async def test_a_key_expires_with_all_its_versions(client, autojump_clock, written, left):
     await client("PUT", "/bkt", "lifecycle", body=document(written))
     assert await left_after(client, 1) == (4, 5)
     assert await left_after(client, 4) == left

@@ -1,4 +1,4 @@
-"""What `storectl server` makes of MinIO's command lines and variables, without starting a node."""
+"""How `storectl server` translates MinIO's command lines and variables, without starting a node."""
 
 import shlex
 import socket
@@ -60,7 +60,7 @@ def test_other_command_lines_are_refused(line):
         translate(line)
 
 
-def test_whatever_has_no_effect_is_named_without_its_value():
+def test_an_ignored_variable_is_named_without_its_value():
     ignored = {
         "MINIO_ACCESS_KEY": "hidden",
         "MINIO_KMS_AUTO_ENCRYPTION": "off",
@@ -139,7 +139,7 @@ def test_the_urls_of_a_cluster_become_seeds_if_it_has_a_secret():
         ("server", {"MINIO_BROWSER_REDIRECT_URL": "console\r\nA: b"}, "must be a URL"),
     ],
 )
-def test_what_cannot_be_served_is_refused_with_the_way_out(line, environment, message):
+def test_an_unsupported_setup_is_refused_with_advice(line, environment, message):
     with pytest.raises(ConfigError, match=message):
         translate(line, **environment)
 
@@ -168,7 +168,7 @@ def test_a_restriction_that_would_not_be_enforced_is_refused(tmp_path, name, res
         assert "hidden" not in str(caught.value)
 
 
-def test_a_variable_that_closes_the_metrics_beats_our_own_setting():
+def test_a_variable_that_closes_the_metrics_overrides_the_native_setting():
     server = translate(MINIO_PROMETHEUS_AUTH_TYPE="jwt", STORECTL_ADMIN_METRICS_PUBLIC="true")
     assert server.settings["metrics_public"] is False
 

@@ -26,7 +26,7 @@ def filtered(*pairs):
     return f"{RULE}<Filter><S3Key>{''.join(rules)}</S3Key></Filter>"
 
 
-def test_rules_get_unused_ids_and_survive_their_own_document():
+def test_rules_get_unused_ids_and_round_trip():
     rules = parse(filtered(("Prefix", "a &amp; "), ("suffix", ".é")), f"<Id>rule-1</Id>{RULE}")
     assert [(one.id, one.prefix, one.suffix) for one in rules] == [
         ("rule-2", "a & ", ".é"),

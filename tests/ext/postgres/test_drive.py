@@ -88,9 +88,9 @@ SAMPLES = {  # arguments for the reads of an index, by their type
 
 
 async def test_every_read_of_the_index_gives_the_same_as_in_sqlite(bench, tmp_path):
-    """A new read is covered by itself, and fails here if PostgreSQL does not accept its SQL."""
+    """A new read is covered automatically, and fails here if PostgreSQL does not accept its SQL."""
     names = {name for name in vars(IndexReads) if not name.startswith("_")}
-    names -= {"spare_bytes", "losses", "begin_slice", "has_time"}  # the last three are no queries
+    names -= {"spare_bytes", "losses", "begin_slice", "has_time"}  # the last three are not queries
     rng, rowids = random.Random(2), itertools.count(1)
     async with bench.open() as drive:
         with (
@@ -202,7 +202,7 @@ async def test_a_node_that_has_lost_its_lock_commits_nothing_and_stays_out(bench
     mine, ballot = PostgresKind(), at(bench, 1)
     async with bench.open(mine):
         bench.crash()
-    async with bench.open(mine) as old:  # nobody came in between
+    async with bench.open(mine) as old:  # no other node took the lock meanwhile
         await stage(old, header(1), BLOCKS[:1])
         bench.crash()
         async with bench.open() as new:
@@ -224,7 +224,7 @@ async def test_no_commit_follows_a_restore_under_a_running_node(bench):
             await stage(drive, header(2), BLOCKS[:1])
 
 
-async def test_commits_are_synchronous_whatever_the_server_says(bench):
+async def test_commits_are_synchronous_regardless_of_the_server_setting(bench):
     bench.sql(
         "CREATE TABLE @.seen(level text); ALTER TABLE @.seen OWNER TO tester;"
         "CREATE FUNCTION @.note() RETURNS trigger LANGUAGE plpgsql AS "

@@ -41,7 +41,7 @@ async def test_the_name_of_a_bucket_is_taken_for_all_accounts(store):
         assert await store.status(who, "PUT", f"/{own}") == 200  # as in us-east-1
 
 
-async def test_a_bucket_lets_another_account_in_whose_users_need_a_policy_too(store):
+async def test_users_of_an_account_that_a_bucket_allows_also_need_their_own_policy(store):
     own = policy(allow(SALES, "GetObject", "PutObject"), allow(SALES, "ListBucket", where=""))
     assert await store.status("rob", "PUT", "/bkt?policy", own) == 204
     assert await store.status("ann", "GET", "/bkt/k") == 200
@@ -82,7 +82,7 @@ async def test_conditions_name_the_accounts_of_caller_and_bucket(store):
     assert await store.status("eve", "PUT", "/own/copy", x_amz_copy_source="bkt/k") == 403
 
 
-async def test_acls_give_accounts_something(store):
+async def test_acls_grant_permissions_to_accounts(store):
     assert await store.status("rob", "PUT", "/bkt/k", b"x", x_amz_grant_read='id="sales"') == 200
     assert await store.status("ann", "GET", "/bkt/k") == 200
     assert await store.status("bob", "GET", "/bkt/k") == 403
@@ -176,7 +176,7 @@ async def test_the_user_id_is_not_the_name(store):
     assert await store.status("ann", "GET", "/bkt/k") == 403
 
 
-async def test_a_denial_of_a_user_holds_where_her_own_policy_allows(store):
+async def test_a_deny_for_a_user_overrides_the_users_own_policy(store):
     deny = allow({"AWS": "arn:aws:iam::root:user/rob"}, "GetObject", effect="Deny")
     assert await store.status("root", "PUT", "/bkt?policy", policy(deny)) == 204
     assert await store.status("rob", "GET", "/bkt/k") == 403
@@ -192,7 +192,7 @@ async def test_a_denial_of_a_user_holds_where_her_own_policy_allows(store):
     assert [await store.status(who, "GET", "/bkt/k") for who in ("root", "rob")] == [200, 403]
 
 
-async def test_the_root_key_pair_takes_back_a_policy_that_locks_an_account_out(store):
+async def test_the_root_key_pair_can_remove_a_policy_that_locks_an_account_out(store):
     deny = policy(allow("*", "*", effect="Deny", where=""), allow("*", "*", effect="Deny"))
     deny = deny.replace(b"bkt", b"own")
     assert await store.status("ann", "PUT", "/own?policy", deny) == 204
@@ -202,7 +202,7 @@ async def test_the_root_key_pair_takes_back_a_policy_that_locks_an_account_out(s
     assert await store.status("ann", "GET", "/own/k") == 200
 
 
-async def test_a_bucket_that_has_come_to_another_account_is_refused(store):
+async def test_a_bucket_that_now_belongs_to_another_account_is_refused(store):
     assert await store.status("ann", "GET", "/own/k") == 200
     store.objects.buckets["own"] = replace(
         store.objects.buckets["own"], owner="root", attributes=b""

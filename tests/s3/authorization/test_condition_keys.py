@@ -1,4 +1,4 @@
-"""Condition keys of S3 that a request answers in its headers, its body or its connection: each can allow, and deny."""
+"""Condition keys that come from a request's headers, body or connection work in both Allow and Deny statements."""
 
 import pytest
 from msgspec.structs import replace
@@ -9,7 +9,8 @@ from tests.support.s3.bucket_policies import policy
 from tests.support.s3.client import Client, Raw
 from tests.support.s3.service import ACCESS, SECRET, gateway, request
 
-LATER = {days: f"2013-05-{24 + days}T00:00:00Z" for days in (2, 7)}  # from the gateway's today
+# from the gateway's current date
+LATER = {days: f"2013-05-{24 + days}T00:00:00Z" for days in (2, 7)}
 CREATED_IN = b"<CreateBucketConfiguration><LocationConstraint>%s</LocationConstraint></CreateBucketConfiguration>"
 RETAINED = "<Retention><Mode>{}</Mode><RetainUntilDate>{}</RetainUntilDate></Retention>"
 NOTHING = b""

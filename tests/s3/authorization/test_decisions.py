@@ -143,7 +143,7 @@ async def test_the_version_of_a_copy_is_that_of_its_source():
         assert (await store.send(sample)).status == status
 
 
-async def test_parts_and_completions_are_judged_by_what_created_their_upload():
+async def test_parts_and_completions_use_the_condition_keys_of_the_request_that_created_the_upload():
     store = await store_that_denies(
         "bucket", "s3:PutObject", {"StringNotEquals": {f"s3:{SSE}": "AES256"}}
     )

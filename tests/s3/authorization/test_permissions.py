@@ -1,4 +1,4 @@
-"""Every route asks for its actions, and is refused before storage is reached where one of them is missing."""
+"""Every route requires its actions, and is refused before it reaches storage if one of them is not allowed."""
 
 import json
 import re
@@ -160,7 +160,7 @@ BODIES = {
 
 
 async def ask(route, identity_grants):
-    """The answer, and the operations whose handlers were reached."""
+    """Returns the response, and the operations whose handlers were reached."""
     reached = []
 
     async def handler(context, asked, parsed=None):
@@ -191,7 +191,7 @@ async def test_the_matrix_has_every_route():
 
 
 @pytest.mark.parametrize(("route", "needs"), ROUTES.items(), ids=str)
-async def test_a_route_asks_for_its_actions_and_nothing_else(route, needs):
+async def test_a_route_requires_its_actions_and_nothing_else(route, needs):
     statements = [
         statement("Allow", n.removeprefix("source "), resource(n, route[1])) for n in needs
     ]
@@ -241,7 +241,7 @@ async def test_a_user_sees_the_buckets_that_it_may_list():
         assert (await subject("GET", "/")).texts("Buckets/Bucket/Name") == seen
 
 
-async def test_each_key_of_a_delete_asks_for_itself():
+async def test_each_key_of_a_delete_is_authorized_separately():
     subject = Client()
     await subject("PUT", "/bucket")
     for key in ("mine/1", "mine/2", "other"):
@@ -296,20 +296,20 @@ async def test_a_key_is_reported_missing_if_an_allowed_listing_would_show_it(con
 @pytest.mark.parametrize(
     "target", ["/bucket%2Fsome/key", "/bucket%2Fsome%2Fkey", "/..%2Fbucket/some/key"]
 )
-async def test_a_slash_in_the_name_of_a_bucket_does_not_make_it_another(target):
-    """What is authorised is what is asked for: such a name is no bucket, whatever a policy says of its ARN."""
+async def test_a_slash_in_a_bucket_name_does_not_select_another_bucket(target):
+    """The authorized resource must be the requested one. No bucket has such a name, even if a policy allows its ARN."""
     subject = gateway(Untouchable(), [], grants=grants(statement("Allow", "*", "arn:aws:s3:::bucket/*")))  # fmt: skip
     answer = await subject.handle(request("GET", target), Empty())
     assert answer.status in {403, 404}
 
 
-async def test_a_star_in_a_key_is_no_pattern():
+async def test_a_star_in_a_key_is_not_a_wildcard():
     given = grants(statement("Allow", "GetObject", "arn:aws:s3:::bucket/a"))
     answer, reached = await ask(("GET", "/bucket/*"), given)
     assert (answer.status, reached) == (403, [])
 
 
-async def test_when_it_cannot_be_said_who_asks_the_answer_is_503_and_not_403():
+async def test_a_failure_to_look_up_the_caller_gives_503_and_not_403():
     class Away:
         async def find(self, access_key, token="", *, has_begun=False):
             raise UnavailableError("no quorum")
@@ -321,6 +321,6 @@ async def test_when_it_cannot_be_said_who_asks_the_answer_is_503_and_not_403():
     assert dict(answer.headers)[b"Retry-After"]
 
 
-def test_a_secret_does_not_show():
+def test_a_secret_is_not_displayed():
     identity = Identity(access_key=ACCESS, owner="root", grants=NO_GRANTS)
     assert SECRET not in repr(Credential(identity=identity, secret=SECRET))

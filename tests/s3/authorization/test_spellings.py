@@ -1,7 +1,7 @@
 """For each operation and condition key, all accepted spellings of one request get one decision.
 
-A probe in the caller's policy records every question that a request puts: the action, the resource and the value of
-every condition key. Two requests that put the same questions get the same decision from every possible policy.
+A probe in the caller's policy records every authorization query of a request: the action, the resource and the value of
+every condition key. Two requests that make the same queries get the same decision from every possible policy.
 """
 
 import attrs
@@ -42,7 +42,7 @@ PARAMETERS = [{"prefix": "p"}, {"delimiter": "/"}, {"max-keys": "1"}, {"versionI
 
 @attrs.define
 class Probe:
-    """A condition that never holds, and records the questions whose facts are all known."""
+    """A condition that never holds, and records the queries whose facts are all known."""
 
     questions: set = attrs.field(factory=set)
 
@@ -60,7 +60,7 @@ class Probe:
 
 
 async def observe(sample):
-    """Returns the status, the effect (the answer and what is stored), and the questions."""
+    """Returns the status, the effect (the response and what is stored), and the authorization queries."""
     probe, anything = Probe(), (compile_pattern("*"),)
     deny = Statement(False, anything, anything, conditions=(probe,))
     store = Store(Grants([Statement(True, anything, anything), deny]))
@@ -84,7 +84,7 @@ def variants(sample):
 
 
 @pytest.mark.parametrize("name", SAMPLES)
-async def test_what_changes_nothing_in_the_operation_changes_nothing_for_policies(name):
+async def test_an_input_that_the_operation_ignores_is_also_ignored_by_policies(name):
     status, effect, questions = await observe(SAMPLES[name])
     assert status < 300 or (status == 404 and name.startswith("Get")), effect[1]
     assert questions
@@ -197,7 +197,7 @@ def values_of(key, questions):
 
 
 @pytest.mark.parametrize(("key", "value", "samples"), SPELLINGS, ids=[key for key, *_ in SPELLINGS])
-async def test_requests_that_mean_the_same_put_the_same_questions(key, value, samples):
+async def test_equivalent_requests_make_the_same_authorization_queries(key, value, samples):
     *_, questions = await observe(samples[0])
     assert values_of(key, questions) == {value}
     for sample in samples:
@@ -220,14 +220,14 @@ async def test_requests_that_mean_the_same_put_the_same_questions(key, value, sa
         ),
     ],
 )
-async def test_an_entry_of_delete_objects_is_judged_like_delete_object(entry, single):
+async def test_an_entry_of_delete_objects_is_authorized_like_delete_object(entry, single):
     (many,) = with_bodies("DeleteObjects", f"<Delete><Object><Key>k</Key>{entry}</Object></Delete>")
     *_, questions = await observe(many)
     assert {one for one in questions if one[2] == b"k"} == (await observe(single))[2]
 
 
 async def test_every_condition_key_has_a_request_that_gives_it_a_value():
-    """So a new key cannot escape the tests above."""
+    """This ensures that the tests above cover each new key."""
     seen = set()
     for name in ("PutObject", "CopyObject", "GetObject", "ListObjects", "CreateBucket"):
         for variant, _ in variants(SAMPLES[name]):

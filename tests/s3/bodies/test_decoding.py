@@ -1,4 +1,4 @@
-"""Bodies: AWS's published chunked upload, every form damaged, and what was announced against what arrived."""
+"""Decoding of request bodies: AWS's published chunked upload, damaged encodings, and mismatches with the headers."""
 
 import base64
 import datetime as dt
@@ -67,7 +67,7 @@ class Impatient(Raw):
         return await super().readinto(buffer)
 
     async def drain(self, body):
-        """The body's data, by reads that are repeated when they were cancelled."""
+        """Returns the body's data, and repeats each read that is cancelled."""
         data, buffer, count = b"", memoryview(bytearray(30_000)), None
         while count != 0:
             with trio.CancelScope() as self.scope:
@@ -188,7 +188,7 @@ MD5 = base64.b64encode(hashlib.md5(b"hello").digest()).decode()
         ("STREAMING-UNSIGNED-PAYLOAD-TRAILER", {}, "MissingContentLength"),
     ],
 )
-async def test_what_was_announced_and_what_arrived_must_agree(payload, headers, code):
+async def test_a_body_must_match_its_headers(payload, headers, code):
     refused = None
     try:
         data, _ = await drain(SignedBody(head_with(**headers), Raw(b"hello"), verified(payload)))
@@ -234,7 +234,7 @@ def test_chunks_of_any_size_give_the_same_bytes(sizes, piece, room):
 
 
 @given(st.binary(max_size=120))
-def test_any_bytes_are_a_chunked_body_or_a_named_error(junk):
+def test_arbitrary_bytes_are_decoded_or_raise_an_s3_error(junk):
     async def main():
         with pytest.raises(S3Error):
             await drain(

@@ -1,4 +1,4 @@
-"""Uploads by HTML forms: made by botocore, read in pieces of any size, held to every condition of their policy."""
+"""Uploads by HTML forms are read in pieces of any size, and must satisfy every condition of their policy."""
 
 import base64
 import json
@@ -22,7 +22,7 @@ LATER = "2013-06-01T00:00:00Z"
 
 
 def signed(policy, fields):
-    """A form as a page of one's own would sign it, with Version 2."""
+    """Returns a form that is signed by hand with Signature Version 2."""
     text = base64.b64encode(json.dumps(policy).encode()).decode()
     return fields | {
         "AWSAccessKeyId": ACCESS, "policy": text, "signature": sign(SECRET, text).decode(),
@@ -119,7 +119,7 @@ CONTENT_MD5 = {"Content-MD5": "mgNkuembtIDdJeHwKEyFVQ=="}  # of b"content"
         (allowing(FAN_OUT), {"key": "in/k", **FAN_OUT}, b"content", "501 NotImplemented"),
     ],
 )  # fmt: skip
-async def test_every_condition_counts_and_a_refused_form_stores_nothing(
+async def test_every_condition_is_enforced_and_a_refused_form_stores_nothing(
     client, policy, fields, file, answer
 ):
     status, _, text = await post(client, encode(signed(policy, fields), file))
@@ -130,7 +130,7 @@ async def test_every_condition_counts_and_a_refused_form_stores_nothing(
     )
 
 
-async def test_a_form_without_a_signature_reaches_nothing():
+async def test_a_form_without_a_signature_is_refused():
     unsigned = {"key": "in/k"}
     unknown = signed(POLICY, unsigned) | {"AWSAccessKeyId": "AKOTHER"}
     assert (await post(Client(), encode(unsigned)))[0] == 403
@@ -140,7 +140,7 @@ async def test_a_form_without_a_signature_reaches_nothing():
     assert (status, "PreconditionFailed" in text) == (412, True)
 
 
-async def test_a_browser_is_sent_to_the_next_page(client):
+async def test_a_browser_is_redirected_after_the_upload(client):
     policy = allowing(
         ["starts-with", "$success_action_redirect", ""],
         ["starts-with", "$success_action_status", ""],
@@ -164,14 +164,14 @@ async def test_a_browser_is_sent_to_the_next_page(client):
 
 
 @pytest.mark.parametrize("page", ["http://[::1", "javascript:alert(1)", "http://next\x01"])
-async def test_a_browser_stays_where_the_next_page_cannot_be(client, page):
+async def test_an_invalid_redirect_is_not_followed(client, page):
     policy = allowing(["starts-with", "$success_action_redirect", ""])
     form = signed(policy, {"key": "in/a", "success_action_redirect": page})
     status, told, _ = await post(client, encode(form))
     assert (status, told["location"]) == (204, "http://h/bkt/in/a")
 
 
-async def test_a_short_form_cannot_ask_for_much_memory(client):
+async def test_a_short_form_cannot_allocate_much_memory(client):
     fields = {"key": "in/a", "x-ignore-a": "${filename}" * 3000}
     status, _, text = await post(client, encode(signed(POLICY, fields), filename="x" * 30_000))
     assert (status, "MaxPostPreDataLengthExceeded" in text) == (400, True)
@@ -191,7 +191,7 @@ async def test_tags_of_a_form(client):
     ),
     st.integers(1, 200),
 )
-def test_the_file_comes_out_as_it_went_in(pieces, size):
+def test_the_file_is_extracted_unchanged(pieces, size):
     file = b"".join(pieces)
     if f"\r\n--{BOUNDARY}".encode() in file:
         return
@@ -210,7 +210,7 @@ def test_the_file_comes_out_as_it_went_in(pieces, size):
 
 
 def _run(main):
-    """Run a coroutine that never waits."""
+    """Runs a coroutine that never waits."""
     try:
         main().send(None)
     except StopIteration:
@@ -228,7 +228,7 @@ def _run(main):
         f"--{BOUNDARY}\r\nContent-Type: a/b\r\n\r\nx\r\n--{BOUNDARY}--\r\n".encode(),
     ],
 )
-async def test_bodies_that_are_no_forms(body):
+async def test_malformed_forms_are_refused(body):
     with pytest.raises(S3Error) as caught:
         await Form(Trickle(body), BOUNDARY.encode()).read_fields()
     assert caught.value.status == 400
@@ -255,6 +255,6 @@ def test_boundaries(text, boundary):
 
 
 @given(st.binary(max_size=60) | st.text(max_size=60).map(str.encode))
-def test_no_policy_breaks_the_reader(document):
+def test_no_policy_crashes_the_parser(document):
     with pytest.raises(S3Error):
         check_policy(base64.b64encode(document).decode(), {"key": "k"}, NOW)

@@ -1,4 +1,4 @@
-"""Pages of other origins: what a bucket's rules allow them, by preflight requests and on every answer."""
+"""The CORS rules of a bucket apply to preflight requests and to every response."""
 
 import pytest
 import trio
@@ -52,7 +52,7 @@ async def test_rules_are_kept_and_removed(client):
     assert (await client.refused("GET", "/bkt", "cors")).code == "NoSuchCORSConfiguration"
 
 
-async def test_a_browser_is_told_what_its_page_may_send(client):
+async def test_a_preflight_response_lists_what_is_allowed(client):
     await client("PUT", "/bkt", "cors", body=RULES)
     head = preflight(
         origin=PAGE, access_control_request_method="PUT", access_control_request_headers="X-Amz-Date, x-amz-acl"
@@ -93,7 +93,7 @@ async def test_a_preflight_request_that_no_rule_allows(client, headers, status):
     assert await ask(client, preflight(**headers)) == (status, {})
 
 
-async def test_answers_to_pages_can_be_read_also_when_they_are_errors(client):
+async def test_error_responses_also_have_cors_headers(client):
     await client("PUT", "/bkt", "cors", body=RULES)
     more = [(b"origin", PAGE.encode())]
     for target, kind, status in (
@@ -121,7 +121,7 @@ async def test_every_response_of_a_bucket_with_rules_varies_by_origin(client):
     assert [await varies(*origin) for origin in origins] == [[b"Origin"]] * 3
 
 
-async def test_without_an_origin_nobody_looks_for_rules():
+async def test_rules_are_not_loaded_for_a_request_without_an_origin():
     answer = await gateway(Untouchable(), []).handle(
         request("GET", "/bkt/k", "unknown key"), Empty()
     )
@@ -147,7 +147,7 @@ def test_rules_that_are_refused(old, new, code):
     assert caught.value.code == code
 
 
-def test_a_rule_is_written_as_it_was_read():
+def test_a_rule_round_trips():
     rule = CorsRule(origins=("*",), methods=("GET",), headers=("a",), exposed=("b", "c"), max_age=0)
     body = f"<CORSConfiguration>{cors_xml([rule])}</CORSConfiguration>".encode()
     assert parse_cors(body) == (rule,)

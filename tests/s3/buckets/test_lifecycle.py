@@ -1,4 +1,4 @@
-"""Lifecycle rules: what they are about, when something is due, and that only what was looked at is removed."""
+"""Lifecycle rules select the right objects, expire them on time, and spare those that change during a scan."""
 
 import msgspec
 import pytest
@@ -64,7 +64,7 @@ def parsed(*rules):
         ("<Filter><And><Prefix>a/</Prefix><Tag><Key>tmp</Key><Value>yes</Value></Tag></And></Filter>", ["a/2"]),
     ],
 )  # fmt: skip
-def test_what_a_rule_is_about(about, found):
+def test_which_objects_a_rule_selects(about, found):
     rules = parsed(rule(about=about))
     objects = {
         "a/1": version(9, size=10),
@@ -87,7 +87,7 @@ async def test_objects_with_millions_of_years_to_live_are_written_and_read():
         assert "31 Dec 9999" in (await client(method, "/bkt/k")).headers["x-amz-expiration"]
 
 
-def test_an_object_goes_at_the_first_midnight_after_its_days():
+def test_an_object_expires_at_the_first_midnight_after_its_days():
     rules = parsed(rule("<Expiration><Days>2</Days></Expiration>"))
     due, name = expiry(rules, "k", version())
     assert (due, name) == (NOON + 2.5 * DAY_SECONDS, "rule-1")
@@ -105,7 +105,7 @@ MARKER = ANY_MARKER.format("true")
 @pytest.mark.parametrize(
     ("action", "versions", "places"),
     [
-        # A version is old since the next one was written.
+        # A version becomes noncurrent when the next one is written.
         (OLD.format(""), [version(1), version(5), version(9), version(10)], [2, 3]),
         (KEPT, [version(8), version(9), version(10), version(11)], [3]),
         (KEPT, [version(8, marker=True), version(9), version(10), version(11)], [3]),
@@ -121,7 +121,7 @@ def test_old_versions_and_markers(action, versions, places):
     assert expired_versions(parsed(rule(action)), "k", versions, NOON, DAY_SECONDS) == places
 
 
-def test_uploads_are_given_up():
+def test_incomplete_uploads_are_aborted():
     action = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
     rules = parsed(rule(action, "<Filter><Prefix>a</Prefix></Filter>"))
     for key, days_old, default, gone in (
@@ -174,7 +174,7 @@ def test_rules_that_are_refused(body, code):
         f"<Filter><And><Prefix></Prefix>{TAG}<ObjectSizeGreaterThan>0</ObjectSizeGreaterThan>{BELOW}</And></Filter>",
     ],
 )  # fmt: skip
-def test_rules_are_written_as_they_were_read(about):
+def test_rules_round_trip(about):
     actions = [
         "<Expiration><Date>1970-01-08T00:00:00.000Z</Date></Expiration>",
         ANY_MARKER.format("false"),
@@ -216,7 +216,7 @@ async def test_a_round_removes_what_has_expired_and_nothing_else(autojump_clock)
     assert len((await client("GET", "/kept", "versions")).texts("Version")) == 7
     events.clear()
     await expirer(client.objects, begun + 9 * DAY_SECONDS, events).run_once()
-    # Of the kept bucket the old versions go now; their markers are the last, and go with the next round.
+    # The noncurrent versions expire now. That leaves only their delete markers, which the next round removes.
     assert events == [
         ObjectsExpired(bucket="kept", versions=6, uploads=0), ObjectsExpired(bucket="plain", versions=0, uploads=1),
     ]  # fmt: skip
@@ -225,7 +225,7 @@ async def test_a_round_removes_what_has_expired_and_nothing_else(autojump_clock)
     assert (await client("GET", "/kept", "versions")).texts("DeleteMarker/Key") == []
 
 
-async def test_a_key_that_cannot_expire_is_named_and_holds_up_no_other(autojump_clock):
+async def test_a_key_that_cannot_expire_is_reported_and_blocks_no_other(autojump_clock):
     class Refusing(FakeObjects):
         async def delete(self, bucket, key, *arguments, **options):
             if key == b"0":
@@ -290,7 +290,7 @@ async def test_nothing_expires_until_the_clock_is_trusted_again(autojump_clock):
         nursery.cancel_scope.cancel()
 
 
-async def test_a_clock_in_doubt_aborts_no_upload_of_a_bucket_without_rules(autojump_clock):
+async def test_an_untrusted_clock_aborts_no_upload_of_a_bucket_without_rules(autojump_clock):
     client, now = Client(), START_MS / 1000 + 9 * DAY_SECONDS
     await client("PUT", "/bkt")
     await client("POST", "/bkt/big", "uploads")

@@ -5,7 +5,7 @@ import hashlib
 
 
 def sent(key: bytes = b"k" * 32, source: str = "", **other: str) -> dict[str, str]:
-    """The headers that SDKs make of a key."""
+    """Returns the headers that SDKs send for a key."""
     values = {
         "algorithm": "AES256",
         "key": base64.b64encode(key).decode(),

@@ -1,4 +1,4 @@
-"""Objects that are encrypted with a key of the client (SSE-C): with that key they are like others, without it nothing."""
+"""An object that is encrypted with a client's key (SSE-C) behaves normally with that key, and is unreadable without."""
 
 import pytest
 
@@ -18,7 +18,7 @@ async def client() -> Client:
     return client
 
 
-async def test_only_its_key_opens_an_object(client):
+async def test_an_object_can_be_read_only_with_its_key(client):
     put = await client("PUT", "/bkt/k", body=BIG, headers=SENT)
     assert len(stored(client)) == len(BIG) + 4 * TAG
     span = {"Range": f"bytes=9-{SEGMENT + 8}"}
@@ -35,7 +35,8 @@ async def test_only_its_key_opens_an_object(client):
         assert (await client.refused(method, "/bkt/k")).code == "InvalidRequest"
         assert (await client.refused(method, "/bkt/k", headers=OTHER)).code == "AccessDenied"
     assert (await client("GET", "/bkt")).texts("Contents/Size") == [str(len(BIG))]
-    assert (await client("GET", "/bkt/k", "tagging")).status == 200  # says nothing of the content
+    # reveals nothing about the content
+    assert (await client("GET", "/bkt/k", "tagging")).status == 200
     await client("PUT", "/bkt/plain", body=b"x")
     assert (await client.refused("GET", "/bkt/plain", headers=SENT)).code == "InvalidRequest"
 
@@ -61,7 +62,7 @@ async def test_every_part_needs_the_key(client):
     assert (await client.refused("GET", "/bkt/k")).code == "InvalidRequest"
 
 
-async def test_copies_take_a_key_for_each_side(client):
+async def test_copies_take_separate_keys_for_source_and_destination(client):
     await client("PUT", "/bkt/k", body=BIG, headers=SENT)
     copy, opened = {"x-amz-copy-source": "bkt/k"}, sent(source="copy-source-")
     assert (await client.refused("PUT", "/bkt/c", headers=copy)).code == "InvalidRequest"
@@ -88,12 +89,12 @@ async def test_copies_take_a_key_for_each_side(client):
         ({"x-amz-server-side-encryption": "customer"}, "NotImplemented"),
     ],
 )
-async def test_keys_that_are_not_right_are_refused(client, headers, code):
+async def test_invalid_keys_are_refused(client, headers, code):
     assert (await client.refused("PUT", "/bkt/k", body=b"x", headers=headers)).code == code
     assert (await client("GET", "/bkt")).texts("Contents/Key") == []
 
 
-async def test_keys_are_not_taken_in_the_clear():
+async def test_keys_are_refused_without_tls():
     client = Client(key_encryption_keys=Keys())
     await client("PUT", "/bkt")
     error = await client.refused("PUT", "/bkt/k", body=b"x", headers=SENT)

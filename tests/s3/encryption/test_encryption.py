@@ -53,7 +53,7 @@ async def test_an_encrypted_object_is_read_like_any_other(client, size):
     assert error.code == "BadDigest"
 
 
-async def test_parts_are_encrypted_each_for_itself(client):
+async def test_each_part_is_encrypted_separately(client):
     made = await client("POST", "/bkt/k", "uploads", headers={**AES, "x-amz-checksum-algorithm": "CRC32", "x-amz-checksum-type": "FULL_OBJECT"})  # fmt: skip
     upload, bodies, listed = (
         made.text("UploadId"),
@@ -96,7 +96,7 @@ async def test_the_smallest_part_is_measured_without_its_tags(client):
     ).code == "EntityTooSmall"
 
 
-async def test_copies_follow_their_own_bucket(client):
+async def test_copies_use_the_encryption_of_the_destination_bucket(client):
     configuration = (
         b"<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>"
         b"</ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
@@ -135,7 +135,7 @@ async def test_an_object_is_encrypted_in_place_by_a_copy_onto_itself(client):
     assert (await client("GET", "/bkt/k")).body == BIG
 
 
-async def test_older_data_keys_open_older_objects(client):
+async def test_older_keys_still_decrypt_older_objects(client):
     await client("PUT", "/bkt/old", body=b"old", headers=AES)
     keys = client.context.key_encryption_keys
     keys.keys[b"2"], keys.newest = bytes(32), b"2"
@@ -153,7 +153,7 @@ async def test_what_cannot_be_encrypted_is_refused(client):
     assert (await without.refused("PUT", "/bkt/k", headers=AES)).code == "NotImplemented"
 
 
-async def test_damage_is_an_error_and_never_other_bytes(client):
+async def test_corruption_gives_an_error_and_never_wrong_bytes(client):
     await client("PUT", "/bkt/k", body=BIG, headers=AES)
     (version_ballot,) = client.objects.bodies
     damaged = bytearray(client.objects.bodies[version_ballot])
@@ -197,7 +197,7 @@ def test_reading_a_large_object_begins_without_listing_its_segments():
     assert (span, next(segments).number) == (range(stored_size(20 << 30)), 0)
 
 
-def test_a_wrapped_key_opens_only_with_its_key_encryption_key():
+def test_a_wrapped_key_is_unwrapped_only_with_its_key_encryption_key():
     wrapped = wrap(KEY, b"k" * 32, bytes(12))
     assert unwrap(KEY, wrapped) == b"k" * 32
     with pytest.raises(DamagedError):

@@ -30,7 +30,7 @@ async def client() -> Client:
         ("alias/aws/s3", "aws/s3"),
     ],
 )
-async def test_an_object_tells_its_key_and_hides_its_md5(client, key_id, told):
+async def test_an_object_reports_its_key_and_hides_its_md5(client, key_id, told):
     body = noise(200_000)
     headers = KMS | ({KEY_ID: key_id} if key_id else {})
     put = await client("PUT", "/bkt/k", body=body, headers=headers)

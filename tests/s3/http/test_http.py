@@ -1,4 +1,4 @@
-"""The HTTP border: what is refused before it is parsed, and what a connection does with bodies, pipelines and endings."""
+"""The HTTP server's handling of malformed requests, bodies, pipelining, timeouts and the closing of connections."""
 
 import contextlib
 import functools
@@ -83,7 +83,7 @@ def test_a_plain_head_passes():
         (b"http://other", ("other", b"/", b"")),
     ],
 )
-def test_whole_urls_and_raw_utf8_become_ordinary_targets(target, expected):
+def test_absolute_urls_and_raw_utf8_become_ordinary_targets(target, expected):
     head, _ = parse_head(b"GET %b HTTP/1.1\r\nHost: h\r\n\r\n" % target, "")
     assert (head.host, head.path, head.query) == expected
     assert head.scheme == "http"
@@ -139,7 +139,7 @@ SENT_EARLY = (b"x-amz-early", b"1")
 
 
 class Echo:
-    """Answers with what it was asked; /drop leaves the body unread, /big streams."""
+    """A handler that echoes the request. /drop leaves the body unread, and /big streams its response."""
 
     def __init__(self):
         self.gate = trio.Event()
@@ -205,7 +205,7 @@ class Big:
 
 
 class Late(Big):
-    """Its maker takes long over each piece."""
+    """A body that is slow to produce each piece."""
 
     async def next(self):
         await trio.sleep(0.05)
@@ -263,7 +263,7 @@ async def until_closed(stream):
 
 
 async def ask(stream, request):
-    """One request on a connection, by h11's reading of the answer."""
+    """Sends one request on a connection, and parses the response with h11."""
     client = h11.Connection(h11.CLIENT)
     client.send(h11.Request(method=request.split()[0], target="/", headers=[("host", "h")]))
     client.send(h11.EndOfMessage())
@@ -379,7 +379,7 @@ async def test_a_client_that_sends_all_before_it_reads_gets_the_refusal(serving,
         assert b"Connection: close" in answer
 
 
-async def test_a_little_that_is_left_of_a_body_does_not_cost_the_connection(serving):
+async def test_a_small_unread_remainder_of_a_body_does_not_close_the_connection(serving):
     async with serving() as (connect, _, _):
         stream = await connect()
         request = b"PUT /drop HTTP/1.1\r\nHost: h\r\nContent-Length: 50000\r\n\r\n"
@@ -391,7 +391,7 @@ async def test_a_little_that_is_left_of_a_body_does_not_cost_the_connection(serv
 
 
 @pytest.mark.parametrize("limit", [{"most": 100_000}, {"longest": 0.1}, {"quiet": 0.1}])
-async def test_a_client_that_never_ends_is_given_up(limit):
+async def test_a_client_that_never_stops_sending_is_disconnected(limit):
     ours, theirs = trio.socket.socketpair()
 
     async def send():
@@ -441,7 +441,7 @@ async def test_a_bug_in_a_handler_ends_that_connection_only(serving):
 
 
 def reset(stream):
-    """Close with a TCP reset, as a client that is killed does."""
+    """Closes with a TCP reset, as a client that is killed does."""
     sock = tcp_of(stream).socket
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     sock.close()
@@ -455,7 +455,7 @@ def reset(stream):
         b"PUT /x HTTP/1.1\r\nHost: h\r\nContent-Length: 90000\r\n\r\nab",
     ],
 )
-async def test_a_client_that_resets_its_connection_is_nobodys_fault(serving, start):
+async def test_a_connection_reset_by_the_client_is_not_an_error(serving, start):
     async with serving() as (connect, _, handler):
         for _ in range(20):
             stream = await connect()
@@ -499,7 +499,7 @@ async def test_a_bad_head_is_answered_and_ends_the_connection(serving):
 
 
 @pytest.mark.slow
-async def test_slow_and_idle_clients_are_swept(serving):
+async def test_slow_and_idle_clients_are_disconnected(serving):
     async with serving(sweep_seconds=0.05) as (connect, server, handler):
         for limit, start in (
             ("idle_seconds", b""),
@@ -582,7 +582,7 @@ async def test_a_trusted_proxy_has_no_limit_of_connections_for_its_address(servi
             assert (await ask(stream, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n"))[0].status_code == 200
 
 
-async def test_a_new_connection_takes_the_place_of_the_one_that_was_idle_longest(serving):
+async def test_a_new_connection_replaces_the_one_that_was_idle_longest(serving):
     async with serving(max_connections=2) as (connect, _, _):
         kept = [await connect(), await connect()]
         for stream in (*kept, kept[0]):
@@ -637,7 +637,7 @@ async def test_a_burst_of_connections_does_not_exceed_the_limit():
     assert total == 4
 
 
-async def test_a_connection_is_refused_when_all_others_are_at_work(serving):
+async def test_a_connection_is_refused_when_all_others_are_busy(serving):
     async with serving(max_connections=2, sweep_seconds=0.01) as (connect, _, handler):
         handler.gate = trio.Event()
         working = [await connect(), await connect()]
@@ -667,7 +667,7 @@ async def test_stop_lets_requests_in_flight_finish_and_closes_idle_connections(s
 
 
 @pytest.mark.slow
-async def test_a_client_is_not_blamed_for_the_servers_time(serving):
+async def test_time_spent_in_the_server_does_not_count_against_the_client(serving):
     async with serving(download_pause_seconds=0.2, rate_bytes=1 << 20, sweep_seconds=0.01) as (
         connect,
         _,
@@ -682,7 +682,7 @@ def test_a_server_does_not_inherit_the_counts_of_the_process_that_it_replaces():
     counts.add("192.0.2.1", 1)
     former = counts.for_process(1)
     former.add("192.0.2.1", 1)
-    former.clear()  # it was given up as hung
+    former.clear()  # it was considered hung
     former.add("192.0.2.1", -1)  # but closed its connection before it was killed
     HttpServer(Echo(), emit=[].append, counts=counts.for_process(1))
     assert (counts.total, counts.of_address("192.0.2.1")) == (1, 1)

@@ -1,4 +1,4 @@
-"""Copies and completions keep their clients waiting, and responses tell the time at which they were made."""
+"""Copies and completions keep their connections alive, and the Date header has the time of the response."""
 
 import xml.etree.ElementTree as ET
 

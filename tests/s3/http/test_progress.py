@@ -1,4 +1,4 @@
-"""Whether a client is too slow: its own time counts, and what leaves the socket's queue."""
+"""The detection of slow clients counts only the client's time, and the bytes that leave the socket's send queue."""
 
 import contextlib
 import socket
@@ -35,7 +35,7 @@ async def test_the_servers_time_does_not_count(pair, autojump_clock):
     assert not progress.is_too_slow(30, 1)  # a new span has begun
 
 
-async def test_what_leaves_the_queue_was_taken_by_the_client(pair, autojump_clock):
+async def test_bytes_that_leave_the_send_queue_count_as_progress(pair, autojump_clock):
     client, server = pair
     progress = ClientProgress(server)
     progress.restart(trio.current_time())
@@ -43,7 +43,7 @@ async def test_what_leaves_the_queue_was_taken_by_the_client(pair, autojump_cloc
         while True:
             progress.note_sent(server.send(bytes(1 << 20)))
     await trio.sleep(31)
-    progress.is_too_slow(30, 1)  # what the client's own queue has taken counts for the first span
+    progress.is_too_slow(30, 1)  # the bytes in the client's receive buffer count for the first span
     await trio.sleep(31)
     assert progress.is_too_slow(30, 1)
     left = 3 << 20

@@ -1,4 +1,4 @@
-"""Callers that send too much are slowed down, and nobody else."""
+"""Rate limits throttle only the callers that exceed them."""
 
 import pytest
 from hypothesis import given, strategies as st
@@ -17,7 +17,7 @@ def allowed(limit, caller, now):
     return True
 
 
-def test_a_second_worth_comes_at_once_and_then_as_many_as_flow_in():
+def test_a_burst_of_one_second_is_allowed_and_then_the_steady_rate():
     limit = RateLimit(10)
     assert [allowed(limit, "a", NOW) for _ in range(12)] == [True] * 10 + [False] * 2
     assert allowed(limit, "b", NOW)
@@ -34,7 +34,7 @@ def test_no_caller_gets_more_than_its_rate(rate, pauses):
     assert passed <= rate * (now + 1) + 1
 
 
-def test_less_than_a_request_a_second_is_a_rate_too():
+def test_a_rate_may_be_below_one_request_per_second():
     limit = RateLimit(0.5)
     assert [allowed(limit, "a", now) for now in (1, 2, 3)] == [True, False, True]
 
@@ -49,7 +49,7 @@ def test_processes_with_different_clocks_share_a_limit_that_other_callers_do_not
     assert not allowed(other, "a", 1005)
 
 
-def test_without_a_rate_nobody_is_counted():
+def test_no_caller_is_tracked_without_a_rate_limit():
     limit = RateLimit(0)
     assert all(allowed(limit, "a", NOW) for _ in range(1000))
 

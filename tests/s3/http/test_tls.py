@@ -1,4 +1,4 @@
-"""HTTPS clients get what HTTP clients get; the certificate is replaced without a restart; a broken client harms nobody."""
+"""HTTPS behaves like HTTP, certificates are reloaded without a restart, and a broken client does not affect others."""
 
 import contextlib
 import ssl
@@ -122,7 +122,7 @@ async def test_small_and_large_bodies_over_one_connection(tmp_path):
 @pytest.mark.parametrize(
     ("version", "name"), [(ssl.TLSVersion.TLSv1_2, b"1.2"), (ssl.TLSVersion.TLSv1_3, b"1.3")]
 )
-async def test_a_request_knows_the_version_of_tls(tmp_path, version, name):
+async def test_a_request_has_its_tls_version(tmp_path, version, name):
     async with serving(tmp_path) as world:
         with trio.fail_after(60):
             assert await ask(await world.connect(version=version), "/tls") == (200, name)
@@ -236,7 +236,7 @@ async def test_an_early_refusal_reaches_a_client_that_is_still_sending(tmp_path)
             assert await ask(await world.connect(), "/refuse", BODY) == (403, b"no")
 
 
-async def test_a_client_without_tls_or_without_a_word_is_dropped(tmp_path):
+async def test_a_plaintext_or_silent_client_is_dropped(tmp_path):
     async with serving(tmp_path, head_seconds=0.3, sweep_seconds=0.05) as world:
         with trio.fail_after(60):
             plain = await world.connect(plain=True)
@@ -277,7 +277,7 @@ async def test_changed_files_are_used_and_broken_ones_are_not(tmp_path):
         assert await ask(await world.connect(), body=b"old") == (200, b"old")
 
 
-async def test_a_certificate_that_ends_soon_is_reported(tmp_path):
+async def test_a_certificate_that_expires_soon_is_reported(tmp_path):
     make_files(tmp_path, days=3)
     events = []
     certificate = Certificate(tmp_path / "cert.pem", tmp_path / "key.pem", events.append, time.time)

@@ -43,7 +43,7 @@ async def put(client, **headers):
     return (await client("PUT", "/bkt/k", body=b"x", headers=sent)).headers["x-amz-version-id"]
 
 
-async def test_a_locked_version_stays_whoever_deletes_it(client):
+async def test_no_caller_can_delete_a_locked_version(client):
     version = await put(client, **retained())
     head = (await client("HEAD", "/bkt/k")).headers
     assert head["x-amz-object-lock-mode"] == "GOVERNANCE"
@@ -72,7 +72,7 @@ async def test_a_locked_version_stays_whoever_deletes_it(client):
     assert (await client.refused("DELETE", "/bkt")).code == "BucketNotEmpty"  # the marker
 
 
-async def test_compliance_and_a_legal_hold_know_no_bypass(client):
+async def test_compliance_and_a_legal_hold_cannot_be_bypassed(client):
     strict = await put(client, **retained("COMPLIANCE"))
     held = await put(client, x_amz_object_lock_legal_hold="ON")
     for version in (strict, held):
@@ -91,7 +91,7 @@ async def test_compliance_and_a_legal_hold_know_no_bypass(client):
     ) == "2030-01-01T00:00:00.000Z"
 
 
-async def test_the_bucket_protects_what_brings_no_lock_of_its_own(client):
+async def test_the_default_retention_applies_to_objects_without_their_own(client):
     assert (await client("GET", "/bkt", "object-lock")).texts("Rule") == []
     await client("PUT", "/bkt", "object-lock", body=defaults())
     shown = await client("GET", "/bkt", "object-lock")
@@ -124,7 +124,7 @@ async def test_lifecycle_rules_leave_locked_versions(client, autojump_clock):
     assert (await client("GET", "/bkt", "versions")).texts("Version/VersionId") == [newest]
 
 
-async def test_a_bucket_without_object_lock_takes_no_locks(client):
+async def test_a_bucket_without_object_lock_refuses_locks(client):
     await client("PUT", "/plain")
     await client("PUT", "/plain/k")
     for method, path, query, headers, body in (
@@ -174,7 +174,7 @@ async def test_configurations_that_are_refused(client, query, body, code):
     assert (await client.refused("PUT", "/bkt", query, body=body)).code == code
 
 
-async def test_a_clock_in_doubt_ends_no_retention(client):
+async def test_an_untrusted_clock_ends_no_retention(client):
     locked, plain = await put(client, **retained("COMPLIANCE")), await put(client)
     governed, doubt = await put(client, **retained()), "the clock has jumped"
     client.context = attrs.evolve(client.context, now=lambda: 1.8e9, clock_doubt=lambda: doubt)
@@ -202,7 +202,7 @@ OPEN, G, C = Lock(), Lock("GOVERNANCE", 2_000_000), Lock("COMPLIANCE", 2_000_000
         (Lock("COMPLIANCE", 999_000), True, True), (Lock("GOVERNANCE", 2_000_000, hold=True), False, False),
     ],
 )  # fmt: skip
-def test_who_may_remove_what(lock, removes, removes_with_bypass):
+def test_which_versions_a_caller_may_remove(lock, removes, removes_with_bypass):
     assert may_remove(lock, NOW, may_bypass=False) is removes
     assert may_remove(lock, NOW, may_bypass=True) is removes_with_bypass
 

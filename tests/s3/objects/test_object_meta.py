@@ -1,4 +1,4 @@
-"""Attributes of objects: stored as they were said, in few bytes."""
+"""Object attributes are stored unchanged and compactly."""
 
 import msgspec
 import pytest
@@ -30,17 +30,17 @@ WORDS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
         storage_class=WORDS, tags=st.dictionaries(WORDS, WORDS, max_size=3),
     )
 )  # fmt: skip
-def test_attributes_come_back(meta: ObjectMeta) -> None:
+def test_attributes_round_trip(meta: ObjectMeta) -> None:
     assert decode(encode(meta)) == meta
 
 
 @given(WORDS, WORDS)
-def test_attributes_of_parts_come_back(checksum: str, value: str) -> None:
+def test_attributes_of_parts_round_trip(checksum: str, value: str) -> None:
     part = PartMeta(checksum=checksum, value=value)
     assert decode_part(encode(part)) == part
 
 
-def test_no_attributes_are_the_default_ones() -> None:
+def test_empty_attributes_decode_to_the_defaults() -> None:
     assert decode(b"") == ObjectMeta()
     assert decode_part(b"") == PartMeta()
     assert len(encode(ObjectMeta())) <= 47
@@ -68,7 +68,7 @@ VALUES = st.binary(max_size=30).map(
 
 
 @given(st.lists(st.tuples(NAMES, VALUES), max_size=8))
-def test_any_headers_are_attributes_or_an_error(items: list[tuple[bytes, bytes]]) -> None:
+def test_arbitrary_headers_give_attributes_or_an_error(items: list[tuple[bytes, bytes]]) -> None:
     try:
         meta = from_headers(Headers(items))
     except S3Error as error:
@@ -113,7 +113,7 @@ def test_dates() -> None:
         b"x-amz-server-side-encryption", b"x-amz-storage-class", b"x-amz-tagging", b"x-amz-write-offset-bytes",
     ],
 )  # fmt: skip
-def test_headers_that_say_something_of_the_object_are_not_plain(name):
+def test_headers_that_describe_the_object_are_not_plain(name):
     signed = [(b"host", b"s3"), (b"x-amz-date", b"now"), (b"authorization", b"key")]
     assert Headers(signed).are_plain
     assert not Headers([*signed, (name, b"1")]).are_plain

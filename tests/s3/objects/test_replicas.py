@@ -125,7 +125,7 @@ async def test_the_feed_reports_each_replica_once_and_as_a_replica(tmp_path):
         assert not (await client("GET", "/bkt", "uploads")).texts("Upload/Key")
 
 
-async def test_the_later_change_wins_and_a_client_has_the_last_word(client):
+async def test_the_later_change_wins_and_a_change_by_a_client_always_applies(client):
     async def tags():
         return (await client("GET", "/bkt/k", "tagging")).texts("*/*/Value")
 
@@ -241,7 +241,7 @@ STATES = st.builds(
 
 
 @given(st.lists(STATES, min_size=1, max_size=4), st.randoms(use_true_random=False), TIMES)
-def test_merges_end_alike_in_any_order_and_number(states, rng, now_ms):
+def test_merges_converge_in_any_order_and_with_repetitions(states, rng, now_ms):
     def merged(states):
         return reduce(lambda own, sent: merge_changes(own, sent, now_ms / 1000), states)
 

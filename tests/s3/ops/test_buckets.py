@@ -1,4 +1,4 @@
-"""Buckets: their life, their names, and what is truthfully not configured."""
+"""The creation, listing and deletion of buckets, their names, and the responses for absent configurations."""
 
 import pytest
 
@@ -12,7 +12,7 @@ async def client() -> Client:
     return client
 
 
-async def test_the_life_of_a_bucket(client: Client) -> None:
+async def test_a_bucket_is_created_and_deleted(client: Client) -> None:
     made = await client("PUT", "/new-bucket")
     assert (made.status, made.headers["location"]) == (200, "/new-bucket")
     assert (await client("PUT", "/new-bucket")).status == 200
@@ -28,7 +28,7 @@ async def test_the_life_of_a_bucket(client: Client) -> None:
     assert (await client.refused("DELETE", "/new-bucket")).code == "NoSuchBucket"
 
 
-async def test_elsewhere_a_bucket_is_made_once() -> None:
+async def test_outside_us_east_1_a_bucket_can_be_created_only_once() -> None:
     client = Client(region="eu-west-1")
     await client("PUT", "/bkt")
     assert (await client.refused("PUT", "/bkt")).code == "BucketAlreadyOwnedByYou"
@@ -150,7 +150,7 @@ async def test_headers_of_a_new_bucket(
 
 
 @pytest.mark.parametrize("region", ["eu-west-1", "us-east-1", ""])
-async def test_without_a_region_of_its_own_the_store_is_where_the_client_looks(region: str) -> None:
+async def test_a_store_without_a_region_reports_the_region_of_the_client(region: str) -> None:
     client = Client(region="", signs_for=region)
     location = f"<LocationConstraint>{region}</LocationConstraint>" if region else ""
     body = f"<CreateBucketConfiguration>{location}</CreateBucketConfiguration>".encode()
@@ -164,7 +164,7 @@ async def test_without_a_region_of_its_own_the_store_is_where_the_client_looks(r
     assert listed.texts("Buckets/Bucket/BucketRegion") == [shown]
 
 
-async def test_the_location_is_empty_in_the_first_region(client: Client) -> None:
+async def test_the_location_is_empty_in_us_east_1(client: Client) -> None:
     assert (await client("GET", "/bkt", "location")).xml.text is None
 
 
@@ -185,7 +185,9 @@ async def test_the_location_is_empty_in_the_first_region(client: Client) -> None
         ("inventory&id=x", "NoSuchConfiguration"),
     ],
 )
-async def test_what_is_not_configured(client: Client, query: str, code: str) -> None:
+async def test_an_absent_configuration_gives_its_error(
+    client: Client, query: str, code: str
+) -> None:
     error = await client.refused("GET", "/bkt", query)
     assert (error.code, error.status) == (code, 404)
     assert (await client.refused("GET", "/nosuch", query)).code == "NoSuchBucket"
@@ -200,14 +202,16 @@ async def test_what_is_not_configured(client: Client, query: str, code: str) -> 
         ("notification", "NotificationConfiguration"),
     ],
 )
-async def test_what_is_empty(client: Client, query: str, root: str) -> None:
+async def test_an_absent_configuration_gives_an_empty_document(
+    client: Client, query: str, root: str
+) -> None:
     answer = await client("GET", "/bkt", query)
     assert answer.xml.tag == root
     assert list(answer.xml) == []
     assert (await client.refused("GET", "/nosuch", query)).code == "NoSuchBucket"
 
 
-async def test_the_owner_pays_and_controls(client: Client) -> None:
+async def test_the_bucket_owner_is_the_payer_and_has_full_control(client: Client) -> None:
     assert (await client("GET", "/bkt", "requestPayment")).text("Payer") == "BucketOwner"
     await client("PUT", "/bkt/k", body=b"x")
     for path in ("/bkt", "/bkt/k"):

@@ -1,4 +1,4 @@
-"""CopyObject and DeleteObjects over an Objects in memory."""
+"""CopyObject and DeleteObjects on an in-memory store."""
 
 import base64
 import zlib
@@ -74,7 +74,7 @@ async def test_conditions_of_a_copy(client: Client) -> None:
     assert client.objects.open_readers == 0
 
 
-async def test_what_cannot_be_copied(client: Client) -> None:
+async def test_invalid_copies_are_refused(client: Client) -> None:
     await client("PUT", "/bkt/k", body=b"x")
     for source, code in (
         ("bkt/missing", "NoSuchKey"),
@@ -103,7 +103,7 @@ class Unavailable(FakeObjects):
 
 
 @pytest.mark.parametrize("size", [10, 3_000_000])
-async def test_a_copy_that_fails_gives_its_buffers_back(size: int) -> None:
+async def test_a_failed_copy_releases_its_buffers(size: int) -> None:
     client = Client(Unavailable())
     await client("PUT", "/bkt")
     await client("PUT", "/bkt/k", body=bytes(size))
@@ -129,7 +129,7 @@ def test_the_source_of_a_copy(header: str, bucket: str, key: bytes) -> None:
 
 
 @pytest.mark.parametrize("header", ["", "/", "b", "bkt/", "//", "Bkt/k", "bkt/%ff", "bkt/k?a=b"])
-def test_a_source_that_is_none(header: str) -> None:
+def test_a_malformed_source_is_refused(header: str) -> None:
     with pytest.raises(S3Error) as caught:
         parse_source(header)
     assert caught.value.code == ("InvalidURI" if "%ff" in header else "InvalidArgument")
@@ -211,7 +211,7 @@ async def test_lists_of_keys_that_are_refused(client: Client) -> None:
     assert len(done.texts("Deleted/Key")) == 1000
 
 
-async def test_a_long_list_of_keys_is_parsed_beside_other_requests(client: Client) -> None:
+async def test_parsing_a_long_list_of_keys_does_not_block_other_requests(client: Client) -> None:
     worked = []
 
     async def offload(work):  # type: ignore[no-untyped-def]

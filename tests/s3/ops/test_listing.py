@@ -43,7 +43,7 @@ def expected(keys: set[str], prefix: str, delimiter: str) -> set[str]:
     st.sets(NAMES, max_size=8), st.sampled_from(["", "a", "a/", "/"]), st.sampled_from(["", "/", "a"]), st.integers(1, 4),
     st.sampled_from(["v1", "v2", "versions"]),
 )  # fmt: skip
-def test_pages_together_are_the_whole(
+def test_the_pages_add_up_to_the_complete_listing(
     keys: set[str], prefix: str, delimiter: str, limit: int, form: str
 ) -> None:
     async def main() -> None:
@@ -85,7 +85,7 @@ def test_pages_together_are_the_whole(
     trio.run(main)
 
 
-async def test_a_listing_tells_what_clients_need(client: Client) -> None:
+async def test_a_listing_has_the_fields_that_clients_need(client: Client) -> None:
     await fill(client, "b", "a/1", "a/2", "c d&e")
     page = await client("GET", "/bkt", "list-type=2&delimiter=/&fetch-owner=true")
     assert page.texts("Contents/Key") == ["b", "c d&e"]
@@ -185,7 +185,7 @@ async def test_names_that_are_not_utf8_still_give_a_document(client: Client) -> 
 
 
 @given(st.binary(max_size=1100))
-def test_tokens_come_back(resume: bytes) -> None:
+def test_tokens_round_trip(resume: bytes) -> None:
     assert decode_continuation(encode_continuation(resume)) == resume
 
 

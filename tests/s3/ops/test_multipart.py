@@ -1,4 +1,4 @@
-"""Multipart uploads: parts, completion, and the ways both are refused, over an Objects in memory."""
+"""Parts, completions and errors of multipart uploads, on an in-memory store."""
 
 import base64
 import hashlib
@@ -59,7 +59,7 @@ async def test_a_part_of_the_object_is_read_by_number(client: Client) -> None:
     assert attributes.texts("ObjectParts/Part/Size") == [str(len(BIG)), "4"]
 
 
-async def test_the_last_upload_of_a_number_counts(client: Client) -> None:
+async def test_the_last_upload_of_a_part_number_wins(client: Client) -> None:
     upload = await begin(client)
     await part(client, upload, 1, b"old")
     await part(client, upload, 1, b"new")
@@ -187,7 +187,7 @@ async def test_the_checksum_of_a_part_is_compared_where_the_list_has_one(client:
     assert (await client("POST", "/bkt/k", f"uploadId={upload}", body=body)).status == 200
 
 
-async def test_an_upload_refuses_what_no_algorithm_has(client: Client) -> None:
+async def test_an_upload_refuses_invalid_checksum_options(client: Client) -> None:
     for headers in (
         {"x-amz-checksum-algorithm": "CRC64NVME", "x-amz-checksum-type": "COMPOSITE"},
         {"x-amz-checksum-algorithm": "SHA1", "x-amz-checksum-type": "FULL_OBJECT"},

@@ -1,4 +1,4 @@
-"""PutObject, GetObject, HeadObject, DeleteObject, GetObjectAttributes: what clients are promised, over an Objects in memory."""
+"""PutObject, GetObject, HeadObject, DeleteObject and GetObjectAttributes on an in-memory store."""
 
 import base64
 import zlib
@@ -20,7 +20,7 @@ def crc32(body: bytes) -> str:
 
 
 @pytest.mark.parametrize("size", [0, 1, 4096, 4097, 300_000])
-async def test_what_was_put_is_got(client: Client, size: int) -> None:
+async def test_a_get_returns_what_was_put(client: Client, size: int) -> None:
     body = bytes(range(256)) * (size // 256 + 1)
     body = body[:size]
     put = await client("PUT", "/bkt/k", body=body)
@@ -95,7 +95,7 @@ async def test_nothing_is_stored_of_a_put_that_is_refused(
     assert (await client.refused("GET", "/bkt/k")).code == "NoSuchKey"
 
 
-async def test_a_storage_class_is_kept_and_told(client: Client) -> None:
+async def test_a_storage_class_is_stored_and_reported(client: Client) -> None:
     await client("PUT", "/bkt/k", body=b"x", headers={"x-amz-storage-class": "STANDARD_IA"})
     assert (await client("HEAD", "/bkt/k")).headers["x-amz-storage-class"] == "STANDARD_IA"
     assert (await client("GET", "/bkt")).text("Contents/StorageClass") == "STANDARD_IA"
@@ -122,7 +122,7 @@ async def test_a_range_is_206(
     assert (head.status, head.length) == (206, len(wanted))
 
 
-async def test_ranges_out_of_reach_and_nonsense(client: Client) -> None:
+async def test_unsatisfiable_and_malformed_ranges(client: Client) -> None:
     await client("PUT", "/bkt/k", body=b"hello")
     error = await client.refused("GET", "/bkt/k", headers={"Range": "bytes=5-"})
     assert (error.code, error.status) == ("InvalidRange", 416)

@@ -1,4 +1,4 @@
-"""Operations over the real store on six directories: what an Objects in memory cannot show."""
+"""Operations on a real store of six directories, for behaviour that the in-memory store does not have."""
 
 import base64
 import zlib
@@ -15,7 +15,7 @@ MIB = 1 << 20
 
 
 @pytest.mark.slow
-async def test_many_copies_at_once_do_not_wait_for_each_other_for_ever(tmp_path: Path) -> None:
+async def test_many_concurrent_copies_do_not_deadlock(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         client = Client(local.store)
         await client("PUT", "/bkt")
@@ -27,7 +27,7 @@ async def test_many_copies_at_once_do_not_wait_for_each_other_for_ever(tmp_path:
 
         with trio.fail_after(300):
             async with trio.open_nursery() as nursery:
-                for index in range(30):  # all of them together want more than the store's buffers
+                for index in range(30):  # together they need more buffers than the store has
                     nursery.start_soon(copy, index)
         for index in (0, 29):
             assert (await client("GET", f"/bkt/{index}")).body == body
@@ -71,7 +71,7 @@ async def test_a_session(tmp_path: Path) -> None:
         assert (await client("GET", "/bkt/big", headers=span)).body == first[-3:] + second[:3]
 
 
-async def test_a_key_takes_only_so_many_open_uploads(
+async def test_the_number_of_open_uploads_of_a_key_is_limited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They are stored in its record, which every write of the key carries."""

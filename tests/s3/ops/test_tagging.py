@@ -1,4 +1,4 @@
-"""Tags of objects and buckets: set, copied, limited, and no change of the object itself."""
+"""Tags of objects and buckets can be set and copied, have limits, and do not change the object itself."""
 
 import json
 
@@ -129,7 +129,7 @@ async def test_a_user_who_may_not_read_tags_cannot_copy_them(client: Client) -> 
     await client("PUT", "/bkt/copy", headers=source | {"x-amz-tagging-directive": "REPLACE"})
 
 
-def test_letters_of_all_languages_are_tags() -> None:
+def test_tags_may_have_letters_of_any_language() -> None:
     assert parse_tagging_header("Gr%C3%BC%C3%9Fe=%E4%BD%A0+%E5%A5%BD") == {"Grüße": "你 好"}
 
 

@@ -1,4 +1,4 @@
-"""Versions in S3's words: the bucket's configuration, ids in headers, markers, listings, and many deletions at once."""
+"""The S3 API for versions: bucket configuration, version ids in headers, delete markers, listings and batch deletes."""
 
 import pytest
 
@@ -18,7 +18,7 @@ async def configure(client: Client, status: str) -> None:
 
 @pytest.fixture
 async def client() -> Client:
-    """A bucket that keeps versions, with a key of before: its null version."""
+    """A client of a versioned bucket, in which one key has a null version from before versioning was enabled."""
     made = Client()
     await made("PUT", "/bkt")
     await made.put("/bkt/k", b"before")
@@ -31,7 +31,7 @@ async def versions(client: Client, query: str = "") -> Answer:
 
 
 def rows(answer: Answer) -> list[tuple[str, str, str, str]]:
-    """Kind, key, version id and whether it is the latest, in order."""
+    """Returns the kind, key and version id of each entry, and whether it is the latest."""
     return [
         (
             row.tag,
@@ -66,7 +66,7 @@ async def test_the_configuration_of_a_bucket() -> None:
     assert refused.code == "NoSuchBucket"
 
 
-async def test_every_version_is_named_and_read_by_its_name(client: Client) -> None:
+async def test_every_version_has_an_id_and_can_be_read_by_it(client: Client) -> None:
     first = (await client.put("/bkt/k", b"first")).headers[VERSION]
     second = (await client.put("/bkt/k", b"second")).headers[VERSION]
     assert first != second
@@ -88,7 +88,7 @@ async def test_every_version_is_named_and_read_by_its_name(client: Client) -> No
     assert (await client.refused("PUT", "/bkt/k", f"versionId={first}")).code == "InvalidArgument"
 
 
-async def test_a_bucket_that_never_kept_versions_names_none() -> None:
+async def test_a_bucket_that_was_never_versioned_returns_no_version_ids() -> None:
     client = Client()
     await client("PUT", "/bkt")
     answers = [
@@ -149,7 +149,7 @@ async def test_a_suspended_bucket_writes_and_marks_the_null_version(client: Clie
     assert (await client("GET", "/bkt/k")).body == b"kept"
 
 
-async def test_conditions_are_about_the_current_version(client: Client) -> None:
+async def test_conditions_apply_to_the_current_version(client: Client) -> None:
     await client("DELETE", "/bkt/k")
     error = await client.refused("PUT", "/bkt/k", headers={"If-Match": "*"})
     assert error.code == "NoSuchKey"
@@ -282,7 +282,7 @@ async def test_many_versions_are_deleted_at_once(client: Client) -> None:
     await client("DELETE", "/bkt")
 
 
-async def test_a_key_that_holds_as_many_versions_as_it_can_says_so(
+async def test_a_key_at_its_version_limit_gives_a_clear_error(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cluster.register.mutations.MAX_VERSIONS", 2)

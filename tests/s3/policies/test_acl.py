@@ -1,4 +1,4 @@
-"""What everybody may do: by the ACL of a bucket, by that of an object, and never against a Deny."""
+"""The ACLs of buckets and objects can grant public access, but never override a Deny."""
 
 import json
 import time
@@ -36,7 +36,7 @@ async def status(client, method, target, kind="none", *, statements=(), body=b""
     return answer.status
 
 
-async def test_a_public_object_is_read_by_everybody_and_a_private_one_by_nobody(client):
+async def test_anonymous_callers_can_read_a_public_object_but_not_a_private_one(client):
     for kind in ("none", "good"):
         for method in ("GET", "HEAD"):
             assert await status(client, method, "/bkt/public", kind) == 200
@@ -121,7 +121,7 @@ async def test_a_bucket_may_turn_acls_off(client):
 
 
 @pytest.mark.parametrize("name", CANNED)
-def test_a_list_is_written_as_it_was_read(name):
+def test_an_acl_round_trips(name):
     acl = acl_of_headers(Headers([(b"x-amz-acl", name.encode())]))
     acl = bind(acl, {}, "root", "sales")
     body = f"<AccessControlPolicy>{acl_xml(acl, 'root', {})}</AccessControlPolicy>".encode()
@@ -155,14 +155,14 @@ def test_grants_that_are_refused(grants, code):
     assert caught.value.code == code
 
 
-def test_a_canned_list_and_grants_exclude_each_other():
+def test_a_canned_acl_and_grants_exclude_each_other():
     headers = Headers([(b"x-amz-acl", b"private"), (b"x-amz-grant-read", b'id="root"')])
     with pytest.raises(S3Error, match="InvalidRequest"):
         acl_of_headers(headers)
 
 
 @pytest.mark.parametrize("character", ["a", "=", ",", '"', " "])
-def test_a_long_grant_costs_no_more_than_its_length(character):
+def test_a_long_grant_is_parsed_in_linear_time(character):
     headers = Headers([(b"x-amz-grant-read", character.encode() * 16_000)])
     began = time.process_time()
     with pytest.raises(S3Error, match="InvalidArgument"):

@@ -1,4 +1,4 @@
-"""Policies of buckets: who may do what, for users, for everybody, and for the account itself."""
+"""Bucket policies for users, for anonymous callers, and for the account itself."""
 
 import json
 
@@ -35,7 +35,7 @@ async def client() -> Client:
 
 
 async def ask(client, method, target, user="ann", *, own=(), body=b"", more=()):
-    """The status for a user with these statements of its own; None: nobody has signed; "": the account."""
+    """Returns the status for a user with these statements. None means an anonymous caller, and "" the account."""
     subject = gateway(client.objects, [])
     if user:
         documents = (json.dumps({"Version": "2012-10-17", "Statement": own}),) if own else ()
@@ -67,8 +67,8 @@ async def test_a_bucket_allows_what_the_callers_own_policies_do_not(client):
     assert await ask(client, "PUT", "/other/copy", own=own, more=source) == 200
 
 
-async def test_a_policy_says_nothing_about_other_buckets(client):
-    """Not even where a copy brings two buckets together, and one says: everything but this."""
+async def test_a_policy_does_not_apply_to_other_buckets(client):
+    """This holds even if a copy involves two buckets, and the policy of one uses NotResource."""
     await client("PUT", "/other")
     await client("PUT", "/other/secret")
     wide = statement("Allow", ANN, "*")
@@ -117,15 +117,15 @@ async def test_the_tags_of_an_object_decide_who_may_read_it(client):
     )  # which has no old tags to ask for
 
 
-async def test_a_users_own_policy_may_ask_for_tags(client):
+async def test_a_users_own_policy_may_depend_on_tags(client):
     await client("PUT", "/bkt/open", headers={"x-amz-tagging": "Kind=open"})
     own = [{"Effect": "Allow", "Action": "s3:Get*", "Resource": "*", **TAGGED}]
     assert await ask(client, "GET", "/bkt/open", own=own) == 200
     assert await ask(client, "GET", "/bkt/k", own=own) == 403
 
 
-async def test_a_version_is_judged_by_its_own_tags_when_it_replaces_another(client):
-    """The version is replaced after the request was authorized, and before the operation meets it."""
+async def test_a_version_is_authorized_by_its_own_tags_when_it_replaces_another(client):
+    """The version is replaced after the request was authorized, and before the operation reads it."""
     await client("PUT", "/bkt/open", headers={"x-amz-tagging": "Kind=open"})
     text = policy(statement("Allow", "*", "DeleteObjectTagging", **TAGGED))
     await client("PUT", "/bkt", "policy", body=text)
@@ -142,7 +142,7 @@ async def test_a_version_is_judged_by_its_own_tags_when_it_replaces_another(clie
 
 
 async def test_a_request_reads_its_bucket_and_its_object_once(client):
-    """So nothing can be replaced between the decision and the answer."""
+    """Nothing can therefore be replaced between the decision and the response."""
     await client("PUT", "/bkt/open", headers={"x-amz-tagging": "Kind=open"})
     await client(
         "PUT", "/bkt", "policy", body=policy(statement("Allow", "*", "GetObject", **TAGGED))
@@ -163,7 +163,7 @@ async def test_a_request_reads_its_bucket_and_its_object_once(client):
     assert reads == ["bkt", b"open"]
 
 
-async def test_everybody_reads_a_bucket_that_says_so(client):
+async def test_a_policy_can_allow_anonymous_reads(client):
     everybody = policy(
         statement("Allow", "*", "GetObject"),
         statement("Allow", {"AWS": ["*"]}, "ListBucket", where=""),
@@ -179,7 +179,7 @@ async def test_everybody_reads_a_bucket_that_says_so(client):
     assert (await client("GET", "/bkt", "policyStatus")).text("IsPublic") == "true"
 
 
-async def test_a_denial_wins_also_over_the_account_which_can_take_it_back(client):
+async def test_a_deny_also_applies_to_the_account_which_can_still_remove_the_policy(client):
     own = [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]
     deny = policy(statement("Deny", "*", "*"), statement("Deny", "*", "*", where=""))
     assert await ask(client, "GET", "/bkt/k", own=own) == 200
@@ -206,7 +206,7 @@ async def test_a_denial_wins_also_over_the_account_which_can_take_it_back(client
     assert await ask(client, "GET", "/bkt/k", own=own) == 200
 
 
-async def test_a_bucket_can_deny_everybody_to_go_past_a_retention():
+async def test_a_bucket_policy_can_deny_all_callers_the_bypass_of_a_retention():
     client = Client()
     await client("PUT", "/bkt", headers={"x-amz-bucket-object-lock-enabled": "true"})
     locked = {
@@ -237,7 +237,7 @@ async def test_the_account_can_replace_a_policy_that_cannot_be_read(client):
     assert await ask(client, "GET", "/bkt/k", "") == 200
 
 
-async def test_conditions_are_about_the_request(client):
+async def test_conditions_are_evaluated_on_the_request(client):
     only = statement(
         "Deny",
         "*",
@@ -280,7 +280,7 @@ async def test_a_policy_is_kept_as_it_was_written(client):
     assert (await client.refused("GET", "/bkt", "policy")).code == "NoSuchBucketPolicy"
 
 
-async def test_a_block_keeps_a_bucket_from_being_public(client):
+async def test_a_public_access_block_keeps_a_bucket_from_being_public(client):
     error = await client.refused("GET", "/bkt", "publicAccessBlock")
     assert error.code == "NoSuchPublicAccessBlockConfiguration"
     public = policy(statement("Allow", "*", "GetObject"))
@@ -327,7 +327,7 @@ async def test_a_block_keeps_a_bucket_from_being_public(client):
     ],
 )
 def test_principals(principal, who):
-    """The account may be named: what is allowed to it its users still need policies for; what is denied to it is denied to them."""
+    """If the principal is the account, its users still need their own policies for an Allow, but a Deny binds them."""
     callers = {
         "ann": ("AK", "ann"), "bob": ("AK", "bob"), "root": ("AK", ""), "nobody": ("", ""),
     }  # fmt: skip
@@ -377,7 +377,7 @@ def facts(access_key="AK", user="ann", **headers):
     )
 
 
-def test_every_condition_key_is_answered():
+def test_every_condition_key_has_a_value():
     known = facts(referer="https://x")
     for key in KEYS:
         values = known.get(key)
@@ -430,6 +430,6 @@ def test_principals_that_are_refused(principal):
         ("StringEquals", "aws:Referer", "https://shop.example/", True),
     ],
 )
-def test_what_is_public(operator, key, values, public):
+def test_which_policies_are_public(operator, key, values, public):
     text = policy(statement("Allow", "*", "GetObject", Condition={operator: {key: values}}))
     assert is_public(parse_policy(text.decode(), of_bucket="bkt")) is public

@@ -1,4 +1,4 @@
-"""The policy language: what is refused when it is written, what matches, and the rule against a slow reference."""
+"""Validation and matching in the policy language, and a comparison of the evaluator with a slow reference."""
 
 import json
 import time
@@ -106,7 +106,7 @@ def test_an_unenforceable_policy_is_refused_with_the_location_of_the_error(text,
         *BUILT_IN.values(),
     ],
 )
-def test_what_can_be_kept_to_is_taken(text):
+def test_an_enforceable_policy_is_accepted(text):
     assert parse_policy(text)
 
 
@@ -124,21 +124,21 @@ def test_patterns(pattern, text, matches):
     assert compile_pattern(pattern).matches(text) is matches
 
 
-def test_many_stars_cost_no_more_than_the_text_is_long():
+def test_many_wildcards_take_linear_time():
     pattern = compile_pattern("*a" * 40 + "b")
     began = time.perf_counter()
     assert not pattern.matches("a" * 1024)
     assert time.perf_counter() - began < 0.5
 
 
-def test_variables_without_an_end_cost_no_more_than_the_text_is_long():
+def test_unterminated_variables_take_linear_time():
     text = "${" * 200_000
     began = time.process_time()
     assert compile_pattern(text).matches(text)
     assert time.process_time() - began < 0.5
 
 
-# -- the rule, against an evaluator that is obviously right and slow
+# -- comparison with a slow evaluator that is obviously correct
 
 
 def slow_match(pattern, text):
@@ -305,7 +305,7 @@ def test_the_value_of_a_variable_is_literal_text(pattern, value, text):
         st.sampled_from(["Version", "Statement", "Effect", "Action", "Resource", "x"]), inner, max_size=5),
 ))  # fmt: skip
 @example({"Statement": {"Effect": []}})
-def test_any_json_is_a_policy_or_one_error(value):
+def test_arbitrary_json_gives_a_policy_or_a_policy_error(value):
     with pytest.raises(PolicyError):
         parse_policy(json.dumps(value))
 
@@ -330,7 +330,8 @@ ANN = Facts({
         ("StringLike", "s3:prefix", "home/${aws:referer, 'ann'}/*", True),
         ("StringNotLike", "s3:prefix", "home/*", False),
         ("StringEquals", "aws:useragent", "a${*}b", True),
-        ("StringLike", "aws:username", "${aws:useragent}", False),  # a star in a fact is no pattern
+        # a star in a request's value is not a wildcard
+        ("StringLike", "aws:username", "${aws:useragent}", False),
         ("StringEquals", "aws:referer", "x", False),
         ("StringNotEquals", "aws:referer", "x", True),
         ("StringEqualsIfExists", "aws:referer", "x", True),
@@ -376,7 +377,7 @@ def test_conditions(operator, key, values, holds):
     assert statement.is_about("arn:aws:s3:::b/k", ANN) is holds
 
 
-def test_a_variable_in_a_resource_is_the_callers():
+def test_a_variable_in_a_resource_takes_the_value_of_the_caller():
     grants = grants_of((changed(Resource="arn:aws:s3:::b/${aws:username}/*"),))
     for user, allowed in (("ann", True), ("bob", False), ("*", False)):
         assert (
@@ -394,7 +395,7 @@ def test_the_order_of_statements_and_policies_does_not_matter():
         assert not may(grants, "s3:GetObject", object_arn("b", b"secret/x"))
 
 
-def test_a_denial_everywhere_leaves_nowhere():
+def test_a_deny_on_all_resources_leaves_none_allowed():
     deny = policy({"Effect": "Deny", "Action": "s3:List*", "Resource": "*"})
     allow = policy({"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::b"})
     assert may(grants_of((allow,)), "s3:ListAllMyBuckets", ARN, is_prefix=True)

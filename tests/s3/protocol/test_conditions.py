@@ -1,4 +1,4 @@
-"""Conditions by the table of RFC 9110 section 13.2.2, and the writes' as preconditions."""
+"""Conditional reads follow RFC 9110 section 13.2.2, and the conditions of writes become preconditions."""
 
 import pytest
 from hypothesis import given, strategies as st
@@ -19,7 +19,7 @@ from s3.protocol.preconditions import (
 )
 from tests.support.register.samples import version
 
-MTIME_MS = 784_111_777_500  # half a second behind the full one
+MTIME_MS = 784_111_777_500  # half a second after a whole second
 FOUND = version("abc", mtime_ms=MTIME_MS)
 AT = "Sun, 06 Nov 1994 08:49:37 GMT"
 BEFORE = "Sun, 06 Nov 1994 08:49:36 GMT"
@@ -102,7 +102,7 @@ def test_the_date_of_replaced_content_never_gives_304(errors, later):
     ("misdated", "since", "status"),
     [(7200, 0, 304), (7200, 7200, 200), (7200, 7201, 304), (0, 0, 200), (None, 9000, 200)],
 )
-def test_dates_that_a_wrong_clock_has_left(misdated, since, status):
+def test_dates_written_by_a_wrong_clock(misdated, since, status):
     misdated_ms = 0 if misdated is None else MTIME_MS + 1000 * misdated
     found = version(mtime_ms=MTIME_MS, misdated_ms=misdated_ms)
     sent = headers(if_modified_since=http_date(SECONDS + since).decode())
@@ -131,12 +131,12 @@ def test_the_time_of_a_deletion(text: str) -> None:
 
 
 @given(st.text(max_size=60))
-def test_no_date_breaks_the_reader(text: str) -> None:
+def test_no_date_crashes_the_parser(text: str) -> None:
     assert http_seconds(text) is None or isinstance(http_seconds(text), float)
 
 
 @given(st.binary(max_size=60))
-def test_no_tag_breaks_the_reader(value: bytes) -> None:
+def test_no_etag_crashes_the_parser(value: bytes) -> None:
     sent = Headers([(b"if-none-match", value)])
     assert outcome(sent) in {200, 304}
     assert etags(sent.get(b"if-none-match") or "")

@@ -1,4 +1,4 @@
-"""Bucket names, keys, XML in and out."""
+"""The validation of bucket names and keys, and the parsing and writing of XML."""
 
 import contextlib
 import tracemalloc
@@ -26,7 +26,7 @@ def test_bucket_names(name: str) -> None:
         "ab--ol-s3", "a/b", "a b", "äöü", "abc\n", "..", "-",
     ],
 )  # fmt: skip
-def test_names_that_no_bucket_has(name: str) -> None:
+def test_invalid_bucket_names(name: str) -> None:
     assert not is_bucket_name(name)
 
 
@@ -55,7 +55,7 @@ XML_TEXT = st.text(
 
 
 @given(XML_TEXT)
-def test_what_is_written_is_read_back(value: str) -> None:
+def test_xml_round_trips(value: str) -> None:
     data = document("Root", element("Value", value))
     assert ET.fromstring(data)[0].text == (value or None)
     got = parse_xml(data, "Root").children[0].text

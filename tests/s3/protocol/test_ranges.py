@@ -1,4 +1,4 @@
-"""The Range header: RFC 9110 section 14 with S3's habits."""
+"""The Range header follows RFC 9110 section 14, with S3's deviations."""
 
 import pytest
 from hypothesis import given, strategies as st
@@ -34,7 +34,7 @@ def test_ranges(header: str | None, size: int, span: tuple[int, int] | None) -> 
     ("header", "size"),
     [("bytes=10-", 10), ("bytes=10-20", 10), ("bytes=-0", 10), ("bytes=0-", 0), ("bytes=-0", 0)],
 )
-def test_ranges_that_hold_nothing(header: str, size: int) -> None:
+def test_unsatisfiable_ranges(header: str, size: int) -> None:
     with pytest.raises(S3Error) as caught:
         parse_range(header, size)
     assert caught.value.status == 416

@@ -1,4 +1,4 @@
-"""Routing: AWS's own list of operations, every sub-resource on its own, keys as they are."""
+"""The router recognises all of AWS's operations and sub-resources, and leaves keys unchanged."""
 
 import gzip
 import json
@@ -45,7 +45,7 @@ MODEL = aws_model()
 
 
 @pytest.mark.parametrize("name", sorted(MODEL["operations"]))
-def test_no_operation_of_aws_is_taken_for_a_plain_one(name: str) -> None:
+def test_no_operation_of_aws_is_mistaken_for_a_plain_one(name: str) -> None:
     operation = MODEL["operations"][name]
     path, _, query = operation["http"]["requestUri"].partition("?")
     path = path.replace("{Bucket}", "bkt").replace("{Key+}", "k")
@@ -113,7 +113,7 @@ def test_the_operation_of_a_request(method: str, path: str, query: str, operatio
     ("method", "path", "allowed"),
     [("PUT", "/", b"GET"), ("PATCH", "/bkt", b"GET, PUT, HEAD, DELETE"), ("PATCH", "/bkt/k", b"GET, PUT, HEAD, DELETE")],
 )  # fmt: skip
-def test_a_method_that_is_none(method: str, path: str, allowed: bytes) -> None:
+def test_a_method_that_is_not_allowed_gives_405(method: str, path: str, allowed: bytes) -> None:
     with pytest.raises(S3Error) as caught:
         route_of(method, path)
     assert caught.value.status == 405
@@ -141,7 +141,7 @@ def test_a_path_is_decoded_once(path: str, bucket: str, key: bytes | None) -> No
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
 @pytest.mark.parametrize("path", ["//", "//bkt", "//bkt/k"])
-def test_a_bucket_without_a_name_is_no_list_of_buckets(method: str, path: str) -> None:
+def test_an_empty_bucket_name_does_not_list_the_buckets(method: str, path: str) -> None:
     with pytest.raises(S3Error) as caught:
         route_of(method, path)
     assert caught.value.code == "InvalidBucketName"

@@ -30,7 +30,7 @@ def test_parameters_that_are_headers_count_as_sent():
     }  # fmt: skip
 
 
-def test_what_was_sent_goes_before_what_the_url_says():
+def test_a_sent_header_takes_precedence_over_the_url():
     assert added("/b/k?Signature=1&x-amz-meta-a=b", ("x-amz-meta-a", "c")) == {}
 
 
@@ -41,7 +41,7 @@ def test_no_header_overrides_a_parameter_that_version_4_has_signed():
         added(target, ("x-amz-meta-a", "c"))
 
 
-def test_without_a_signature_in_the_url_parameters_are_parameters():
+def test_parameters_of_an_unsigned_url_do_not_become_headers():
     assert added("/b/k?x-amz-copy-source=other/key") == {}
 
 

@@ -1,4 +1,4 @@
-"""AWS's published upload with a signed trailer, head and body, and what is refused of it."""
+"""AWS's published upload with a signed trailer is accepted, and altered forms of it are refused."""
 
 import base64
 import hashlib
@@ -84,7 +84,7 @@ def test_the_published_values_are_those_of_another_implementation() -> None:
 
 
 def _crc32c(data: bytes) -> int:
-    """Bit by bit, as RFC 3720 appendix B.4 has it: the library must not check itself."""
+    """Computes the CRC bit by bit (RFC 3720 appendix B.4), independently of the library under test."""
     value = 0xFFFFFFFF
     for byte in data:
         value ^= byte
@@ -136,7 +136,7 @@ def test_a_body_in_tiny_chunks_is_refused_before_it_costs_much() -> None:
         decoder.decode(memoryview(bytearray(b"1\r\nx\r\n" * 1000)))
 
 
-def test_another_trailer_may_not_be_named_behind_the_signature() -> None:
+def test_changing_the_announced_trailer_invalidates_the_signature() -> None:
     request = head(**{"x-amz-trailer": "x-amz-checksum-crc32"})
     signed = parse(request)
     assert signed is not None

@@ -1,4 +1,4 @@
-"""Signature Version 2: AWS's published examples, botocore's word against ours, and every way to be refused."""
+"""Signature Version 2 is checked against AWS's published examples, botocore, and each kind of invalid request."""
 
 import datetime as dt
 from urllib.parse import quote, urlencode, urlsplit
@@ -96,7 +96,7 @@ def test_a_published_url_is_accepted_until_it_expires():
         ({"access": "other"}, "InvalidAccessKeyId"),
     ],
 )
-def test_what_does_not_fit_is_refused_with_its_code(change, code):
+def test_an_invalid_request_is_refused_with_its_error_code(change, code):
     head, now, _ = published(0)
     with pytest.raises(S3Error) as caught:
         check(head, **{**change, "now": now + change.get("now", 0)})
@@ -137,13 +137,13 @@ def test_a_changed_request_is_refused():
          [("x-amz-content-sha256", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD")], "InvalidRequest"),
     ],
 )  # fmt: skip
-def test_broken_ones_are_refused_clearly(target, headers, code):
+def test_malformed_signatures_are_refused_clearly(target, headers, code):
     with pytest.raises(S3Error) as caught:
         check(head_of("GET", target, [("host", "h"), *headers]), now=50)
     assert caught.value.code == code
 
 
-def test_other_versions_are_none_of_ours():
+def test_other_signature_versions_are_not_parsed_as_version_2():
     assert check(head_of("GET", "/", [("host", "h")]), now=0) is None
     assert check(head_of("GET", "/", [("authorization", "AWS4-HMAC-SHA256 x")]), now=0) is None
 
@@ -156,7 +156,7 @@ parameters = st.dictionaries(
 
 
 def by_botocore(signer, method, key, query, headers):
-    """A request as botocore signs and prepares it; target and headers."""
+    """Returns the target and the headers of a request that botocore has signed and prepared."""
     url = "http://127.0.0.1:9000/bucket/" + quote(key, safe="/~")
     if query:
         url += "?" + urlencode(query, quote_via=quote)
@@ -166,7 +166,7 @@ def by_botocore(signer, method, key, query, headers):
 
 
 @given(texts, parameters, st.dictionaries(st.sampled_from(["x-amz-meta-a", "X-Amz-Meta-b", "Content-Type"]), header_texts))  # fmt: skip
-def test_botocore_and_we_agree_on_headers(key, query, headers):
+def test_header_signatures_agree_with_botocore(key, query, headers):
     signer = botocore.auth.HmacV1Auth(botocore.credentials.Credentials(ACCESS, SECRET))
     url, sent = by_botocore(signer, "PUT", key, query, headers)
     head = head_of("PUT", f"{url.path}?{url.query}", [("host", "127.0.0.1:9000"), *sent])
@@ -174,7 +174,7 @@ def test_botocore_and_we_agree_on_headers(key, query, headers):
 
 
 @given(texts, parameters, header_texts, st.booleans())
-def test_botocore_and_we_agree_on_urls(key, query, value, sent):
+def test_url_signatures_agree_with_botocore(key, query, value, sent):
     """Headers that are signed into a URL count as sent, whether or not the client sends them again."""
     headers = {"x-amz-meta-a": value, "Content-Type": "text/plain"}
     signer = botocore.auth.HmacV1QueryAuth(botocore.credentials.Credentials(ACCESS, SECRET))

@@ -1,4 +1,4 @@
-"""Signatures: AWS's published examples, botocore's word against ours, and every way to be refused."""
+"""Signature Version 4 is checked against AWS's published examples, botocore, and each kind of invalid request."""
 
 import datetime as dt
 import hashlib
@@ -77,7 +77,7 @@ def test_the_published_presigned_example_is_accepted():
         ({"region": "eu-west-1"}, "AuthorizationHeaderMalformed"),
     ],
 )
-def test_what_does_not_fit_is_refused_with_its_code(change, code):
+def test_an_invalid_request_is_refused_with_its_error_code(change, code):
     with pytest.raises(S3Error) as caught:
         check(EXAMPLE, **change)
     assert caught.value.code == code
@@ -173,7 +173,7 @@ def test_an_amz_header_that_is_not_signed_is_refused():
         ("/?X-Amz-Signature=1", [("authorization", "AWS4-HMAC-SHA256 x")], "InvalidArgument"),
     ],
 )
-def test_other_schemes_and_broken_ones_are_refused_clearly(target, headers, code):
+def test_other_schemes_and_malformed_signatures_are_refused_clearly(target, headers, code):
     with pytest.raises(S3Error) as caught:
         check(head_of("GET", target, [("host", "h"), *headers]), region="")
     assert caught.value.code == code
@@ -196,7 +196,7 @@ def test_a_url_that_expires_before_it_is_made_has_expired(seconds, code):
     assert caught.value.code == code
 
 
-def test_no_signature_is_none():
+def test_an_unsigned_request_yields_no_signature():
     assert check(head_of("GET", "/", [("host", "h")])) is None
 
 
@@ -208,7 +208,7 @@ keys = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=30
     st.dictionaries(st.sampled_from(["prefix", "marker", "x-id", "delimiter"]), keys),
     st.sampled_from(["GET", "PUT"]),
 )
-def test_botocore_and_we_agree(key, query, method):
+def test_signatures_agree_with_botocore(key, query, method):
     from urllib.parse import quote, urlencode
 
     url = "http://127.0.0.1:9000/bucket/" + quote(key, safe="/~")
@@ -262,7 +262,7 @@ def test_a_url_for_a_customers_key_does_not_hold_the_key(in_url, sent, is_accept
 
 
 @given(keys, st.booleans())
-def test_what_we_sign_we_accept(key, has_query):
+def test_the_verifier_accepts_what_the_signer_produces(key, has_query):
     from urllib.parse import quote
 
     head = head_of(
