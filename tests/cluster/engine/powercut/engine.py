@@ -260,18 +260,20 @@ def main(directory, mutant=None):
     assert group_sync._GROUPS.series[()][0], "no shard file was synced in a group"
     entries, log.root = log.entries, log.root
     rng = Random(5)
-    states = broken = 0
+    states, broken = set(), 0
     step = max(1, len(entries) // 60)
     recorded = Log()
     recorded.entries, recorded.root = list(entries), log.root
     log.root = "\0nothing"  # what the checks do is not recorded
-    for cut in range(1, len(recorded.entries) + 1, step):
+    # Many cuts leave the same state. It is checked once, for the last of them, which has the most acknowledgements.
+    for cut in reversed(range(1, len(recorded.entries) + 1, step)):
         acks = [io.data for io in recorded.entries[:cut] if io.kind == "ack"]
         for variant in ("nothing", "everything", "some"):
             into = scratch / "state"
-            shutil.rmtree(into, ignore_errors=True)
-            materialise(base, recorded, cut, into, variant, rng)
-            states += 1
+            state = materialise(base, recorded, cut, into, variant, rng)
+            if state in states:
+                continue
+            states.add(state)
             try:
                 trio.run(verify, into, form, acks)
             except BaseException as error:
@@ -281,7 +283,7 @@ def main(directory, mutant=None):
                 print(f"cut {cut} of {len(entries)}, {variant}: {error!r}")
                 if mutant is not None or broken > 5:
                     return 1
-    print(f"{states} states, {broken} broken")
+    print(f"{len(states)} states, {broken} broken")
     return 1 if broken else 0
 
 

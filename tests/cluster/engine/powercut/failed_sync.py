@@ -89,7 +89,6 @@ def check(scratch, vfs, fault):
     failed_at = next(at for at, io in enumerate(log.entries) if io.kind == "failed-sync")
     acked = [at + 1 for at, io in enumerate(log.entries) if io.kind == "ack" and at > failed_at]
     for cut in acked[:: max(1, len(acked) // CUTS)]:
-        shutil.rmtree(state, ignore_errors=True)
         materialise(base, log, cut, state, "some", Random(cut))
         trio.run(verify, state, form, [io.data for io in log.entries[:cut] if io.kind == "ack"])
 

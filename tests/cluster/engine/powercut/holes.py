@@ -3,7 +3,6 @@
 It runs as a process of its own, like engine.py: `python -m tests.cluster.engine.powercut.holes DIRECTORY`.
 """
 
-import shutil
 import sys
 from pathlib import Path
 from random import Random
@@ -68,13 +67,15 @@ def main(directory):
     assert holes
     first = next(at for at, io in enumerate(log.entries) if io.kind == "ack")
     cuts = sorted({*(at + 1 for at in holes), *range(first, len(log.entries), 40)})
+    checked = set()
     for cut in cuts:
         acks = sum(io.kind == "ack" for io in log.entries[:cut])
         for variant in ("nothing", "everything", "some"):
-            shutil.rmtree(into, ignore_errors=True)
-            materialise(base, log, cut, into, variant, rng)
-            verify(into, states[acks : acks + 2])
-    print(f"{3 * len(cuts)} states, 0 broken")
+            state = materialise(base, log, cut, into, variant, rng), acks
+            if state not in checked:
+                checked.add(state)
+                verify(into, states[acks : acks + 2])
+    print(f"{len(checked)} states, 0 broken")
 
 
 def is_hole(io):

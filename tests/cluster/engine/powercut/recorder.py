@@ -10,11 +10,13 @@ import errno
 import os
 import shutil
 from collections import deque
+from functools import cache
 from pathlib import Path
 from random import Random
 
 import apsw
 import attrs
+import xxhash
 
 from cluster.engine.local.file_ops import FileOps
 
@@ -201,12 +203,30 @@ class _File:
             self.durable[offset : offset + len(data)] = data
 
 
+def _list_files(root: Path) -> list[Path]:
+    return sorted(Path(parent, name) for parent, _, names in os.walk(root) for name in names)
+
+
+_list_base = cache(_list_files)
+
+
+def _reset(base: Path, into: Path):
+    """Makes `into` a copy of `base`. It reuses the hundreds of directories of an earlier copy."""
+    if not into.exists():
+        shutil.copytree(base, into)
+        return
+    for path in _list_files(into):
+        path.unlink()
+    for path in _list_base(base):
+        shutil.copy2(path, into / path.relative_to(base))
+
+
 def materialise(base: Path, log: Log, cut: int, into: Path, variant: str, rng: Random):
     """Builds a possible state of the directory after a power cut that follows `cut` entries.
 
-    `base` is its state before the log began.
+    `base` is its state before the log began. Returns a fingerprint, which is equal only for equal states.
     """
-    shutil.copytree(base, into)
+    _reset(base, into)
     files: dict[str, _File] = {}
 
     def file_of(path):
@@ -254,3 +274,8 @@ def materialise(base: Path, log: Log, cut: int, into: Path, variant: str, rng: R
             elif variant == "some" and rng.random() < 0.7:
                 file.apply(entry, rng if rng.random() < 0.5 else None)
         target.write_bytes(file.durable)
+    paths = {into / path.relative_to(base) for path in _list_base(base)}
+    paths |= {into / os.path.relpath(path, log.root) for path in files}
+    return frozenset(
+        (path, xxhash.xxh3_128_digest(path.read_bytes())) for path in paths if path.exists()
+    )
