@@ -73,6 +73,14 @@ class Tools(FileOps):
         return super().read(fd, buffers, offset)
 
 
+def expect_hang(drive: LocalDrive) -> None:
+    """Shortens the time after which a call counts as hung, until the drive is opened again.
+
+    Call it when no further call has to succeed, because a healthy one may take as long on a busy machine.
+    """
+    drive.periodic._settings = attrs.evolve(drive.periodic._settings, hung_seconds=0.3)
+
+
 class LocalBench:
     """A LocalDrive. A crash opens a copy of what was on disk at that moment."""
 

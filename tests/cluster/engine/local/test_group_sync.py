@@ -15,7 +15,7 @@ from cluster.drives.drive import DriveError, DriveFullError, DriveState
 from cluster.engine.local.shards import group_sync
 from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.shard_format import DIGEST_BYTES
-from tests.support.drives.benches import BLOCK, LocalBench, Tools, header, stage
+from tests.support.drives.benches import BLOCK, LocalBench, Tools, expect_hang, header, stage
 from tests.support.drives.gateway_bench import GatewayBench
 from tests.support.waiting import until
 
@@ -142,10 +142,11 @@ async def test_syncs_are_grouped_only_if_there_are_many_writers(bench, monkeypat
 
 async def test_the_repairs_of_a_group_share_one_commit(bench):
     async with opened(bench):
-        async with waiting_group(bench, bench.drive, for_repair=True) as (errors, _):
+        async with waiting_group(bench, bench.drive, for_repair=True) as (errors, scopes):
+            scopes[1].cancel()  # its commit could begin while the others add their rows
             before = bench.drive.watermark.durable
         assert not errors
-        assert bench.drive.watermark.durable <= before + 2
+        assert bench.drive.watermark.durable == before + 1
 
 
 @pytest.mark.parametrize("verb", ["write_back", "sync_file"])
@@ -191,9 +192,10 @@ async def test_cancelled_writers_leave_no_files_and_fail_no_others(bench):
 
 
 async def test_a_hung_sync_releases_all_writers_and_its_late_error_is_kept(bench):
-    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=3.0)
+    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     async with opened(bench) as drive:
         async with waiting_group(bench, drive) as (errors, _):
+            expect_hang(bench.drive)
             await until(lambda: len(errors) == 1 + len(GROUP))
             assert bench.drive.state is DriveState.HUNG
             bench.tools.errors["sync_file", file_of(bench, 1)] = errno.EIO

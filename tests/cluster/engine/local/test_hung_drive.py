@@ -16,12 +16,11 @@ from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.stage import LocalStage
 from cluster.register.messages import Failed
-from tests.support.drives.benches import BLOCK, LocalBench, ask, header, query, stage
+from tests.support.drives.benches import BLOCK, LocalBench, ask, expect_hang, header, query, stage
 from tests.support.drives.directories import list_shards
 from tests.support.waiting import until
 
 LARGE = [bytes(BLOCK), b"the rest"]
-QUICK = {"guard_seconds": 0.02, "hung_seconds": 1.0}  # longer than a healthy call on a busy machine
 
 
 @pytest.fixture
@@ -52,11 +51,11 @@ def hang(tools, verb, gate):
 
 @pytest.mark.parametrize("verb", ["append", "sync_file", "sync_directory"])
 async def test_a_hung_write_or_sync_fails_the_drive_and_releases_all_waiters(bench, gate, verb):
-    bench.settings = attrs.evolve(bench.settings, **QUICK)
+    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     told = []
     with trio.fail_after(60):  # the stop included: the gate is closed all the time
         async with bench.open() as drive:
-            hang(bench.tools, verb, gate)
+            arrived = hang(bench.tools, verb, gate)
 
             async def staging(number):
                 with pytest.raises(DriveError, match="hung"):
@@ -66,6 +65,8 @@ async def test_a_hung_write_or_sync_fails_the_drive_and_releases_all_waiters(ben
             async with trio.open_nursery() as nursery:
                 for number in range(THREADS + 2):  # more than there are threads
                     nursery.start_soon(staging, number)
+                await until(arrived.is_set)
+                expect_hang(drive)
             assert drive.state is DriveState.HUNG
             assert sorted(told) == list(range(THREADS + 2))
             assert isinstance(await ask(drive, query()), Failed)
@@ -73,23 +74,27 @@ async def test_a_hung_write_or_sync_fails_the_drive_and_releases_all_waiters(ben
 
 
 async def test_a_hung_read_takes_the_drive_out_of_service(bench, gate):
-    bench.settings = attrs.evolve(bench.settings, **QUICK)
+    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     with trio.fail_after(60):
         async with bench.open() as drive:
             await stage(drive, header(), LARGE)
             hang(bench.tools, "read", gate)
+            expect_hang(drive)
             with pytest.raises(DriveError, match="hung"):
                 await drive.read_blocks(header(), 0, [BLOCK])
             assert drive.state is DriveState.HUNG
 
 
 async def test_a_hung_index_read_fails_the_drive_and_releases_all_waiters(bench, gate):
-    bench.settings = attrs.evolve(bench.settings, **QUICK)
+    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     told = []
     with trio.fail_after(60):
         async with bench.open() as drive:
             await stage(drive, header(), [b"small"])
             drive._reads.submit(lambda _: gate.wait(120), lambda *_: None)
+
+            def oldest_call():
+                return drive._threads.running.oldest(trio.current_time())
 
             async def reading(number):
                 with pytest.raises(DriveError, match="a read of the index hung"):
@@ -99,6 +104,8 @@ async def test_a_hung_index_read_fails_the_drive_and_releases_all_waiters(bench,
             async with trio.open_nursery() as nursery:
                 for number in range(5):
                     nursery.start_soon(reading, number)
+                await until(lambda: oldest_call()[1] == "a read of the index")
+                expect_hang(drive)
                 answer = await ask(drive, query())
             assert isinstance(answer, Failed)
             assert sorted(told) == list(range(5))
@@ -109,10 +116,11 @@ async def test_a_hung_index_read_fails_the_drive_and_releases_all_waiters(bench,
 
 
 async def test_a_directory_whose_poll_hangs_is_noticed_though_the_guard_hangs(bench, gate):
-    bench.settings = attrs.evolve(bench.settings, **QUICK)
+    bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     with trio.fail_after(60):
         async with bench.open() as drive:
             hang(drive.directory.guard, "check", gate)
+            expect_hang(drive)
             await until(lambda: drive.state is DriveState.HUNG)
 
 

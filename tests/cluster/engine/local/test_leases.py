@@ -5,7 +5,6 @@ import math
 import threading
 from random import Random
 
-import attrs
 import pytest
 import trio
 
@@ -13,7 +12,7 @@ from cluster.drives.drive import DriveError, DriveFullError, DriveState
 from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.shard_format import DIGEST_BYTES
 from cluster.rpc.drive import RemoteDrive
-from tests.support.drives.benches import BLOCK, LocalBench, Tools, header, stage
+from tests.support.drives.benches import BLOCK, LocalBench, Tools, expect_hang, header, stage
 from tests.support.drives.gateway_bench import GatewayBench, through_gateway
 from tests.support.drives.remote_bench import HERE, THERE, serving
 from tests.support.sim.network import LinkSettings, SimNetwork
@@ -80,10 +79,11 @@ async def test_the_error_of_an_abandoned_sync_is_reported(bench):
 
 
 async def test_a_call_that_hangs_in_a_gateway_takes_the_drive_out_of_service(bench):
-    bench.settings = attrs.evolve(bench.settings, hung_seconds=1.0)
     async with bench.open() as drive:
         tools = drive.files.ops = HangingSync()
         await abandon_in_sync(drive, tools)
+        await until(lambda: drive.files.report_activity() or bench.drive._busy_gateways)
+        expect_hang(bench.drive)
         await until(lambda: drive.files.report_activity() or bench.drive.state is DriveState.HUNG)
         assert bench.drive._busy_gateways, "the drive could be reopened while the call hangs"
         tools.failing = "sync"

@@ -3,7 +3,6 @@
 import shutil
 import threading
 
-import attrs
 import pytest
 import trio
 
@@ -16,7 +15,8 @@ from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.running_calls import InjectedDiskFault
 from tests.cluster.engine.local.failing_writes import ALL_ACTIVE, commit, fail_writes, outcomes
-from tests.cluster.engine.local.slots import SETTINGS, Machine, until
+from tests.cluster.engine.local.slots import Machine, until
+from tests.support.drives.benches import expect_hang
 from tests.support.waiting import until as until_true
 
 
@@ -26,13 +26,13 @@ def machine(tmp_path):
 
 
 async def test_hung_drives_return_to_service_when_their_calls_complete(machine):
-    machine.settings = attrs.evolve(SETTINGS, hung_seconds=1.0)
     async with machine.open() as slots:
         for drive in slots.by_id:
             slots.pretend(drive, InjectedDiskFault.HANG)
+        for drive in slots.drives:
+            expect_hang(drive)
         await until(slots, "hung", "hung", "hung")
         await until_true(lambda: all("returns by itself" in one.reason for one in slots.drives))
-        slots.is_needed = lambda _: True  # on a busy machine they may time out once more
         for drive in slots.by_id:
             slots.pretend(drive, InjectedDiskFault.NONE)
         await until(slots, *ALL_ACTIVE)
