@@ -111,6 +111,15 @@ async def test_a_node_that_is_no_member_is_refused_and_does_not_move_the_clock(p
     assert pair.there_clock.tick().hlc < ahead_ms
 
 
+@between_two_nodes()
+async def test_a_peer_that_falls_silent_is_down_within_two_seconds(pair):
+    pair.network.partition(HERE, THERE)
+    await trio.sleep(1.2)
+    assert pair.node.is_up
+    await trio.sleep(0.81)
+    assert not pair.node.is_up
+
+
 @between_two_nodes(settings=PeerSettings(ping_seconds=100.0))
 async def test_a_peer_that_was_down_is_up_again_as_soon_as_it_pings(pair):
     assert pair.peer.pings == [HERE]  # a node is told who pings it

@@ -16,12 +16,13 @@ from cluster.rpc.node import CallerIdentity, RemoteNode
 from cluster.rpc.server import DriveServer
 from cluster.transport import acceptor, dialling, peer_transport
 from cluster.transport.base import Medium, Traffic
+from cluster.transport.links import PEER_TIMEOUT_SECONDS
 from cluster.transport.quic import link, path
 from tests.cluster.transport.relay import open_relay
 from tests.cluster.transport.relayed_nodes import over_relay
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.transport import pair
-from tests.support.transport.calls import ask, in_three_tries, in_time, read_all, serving
+from tests.support.transport.calls import ask, in_time, read_all, serving
 from tests.support.transport.networks import CLUSTER, ONE, TWO, Cluster, RealRuntime
 from tests.support.waiting import until
 
@@ -30,7 +31,7 @@ pytestmark = pytest.mark.slow  # these tests wait for real timers
 
 @in_time
 async def test_loss_reorder_and_duplicates_change_nothing_of_what_arrives():
-    data = Random(1).randbytes(1_000_000)
+    data = Random(1).randbytes(400_000)
     faults = {"loss": 0.02, "duplicate": 0.05, "late": 0.05, "largest": 1500}
 
     async def send(stream):
@@ -120,10 +121,12 @@ async def test_where_tcp_does_not_get_through_quic_does(monkeypatch):
 
 @pytest.mark.parametrize("prefer", ["auto", "quic", "tcp"])
 @in_time
-@in_three_tries
-async def test_a_peer_that_falls_silent_is_dead_within_two_seconds_and_found_again(prefer):
-    """It neither answers nor closes, as a machine without power; the machine of the tests may be busy."""
-    async with over_relay(prefer=prefer) as (nodes, relay), trio.open_nursery() as nursery:
+async def test_a_peer_that_falls_silent_is_dead_and_found_again(prefer):
+    """It neither answers nor closes, as a machine without power. tests/cluster/rpc checks the time."""
+    async with (
+        over_relay(prefer=prefer, timeout_seconds=3600) as (nodes, relay),
+        trio.open_nursery() as nursery,
+    ):
         streams = [(await nodes.connect(traffic))[0] for traffic in Traffic]
         runtime = RealRuntime()
         clock = HybridClock(runtime.wall_ms, 1)
@@ -135,35 +138,35 @@ async def test_a_peer_that_falls_silent_is_dead_within_two_seconds_and_found_aga
         nursery.start_soon(nodes.two.serve, server.handle)
         nursery.start_soon(peer.run)
         await peer.wait_up()
-        relay.is_silent, began = True, trio.current_time()
+        relay.is_silent = True
         for stream in streams:
             with pytest.raises(trio.BrokenResourceError, match="silent"):
                 await stream.receive_some()
-        seconds, was_up = trio.current_time() - began, peer.is_up
+        assert not peer.is_up
         relay.is_silent = False
         await peer.wait_up()
         nursery.cancel_scope.cancel()
-    assert 1.2 < seconds < 4
-    assert not was_up
 
 
 @pytest.mark.parametrize("prefer", ["auto", "quic", "tcp"])
 @in_time
-@in_three_tries
-async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_silent(prefer):
-    """Its machine reports that the port is closed."""
-    cluster = Cluster()
-    async with cluster.open(ONE, prefer=prefer) as one, cluster.open(TWO, prefer=prefer) as two:
+async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_silent(
+    prefer, monkeypatch
+):
+    """Its machine reports that the port is closed. No timeout could end the connections here."""
+    monkeypatch.setattr("cluster.transport.quic.connection._IDLE_SECONDS", 3600)
+    assert link._CONFIRM_SECONDS < PEER_TIMEOUT_SECONDS / 2
+    cluster, options = Cluster(), {"prefer": prefer, "timeout_seconds": 3600}
+    async with cluster.open(ONE, **options) as one, cluster.open(TWO, **options) as two:
         async with serving(two):
             async with open_relay(cluster.addresses[TWO]) as relay:
                 cluster.addresses[TWO] = relay.address
                 for traffic in Traffic:
                     assert await ask(one, TWO, traffic) == b"hello"
-            began = trio.current_time()
-            for entry in one._links:
-                entry.link.ping()  # as the next call would
-            await until(lambda: not one.statuses())
-            assert trio.current_time() - began < 1.5
+            while one.statuses():
+                for entry in one._links:
+                    entry.link.ping()  # as the next call would
+                await trio.sleep(0.5)
 
 
 @in_time

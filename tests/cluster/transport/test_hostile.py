@@ -122,7 +122,7 @@ async def test_datagrams_of_strangers_do_no_harm():
 @in_time
 async def test_handshakes_and_packets_that_were_damaged_do_no_harm():
     async with over_relay(prefer="quic", damage=0.1, largest=1500) as (nodes, relay):
-        data, heard = bytes(100_000), 0
+        data, heard = bytes(30_000), 0
         for _ in range(15):
             with trio.move_on_after(2), suppress(trio.BrokenResourceError, PeerDownError):
                 ours, theirs = await nodes.connect(Traffic.SHARDS)

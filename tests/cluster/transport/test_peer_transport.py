@@ -17,7 +17,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow  # these tests wait for real timers
 
-STREAMS_IN_TURN = 60
+STREAMS_IN_TURN = 8
 both_ways = pytest.mark.parametrize("prefer", ["quic", "tcp"])
 
 

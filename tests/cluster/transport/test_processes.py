@@ -1,4 +1,4 @@
-"""A peer in a process of its own, which is killed or stopped."""
+"""A peer in a process of its own, which is killed or stopped. test_links.py checks when a connection times out."""
 
 import os
 import signal
@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from cluster.transport.base import PeerDownError, Traffic
-from tests.support.transport.calls import in_three_tries, in_time
+from tests.support.transport.calls import in_time
 from tests.support.transport.peer_process import CALL, SERVER, open_client, peer
 from tests.support.waiting import until
 
@@ -32,17 +32,15 @@ async def open_waiting(transport):
 
 @both_ways
 @in_time
-@in_three_tries
 async def test_the_death_of_a_process_is_noticed_by_who_waits_for_it(prefer):
     with peer(prefer) as (process, address, credentials):
         async with open_client(credentials, prefer, {SERVER: address}) as transport:
             assert await call(transport) == CALL
             stream = await open_waiting(transport)
             os.kill(process.pid, signal.SIGKILL)
-            began = trio.current_time()
-            with pytest.raises(trio.BrokenResourceError):
+            with pytest.raises(trio.BrokenResourceError) as caught:
                 await stream.receive_some()
-            assert trio.current_time() - began < 2
+            assert "timed out" not in str(caught.value)
             await until(lambda: not transport.statuses())
             with pytest.raises(PeerDownError):
                 await call(transport)
@@ -50,7 +48,6 @@ async def test_the_death_of_a_process_is_noticed_by_who_waits_for_it(prefer):
 
 @both_ways
 @in_time
-@in_three_tries
 async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefer):
     with peer(prefer) as (process, address, credentials):
         async with open_client(credentials, prefer, {SERVER: address}) as transport:
@@ -64,12 +61,9 @@ async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefe
                 await stream.receive_some()
             assert patience.cancelled_caught
             os.kill(process.pid, signal.SIGSTOP)
-            began = trio.current_time()
             with pytest.raises(trio.BrokenResourceError, match="timed out"):
                 await stream.receive_some()
-            assert trio.current_time() - began < 7.5  # 6 seconds, and what a busy machine adds
-            await until(
-                lambda: not transport.statuses()
-            )  # the link for RPCs may end a second later
+            # The link for RPCs may end a second later.
+            await until(lambda: not transport.statuses())
             os.kill(process.pid, signal.SIGCONT)
             assert await call(transport) == CALL

@@ -26,19 +26,6 @@ def in_time(test):
     return run
 
 
-def in_three_tries(test):
-    """For a test that limits a time: the machine may be busy for a moment, but not three times in a row."""
-
-    @wraps(test)
-    async def run(*args, **kwargs):
-        for _ in range(2):
-            with suppress(AssertionError):
-                return await test(*args, **kwargs)
-        return await test(*args, **kwargs)
-
-    return run
-
-
 async def echo(peer, stream):
     with suppress(trio.BrokenResourceError):
         while data := await stream.receive_some():
