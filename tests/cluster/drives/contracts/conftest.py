@@ -7,6 +7,18 @@ from tests.support.drives.gateway_bench import GatewayBench
 from tests.support.drives.postgres_bench import PostgresBench
 from tests.support.drives.remote_bench import RealRemoteBench, RemoteBench
 
+# The contracts for which a costly kind runs code that no other kind does. `make long` runs its remaining ones.
+DISTINCT_IN = {
+    "local without cache": {"test_registers"},  # otherwise "local" and "memory without cache"
+    "gateway": {"test_shards", "test_garbage"},  # otherwise "local" and "remote"
+}
+
+
+def pytest_itemcollected(item):
+    kind = item.callspec.params.get("bench") if hasattr(item, "callspec") else None
+    if kind in DISTINCT_IN and item.path.stem not in DISTINCT_IN[kind]:
+        item.add_marker(pytest.mark.long)
+
 
 @pytest.fixture(
     params=[

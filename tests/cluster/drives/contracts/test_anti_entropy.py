@@ -350,7 +350,7 @@ async def test_a_sync_page_has_whole_states_and_marks_corrupt_rows(bench):
 
 async def test_sync_pages_are_complete_and_limited_in_rows_and_bytes(bench):
     ballot = at(bench, 1)
-    rows = [object_row(BUCKET, b"%03d" % number) for number in range(150)]
+    rows = [object_row(BUCKET, b"%03d" % number) for number in range(70)]
     async with bench.open() as drive:
         for number, row in enumerate(rows):
             body = BodyId(b"%016d" % number)

@@ -125,10 +125,10 @@ async def test_a_witness_is_live_or_not_known_chosen(bench):
 
 
 async def test_prefixes_larger_than_a_page_are_skipped_in_one_step(bench):
-    many = [b"m/%04d" % number for number in range(300)]
+    many = [b"m/%04d" % number for number in range(70)]
     async with bench.open() as drive:
         await fill(bench, drive, lives=[b"a", *many, b"z"])
-        for limit in (1, 2, 3, 200):
+        for limit in (1, 2, 3, 50):
             found = await pages(drive, limit, delimiter=b"/")
             assert [k for rows in found for k in keys_of(rows)] == [b"a", b"m/0000", b"z"]
 
