@@ -125,6 +125,16 @@ def pytest_pyfunc_call(pyfuncitem):
     return True
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Suspends the garbage collector, which would take a fifth of the time and find little."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
 def pytest_collection_finish():
     """Exempts modules and collected tests from garbage collection, which would disturb timings."""
     gc.collect()

@@ -1,6 +1,7 @@
 """`storectl cluster backup` and `restore`, which need no running node."""
 
 import os
+from functools import cache
 
 import pytest
 from click.testing import CliRunner
@@ -9,7 +10,13 @@ from cli import exits
 from cli.main import main
 from cluster.base.errors import ConfigError
 from cluster.node.join.peer_identity import recover_identity
-from cluster.state.backup import collect_backup, decrypt_backup, encrypt_backup, restore_backup
+from cluster.state.backup import (
+    _cipher,
+    collect_backup,
+    decrypt_backup,
+    encrypt_backup,
+    restore_backup,
+)
 from cluster.state.directory import KEY_BYTES, NodeRecord, StateDirectory
 from cluster.transport.tls.identity import PeerName
 
@@ -47,7 +54,8 @@ def test_the_former_names_work_and_are_not_listed(name):
     assert f"{name}-key" not in CliRunner().invoke(main, ["cluster", "--help"]).stdout
 
 
-def test_a_backup_opens_with_its_passphrase_alone(state):
+def test_a_backup_opens_with_its_passphrase_alone(state, monkeypatch):
+    monkeypatch.setattr("cluster.state.backup._cipher", cache(_cipher))  # scrypt is slow
     backup = collect_backup(state, NOW_MS)
     data = encrypt_backup(backup, PASSPHRASE)
     assert decrypt_backup(data, PASSPHRASE) == backup

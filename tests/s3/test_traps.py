@@ -25,12 +25,15 @@ class Row:
     body: bytes = b""
 
 
-async def world() -> Client:
+async def world(*, has_parts: bool = False) -> Client:
     client = Client()
     await client("PUT", "/bkt")
     sent = {"Cache-Control": "no-cache", "x-amz-checksum-crc32": "NhCmhg=="}
     await client("PUT", "/bkt/k", body=b"hello", headers=sent)
     await client("PUT", "/bkt/empty")
+    if not has_parts:  # which take 10 MiB
+        await client("PUT", "/bkt/gaps")
+        return client
     upload = await begin(client, "gaps", x_amz_storage_class="STANDARD_IA")
     for number, body in ((3, BIG), (7, b"mid" + BIG), (9, b"tail")):
         await part(client, upload, number, body, "gaps")
@@ -186,7 +189,7 @@ async def test_versions_behave_as_in_s3(row: Row) -> None:
 async def answered(
     row: Row, *, whole: bool, client: Client | None = None
 ) -> tuple[str, dict[str, str | None]]:
-    client = client or await world()
+    client = client or await world(has_parts=row.target.startswith("gaps"))
     path, _, query = row.target.partition("?")
     path = f"/bkt/{path}" if path else "/bkt"
     try:
@@ -215,7 +218,7 @@ async def test_buckets_behave_as_in_s3(row: Row) -> None:
 
 
 async def test_the_storage_class_of_an_upload_is_reported() -> None:
-    client = await world()
+    client = await world(has_parts=True)
     assert (await client("HEAD", "/bkt/gaps")).headers["x-amz-storage-class"] == "STANDARD_IA"
     upload = await begin(client, "open", x_amz_storage_class="STANDARD_IA")
     parts = await client("GET", "/bkt/open", f"uploadId={upload}")

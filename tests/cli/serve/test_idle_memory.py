@@ -19,7 +19,7 @@ def peers():
 
 
 @pytest.fixture
-async def cache(peers, nursery, monkeypatch):
+async def cache(peers, work, nursery, monkeypatch):
     """A list that the process empties. Tests wake up halfway between two of its polls."""
     # The process of the tests may grow a little for reasons of its own.
     monkeypatch.setattr(idle_memory, "_GROWTH_BYTES", 16 << 20)
@@ -33,14 +33,16 @@ def large_buffer():
     return mmap.mmap(-1, 32 << 20, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE)
 
 
-def work(share):
-    busy_until = time.process_time() + IDLE_POLL_SECONDS * share
-    while time.process_time() < busy_until:
-        pass
+@pytest.fixture
+def work(monkeypatch):
+    """A function that advances the CPU clock by a share of one poll interval. Nothing else advances it."""
+    shares = []
+    monkeypatch.setattr(time, "process_time", lambda: sum(shares) * IDLE_POLL_SECONDS)
+    return shares.append
 
 
 @pytest.mark.parametrize("peers", [15])
-async def test_the_pings_of_many_workers_do_not_count_as_work(cache, autojump_clock):
+async def test_the_pings_of_many_workers_do_not_count_as_work(cache, work, autojump_clock):
     cache.append(large_buffer())
     work(0.025)
     await trio.sleep(IDLE_POLL_SECONDS)
@@ -48,7 +50,7 @@ async def test_the_pings_of_many_workers_do_not_count_as_work(cache, autojump_cl
 
 
 @pytest.mark.parametrize(("peers", "share"), [(0, 0.025), (500, 0.11)])
-async def test_caches_stay_while_the_process_works(cache, share, autojump_clock):
+async def test_caches_stay_while_the_process_works(cache, work, share, autojump_clock):
     cache.append(large_buffer())
     work(share)
     await trio.sleep(IDLE_POLL_SECONDS)
@@ -84,7 +86,7 @@ async def test_old_reference_cycles_are_freed_in_a_process_that_keeps_its_caches
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has malloc_trim")
-async def test_a_busy_process_returns_the_gaps_in_its_heap(cache, autojump_clock):
+async def test_a_busy_process_returns_the_gaps_in_its_heap(cache, work, autojump_clock):
     cache.extend(bytearray(64 << 10) for _ in range(1024))
     del cache[::2]  # frees 32 MiB between blocks that stay
     before = idle_memory._resident_bytes()

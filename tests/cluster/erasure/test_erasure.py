@@ -64,14 +64,13 @@ def header(position=0):
 def test_any_k_of_n_blocks_give_the_stripe_back(k, m):
     rng = random.Random(k * 100 + m)
     codec = codec_for(k, m)
+    losses = list(itertools.combinations(range(k + m), m))
     for length in (1, 7, 64, 1000):
         plaintext = rng.randbytes(k * length)
         blocks = [plaintext[i * length : (i + 1) * length] for i in range(k)]
         blocks += [bytes(block) for block in codec.parity(plaintext)]
         assert all(len(block) == length for block in blocks)
-        losses = list(itertools.combinations(range(k + m), m))
-        rng.shuffle(losses)
-        for lost in losses[:25]:
+        for lost in rng.sample(losses, min(25, len(losses))):
             kept = {p: block for p, block in enumerate(blocks) if p not in lost}
             assert b"".join(codec.decode(kept, length)) == plaintext
             assert codec.rebuild(kept, length, lost) == [blocks[p] for p in lost]

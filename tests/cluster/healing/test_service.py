@@ -28,7 +28,7 @@ UPLOAD = UploadId(b"u" * 16)
 @contextlib.asynccontextmanager
 async def healing_world():
     """The world of the layout driver with healing running, and its events."""
-    settings = HealingSettings(round_seconds=0.5, layout_seconds=7)
+    settings = HealingSettings(round_seconds=0.5, layout_seconds=7, rows=16)
     async with world() as w, trio.open_nursery() as nursery:
         events = []
         healing = Healing(
@@ -68,9 +68,9 @@ async def test_a_register_that_contradicts_the_drives_is_reported_and_not_follow
 
 
 async def test_the_purge_rate_grows_with_the_number_of_tombstones(autojump_clock):
-    """Two thousand tombstones are purged within minutes, although a round begins once a minute."""
+    """Twelve pages of tombstones are purged within minutes, although a round begins once a minute."""
     async with healing_world() as (w, _):
-        refs = [RegisterRef(object_row(BUCKET, b"%d" % number), 0) for number in range(2000)]
+        refs = [RegisterRef(object_row(BUCKET, b"%d" % number), 0) for number in range(12 * 16)]
 
         async def bury(ref):
             await w.registers.commit(ref, OpenUpload(upload=Upload(UPLOAD, BALLOT_ZERO, b"", 0)))

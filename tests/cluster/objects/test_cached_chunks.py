@@ -20,17 +20,17 @@ def all_is_cached(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(CachedFileOps, "open_read", FileOps.open_read)
 
 
-@pytest.mark.parametrize("size", [66_000, 300_001, MI, 9 * MI + 5])
-async def test_cached_bodies_are_read_without_the_drives_threads(tmp_path: Path, size: int) -> None:
+async def test_cached_bodies_are_read_without_the_drives_threads(tmp_path: Path) -> None:
     async with open_cached(tmp_path) as cached:
-        data, rng = noise(size), Random(size)
-        await cached.local.store.put(cached.bucket, b"key", put_request(data))
-        found = await cached.local.store.get(cached.bucket, b"key")
-        for _ in range(10):
-            start, stop = sorted(rng.sample(range(size + 1), 2))
-            assert await read_range(found, start, stop) == data[start:stop]
-        assert await read_range(found, 0, size) == data
-        assert cached.count() == 0
+        for size in (66_000, 300_001, MI, 9 * MI + 5):
+            data, rng = noise(size), Random(size)
+            await cached.local.store.put(cached.bucket, b"key", put_request(data))
+            found = await cached.local.store.get(cached.bucket, b"key")
+            for _ in range(10):
+                start, stop = sorted(rng.sample(range(size + 1), 2))
+                assert await read_range(found, start, stop) == data[start:stop]
+            assert await read_range(found, 0, size) == data
+            assert cached.count() == 0
 
 
 async def test_what_is_not_cached_is_read_from_the_drives(
@@ -115,7 +115,7 @@ async def test_readers_never_see_each_others_bytes(
                 while (buffers := await reader.next()) is not None and patience:
                     patience -= 1
                     taken = buffers[0][: rng.randrange(1, 3 * MI)]
-                    assert taken == data[at : at + len(taken)]
+                    assert bytes(taken) == data[at : at + len(taken)]
                     at += len(taken)
                     reader.give_back([b for b in (buffers[0][len(taken) :], *buffers[1:]) if b])
                     await trio.sleep(seconds)

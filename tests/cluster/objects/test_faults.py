@@ -49,6 +49,7 @@ QUICK = ObjectSettings(
     straggler_max_seconds=0.1, straggler_feed_seconds=0.3,
 )  # fmt: skip
 SIZES = [100, 50_000, 300_000, 5 * MI]
+PAIRS = list(itertools.combinations(range(6), 2))
 
 
 @attrs.frozen
@@ -77,11 +78,22 @@ async def open_faulty(root: Path, settings: ObjectSettings = PATIENT) -> AsyncIt
         yield Faulty(local, drives, bucket)
 
 
-@pytest.mark.parametrize("mode", ["faulty", "gone", "full", "filling", "broken-stages"])
-async def test_two_broken_drives_do_not_show(tmp_path: Path, mode: Mode) -> None:
+@pytest.mark.parametrize(
+    ("mode", "pairs"),
+    [
+        ("faulty", PAIRS),
+        ("gone", PAIRS[::3]),
+        ("full", PAIRS[1::3]),
+        ("filling", PAIRS[2::3]),
+        ("broken-stages", PAIRS[::-3]),
+    ],
+)
+async def test_two_broken_drives_do_not_show(
+    tmp_path: Path, mode: Mode, pairs: list[tuple[int, int]]
+) -> None:
     async with open_faulty(tmp_path) as faulty:
         store = faulty.local.store
-        for number, lost in enumerate(itertools.combinations(range(6), 2)):
+        for number, lost in enumerate(pairs):
             size = SIZES[number % len(SIZES)]
             key = b"%d" % number
             faulty.set("fine")

@@ -1,8 +1,8 @@
 """Merged scans skip deleted keys cheaply, and are correct when drives disagree about deletions."""
 
+import itertools
 from collections import Counter
 
-import pytest
 import trio
 
 from cluster.metadata.scan import Scanner, Span
@@ -36,9 +36,7 @@ def count_scans(w):
     return asked
 
 
-@pytest.mark.parametrize("only_live", [True, False])
-@pytest.mark.parametrize("delimiter", [b"", b"/"])
-async def test_deleted_keys_in_front_cost_no_round_trips(autojump_clock, only_live, delimiter):
+async def test_deleted_keys_in_front_cost_no_round_trips(autojump_clock):
     async with world() as w:
         for number in range(200):
             await w.put(b"%03d" % number)
@@ -46,8 +44,10 @@ async def test_deleted_keys_in_front_cost_no_round_trips(autojump_clock, only_li
         await w.put(b"last")
         await trio.sleep(1)
         asked = count_scans(w)
-        assert await keys(w, 1, only_live=only_live, delimiter=delimiter) == [b"last"]
-        assert max(asked.values()) <= 2
+        for only_live, delimiter in itertools.product([True, False], [b"", b"/"]):
+            asked.clear()
+            assert await keys(w, 1, only_live=only_live, delimiter=delimiter) == [b"last"]
+            assert max(asked.values()) <= 2, (only_live, delimiter)
 
 
 async def test_a_listing_after_a_crash_checks_its_rows_concurrently(autojump_clock):

@@ -54,7 +54,7 @@ async def test_a_slow_client_has_one_stripe_to_fill(tmp_path: Path) -> None:
     settings = ObjectSettings(client_seconds=0.01)
     async with open_store(tmp_path, settings=settings) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
-        source = Paced(size=16 * STRIPE, pause=0.005)
+        source = Paced(size=20 * STRIPE, pause=0.005)
         await local.store.put(bucket, b"slow", request_of(source))
         # A first chunk is a try; after it one stripe at a time.
         assert sum(size > STRIPE for size in source.asked) <= 4 * MI // (STRIPE // 4)
@@ -96,23 +96,23 @@ async def test_a_body_of_up_to_a_megabyte_reaches_each_drive_by_one_call(
     assert {drive.calls for drive in drives} == {1}
 
 
-@pytest.mark.parametrize("size", [0, 100, STRIPE, 3 * STRIPE, 9 * MI])
-async def test_a_body_that_breaks_off_leaves_nothing(tmp_path: Path, size: int) -> None:
+async def test_a_body_that_breaks_off_leaves_nothing(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
-        with pytest.raises(ClientGoneError):
-            await local.store.put(bucket, b"key", request_of(Paced(size, 0, broken=True)))
-        with pytest.raises(NotFoundError):
-            await local.store.get(bucket, b"key")
+        for size in (0, 100, STRIPE, 3 * STRIPE, 9 * MI):
+            with pytest.raises(ClientGoneError):
+                await local.store.put(bucket, b"key", request_of(Paced(size, 0, broken=True)))
+            with pytest.raises(NotFoundError):
+                await local.store.get(bucket, b"key")
 
 
-@pytest.mark.parametrize("after", [0.0, 0.01, 0.05, 0.2])
-async def test_a_cancelled_put_gives_its_buffers_back(tmp_path: Path, after: float) -> None:
+async def test_a_cancelled_put_gives_its_buffers_back(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
-        with trio.move_on_after(after):
-            await local.store.put(bucket, b"key", request_of(Paced(200 * MI, 0.001)))
-        assert local.used == 0
+        for after in (0.0, 0.01, 0.05, 0.2):
+            with trio.move_on_after(after):
+                await local.store.put(bucket, b"key", request_of(Paced(200 * MI, 0.001)))
+            assert local.used == 0
 
 
 async def test_more_puts_than_buffers_wait_for_each_other(tmp_path: Path) -> None:

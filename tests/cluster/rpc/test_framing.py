@@ -18,7 +18,7 @@ def cut(data, rng):
 
 @given(
     st.lists(st.tuples(st.binary(max_size=300), st.lists(st.binary(max_size=50))), max_size=10),
-    st.randoms(use_true_random=False),
+    st.randoms(use_true_random=True),
 )
 def test_messages_and_bodies_arrive_in_order_however_the_stream_is_cut(sent, rng):
     pieces = cut(b"".join(frame_message(one) + b"".join(body) for one, body in sent), rng)

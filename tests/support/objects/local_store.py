@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import attrs
 import trio
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, NodeId
@@ -223,4 +224,6 @@ async def read_all(store: ObjectStore, bucket: Bucket, key: bytes) -> bytes:
 
 @lru_cache(maxsize=4)
 def noise(size: int, seed: int = 1) -> bytes:
-    return random.Random(seed).randbytes(size)
+    """Returns reproducible random bytes. A cipher generates them much faster than `random` does."""
+    key = algorithms.AES(random.Random(seed).randbytes(16))
+    return Cipher(key, modes.CTR(bytes(16))).encryptor().update(bytes(size))

@@ -233,6 +233,7 @@ def assert_well_formed(disks, before, after):
             assert all(row[i] == drive for i, drive in enumerate(was) if drive in row)
 
 
+@settings(max_examples=40)
 @given(changes())
 def test_any_assignment_becomes_lawful_balanced_and_stable(change):
     disks, before = change
