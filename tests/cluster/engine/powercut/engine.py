@@ -266,7 +266,7 @@ def main(directory, mutant=None):
     recorded.entries, recorded.root = list(entries), log.root
     log.root = "\0nothing"  # what the checks do is not recorded
     # Many cuts leave the same state. It is checked once, for the last of them, which has the most acknowledgements.
-    for cut in reversed(range(1, len(recorded.entries) + 1, step)):
+    for cut in range(len(recorded.entries), 0, -step):
         acks = [io.data for io in recorded.entries[:cut] if io.kind == "ack"]
         for variant in ("nothing", "everything", "some"):
             into = scratch / "state"
