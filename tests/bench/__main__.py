@@ -1,7 +1,7 @@
 """Prints a JSON line for each row, and then a table of results and targets. With --base, it compares two commits.
 
-With the project's first version as the base, it shows all floors of speed and memory that the project has promised; with
-671d32b, the limits on the CPU time of HTTPS and of a cluster. With --peer, it compares storectl with another store.
+With the project's first version as the base, it shows all promised floors of speed and memory. With 671d32b, it shows
+the limits on the CPU time of HTTPS and of a cluster. With --peer, it compares storectl with another store.
 
 Every case has its own nodes. The exit status is 1 if a case could not finish. A missed target is only reported.
 """

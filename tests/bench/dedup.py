@@ -1,4 +1,4 @@
-"""`python -m tests.bench.dedup [space]`: the CPU time that deduplication costs, or the space it saves, on one 4+2 node."""
+"""`python -m tests.bench.dedup [space]`: the CPU cost or the space savings of deduplication on one 4+2 node."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""Runs storectl or MinIO on six model disks, behind one interface. The disks answer at once unless a case slows them."""
+"""Runs storectl or MinIO on six model disks, behind one interface. The disks are fast unless a case slows them."""
 
 import contextlib
 import json

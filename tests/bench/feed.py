@@ -1,4 +1,4 @@
-"""Measures the cost of the change feed, with small PUTs that alternate between buckets with and without a subscriber."""
+"""Measures the cost of the change feed, with small PUTs to buckets with and without a subscriber."""
 
 import statistics
 import tempfile

@@ -1,4 +1,7 @@
-"""Compares storectl with MinIO on models of hard disks (tests/disks), where seeks and flushes dominate. It needs root."""
+"""Compares storectl with MinIO on models of hard disks (tests/disks), where seeks and flushes dominate.
+
+It needs root.
+"""
 
 import contextlib
 import itertools

@@ -1,4 +1,4 @@
-"""The load generator. It uses raw keep-alive sockets and requests signed in advance, so the server is the bottleneck."""
+"""The load generator. It uses raw keep-alive sockets and signs in advance, so the server is the bottleneck."""
 
 import contextlib
 import datetime as dt

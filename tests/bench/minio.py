@@ -1,4 +1,4 @@
-"""Runs MinIO for a comparison: one drive or six with 4+2, and otherwise its defaults, with which it syncs its writes."""
+"""Runs MinIO for a comparison: one drive or six with 4+2, and default settings, which sync writes."""
 
 import contextlib
 import os

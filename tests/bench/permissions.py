@@ -41,7 +41,7 @@ _OF_BUCKET = {
 
 
 def permissions(bench):
-    """Measures objects of 4 KiB. The ratio is the server's CPU time for a request of root ÷ that for one of the user."""
+    """Measures objects of 4 KiB. The ratio is the server's CPU time per request for root ÷ that for the user."""
     with bench.fresh_node() as node:
         sides = [
             ((node.node.access_key, node.node.secret_key), "bench"),

@@ -76,7 +76,7 @@ def rebuild_small(bench):
 
 
 def recode(bench):
-    """The objects of `rebuild` get the code 4+2, from 5+1. As there, the rate is that of the shards that are written."""
+    """Recodes the objects of `rebuild` from 5+1 to 4+2. The rate is that of the written shards."""
     share = (256 if bench.quick else 1024) * MIB
     sizes = (MIB, 4 * MIB, 16 * MIB, 64 * MIB)
     mib = share * len(sizes) / MIB

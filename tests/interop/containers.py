@@ -63,7 +63,7 @@ def make_volume(path: Path, *, owner: int = USER, mode: int = 0o755) -> Path:
 class Container:
     """A container of the image. `mounts` maps paths inside it to files or directories of the host.
 
-    By default it is as restricted as deploy/compose.yaml and the chart make it. As with Docker, a directory that does not
+    By default it is as restricted as in deploy/compose.yaml and the chart. As with Docker, a directory that does not
     exist yet is a new volume, which gets the owner and the mode of its mount point in the image.
     """
 

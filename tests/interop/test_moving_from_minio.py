@@ -1,4 +1,4 @@
-"""A usual deployment moves from a real MinIO by the commands of the guide, and its job and applications stay as they are."""
+"""A usual deployment moves from a real MinIO by the commands of the guide, with unchanged job and applications."""
 
 import json
 import os

@@ -83,7 +83,7 @@ class Racks:
         return send_request(self.operator.state, GetClusterStatus())
 
     def ask(self, turn, method, path, body=b"", query=""):
-        """Sends a request that must succeed. Successive requests go to different nodes."""
+        """Sends a request that must succeed. Successive values of `turn` select different nodes."""
         number = self.running[turn % len(self.running)]
         with contextlib.closing(self.cluster.client(number)) as client:
             status, headers, answer = client.ask(method, path, body, query)

@@ -1,4 +1,4 @@
-"""A cluster that an earlier release itself has written and serves is upgraded under load, and then grows and shrinks."""
+"""A cluster that an earlier release has written and serves is upgraded under load, and then grows and shrinks."""
 
 import contextlib
 import subprocess

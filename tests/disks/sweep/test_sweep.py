@@ -1,6 +1,7 @@
-"""One fault at a time in each kind of file and page (Ganesan et al., "Redundancy Does Not Imply Fault Tolerance", 2017).
+"""Injects one fault at a time into each kind of file and page.
 
-docs/reference/disk-faults.md describes the method, and is generated from the verdicts that these tests check.
+This follows Ganesan et al., "Redundancy Does Not Imply Fault Tolerance" (2017). docs/reference/disk-faults.md describes
+the method, and is generated from the verdicts that these tests check.
 """
 
 import contextlib

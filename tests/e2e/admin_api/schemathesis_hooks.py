@@ -16,6 +16,6 @@ def before_call(context, case, kwargs):
 
 @schemathesis.check
 def valid_requests_are_decoded(context, response, case):
-    """Status 400 may refuse a valid request for its meaning, such as a policy that is not JSON, but not for its form."""
+    """Status 400 may refuse a valid request for its meaning, such as a malformed policy, but not for its form."""
     if case.meta is not None and case.meta.generation.mode.is_positive:
         assert "the request is invalid" not in response.text, response.text

@@ -100,7 +100,7 @@ def test_the_path_of_an_unnamed_drive_is_formatted_only_on_request(tmp_path):
 
 
 def kill_until_whole(node):
-    """Kills the process repeatedly while drives are filled. Each run is longer, so that the work eventually finishes."""
+    """Kills the process repeatedly while drives are filled. Each run is longer, so that the work finishes."""
     for life in (0.1, 0.3, 0.9):
         time.sleep(life)
         node.kill()
@@ -128,7 +128,7 @@ def test_a_replacement_and_a_move_survive_kills_at_any_moment(tmp_path):
         )
         assert (
             begun[0]["old"]["drive"] == again[0]["old"]["drive"]
-        )  # the same command looks after it
+        )  # repeating the command continues the same replacement
         said(node, "heal", "resume")
         kill_until_whole(node)
         old = str(node.drive(2))  # the restarted node knows it, and no set has it

@@ -185,7 +185,7 @@ def test_an_interrupted_replacement_is_finished_and_a_given_root_key_pair_stays(
         node.stop()
         (node.state / "cluster.key").write_text(secrets.token_hex(32) + os.linesep)
         node.start()
-        send_request(node.state, ReplaceMasterKey())  # and the command is gone
+        send_request(node.state, ReplaceMasterKey())  # the command is interrupted here
         assert root(node) == {"access_key": node.access_key, "secret_key": node.secret_key}
         assert (node.state / "cluster.key.old").exists()
         assert "secret lost" in done(node, "key", "list")

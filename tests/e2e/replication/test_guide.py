@@ -1,4 +1,4 @@
-"""Follows the guide with the AWS CLI. The source is a cluster of three with gateways, which loses a node, and then all."""
+"""Follows the guide with the AWS CLI. The source has three nodes with gateways, and loses one, and then all."""
 
 import contextlib
 import random

@@ -34,7 +34,7 @@ def progress(node):
 
 
 def read_keys(nodes, state):
-    """Returns the ids of the secrets on these drives that a state directory decrypts, and the id that each object uses."""
+    """Returns the ids of the secrets on these drives that a state directory decrypts, and that of each object."""
     kept = StateDirectory(state)
     drives = [node.drive(n) for node in nodes for n in range(1, node.drives + 1)]
     with open_offline_drives(drives) as found:

@@ -107,7 +107,7 @@ async def test_only_a_caller_who_could_read_a_key_learns_that_it_is_missing():
     assert [(await send(store, "GET", key, is_signed=False)).status for key in "ab"] == [404, 403]
 
 
-async def test_the_deny_of_an_application_binds_strangers_and_is_read_back_as_it_was_written():
+async def test_the_deny_of_an_application_binds_anonymous_callers_and_round_trips():
     store = await new_store("a")
     text = for_everybody(rule("Allow", "*"), rule("Deny", "GetObject", "app/a"))
     await send(store, "PUT", body=text, policy="")

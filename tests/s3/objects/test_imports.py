@@ -1,4 +1,4 @@
-"""An imported version keeps its time, its ETag and its retention, and only a caller with the permission may make one."""
+"""An imported version keeps its time, its ETag and its retention, and importing requires a permission."""
 
 import hashlib
 
