@@ -342,7 +342,7 @@ class ClusterWorld(World):
         if not process.died.is_set():
             process.die()
             await trio.sleep(self._how_long() if seconds is None else seconds)
-            if self.processes[node] is process:  # otherwise `end_faults` has started the node already
+            if self.processes[node] is process:  # or else `end_faults` has started it
                 self.start(node)
 
     async def come_back_late(self, node):
