@@ -46,7 +46,7 @@ def passphrase(monkeypatch):
 
 @pytest.fixture
 def clone(tmp_path):
-    """The project as a fresh clone has it, with its environment made already."""
+    """Provides a fresh clone of the project, with its environment already installed."""
     environment = tmp_path / ".venv"
     environment.mkdir()
     for entry in (ROOT / ".venv").iterdir():

@@ -1,4 +1,4 @@
-"""What only version 1.0 did, and what later versions must cope with: added sets, and bodies outside their home set."""
+"""Reproduces what only version 1.0 created, namely added sets and bodies outside their home set."""
 
 from contextlib import aclosing, contextmanager
 
@@ -160,7 +160,7 @@ def begin_move(layout, target, to, *, force=False):
 
 
 def cancel_move(layout, target):
-    """Takes back `begin_move`, as `drive keep` did."""
+    """Reverts `begin_move`, as `drive keep` did."""
     old = position_at(layout, target)
     if old.learner is None:
         raise WrongStepError(f"no move of {target} can be cancelled: begin one")

@@ -34,7 +34,7 @@ class Drive:
     control: CongestionControl = attrs.field(factory=CongestionControl)
 
     def run(self, seconds, commit):
-        """Run for some seconds. Returns how many bodies were removed a second."""
+        """Runs for some seconds, and returns how many bodies were removed per second."""
         end, before = self.now + seconds, self.removed
         while self.now < end:
             if self.left < PIECE:

@@ -249,7 +249,7 @@ async def test_an_unavailable_row_does_not_block_queries_for_others(autojump_clo
         assert wants.rows[0].ballot == ballot
 
 
-async def test_asking_for_a_version_shows_and_postpones_nothing(autojump_clock):
+async def test_listing_missing_rows_with_limit_zero_returns_and_postpones_nothing(autojump_clock):
     async with world() as w:
         await accepted_by(w, 0, 1, 2)
         await trio.sleep(2 * UNDECIDED_SECONDS)

@@ -125,8 +125,8 @@ def test_quorums_of_consecutive_epochs_always_meet(data, random):
         layout = changed
 
 
-def test_dropping_the_old_system_drives_an_epoch_earlier_would_lose_sight_of_writes():
-    """The two-epoch change of the system set: a reader at e+1 and a writer at e+2 need not meet."""
+def test_dropping_the_old_system_drives_an_epoch_earlier_would_miss_writes():
+    """If the system set changed in two epochs, a read quorum at e+1 could miss a write quorum at e+2."""
     layout = make_layout(3, 1, 2, 1, system=1)
     learning = begin_system_change(layout, 3)
     leading = switch_system_set(learning, Willing(learning).evidence)

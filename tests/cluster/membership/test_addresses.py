@@ -1,4 +1,4 @@
-"""Where a node looks for its peers while the layout has outdated addresses."""
+"""Tests how a node finds its peers while the layout has outdated addresses."""
 
 from msgspec.structs import replace
 
@@ -25,7 +25,7 @@ class Cluster:
         self.layout = replace(self.layout, nodes=tuple(nodes))
 
 
-def test_seeds_are_tried_for_every_peer_until_it_is_known_whose_they_are():
+def test_a_seed_address_is_tried_for_every_peer_until_its_node_is_known():
     book = Cluster().books[2]
     book.seeds = ("new:1", "new:2")
     assert (book.address_of(1), book.address_of(3)) == ("old:1", "old:3")
@@ -36,17 +36,17 @@ def test_seeds_are_tried_for_every_peer_until_it_is_known_whose_they_are():
     assert book.alternatives(3) == []
 
 
-def test_the_seed_tells_those_who_found_it_about_each_other():
+def test_the_seed_shares_the_addresses_of_the_nodes_that_reached_it():
     cluster = Cluster()
     assert cluster.ping(2, 1)
     assert cluster.ping(3, 1)
     assert not cluster.ping(3, 1)
     cluster.ping(1, 2)
-    assert cluster.books[2].address_of(3) == "old:3"  # hearsay is only tried
+    assert cluster.books[2].address_of(3) == "old:3"  # a gossiped address is only a candidate
     assert cluster.books[2].alternatives(3) == ["new:3"]
 
 
-def test_a_later_address_in_the_layout_counts_and_ends_the_gossip():
+def test_a_newer_address_in_the_layout_takes_effect_and_ends_the_gossip():
     cluster = Cluster()
     cluster.ping(2, 1)
     cluster.store(2, "newer:2")
@@ -54,7 +54,7 @@ def test_a_later_address_in_the_layout_counts_and_ends_the_gossip():
     assert cluster.books[1].to_gossip() == (NodeAddress(1, "new:1"),)
 
 
-def test_a_stranger_is_neither_believed_nor_dialled():
+def test_an_unknown_node_is_neither_trusted_nor_dialled():
     book = Cluster().books[1]
     assert not book.hear(9, [NodeAddress(9, "there:9"), NodeAddress(2, "there:2")])
     assert book.address_of(9) is None

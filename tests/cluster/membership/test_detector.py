@@ -86,7 +86,7 @@ async def test_a_peer_that_is_overloaded_stays_up(pair):
     assert pair.node.monitor.detector.outages == 0
 
 
-async def test_a_process_that_was_stalled_does_not_blame_its_peer(autojump_clock):
+async def test_a_process_that_was_stalled_does_not_suspect_its_peer(autojump_clock):
     monitor = PeerMonitor(lambda: "peer", SETTINGS, lambda _: None)
     monitor.mark_up()
     async with trio.open_nursery() as nursery:

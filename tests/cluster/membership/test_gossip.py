@@ -41,7 +41,9 @@ def cut_off(network, cores, lonely):
             network.partition(core.me, lonely.me)
 
 
-async def test_each_new_layout_reaches_all_nodes_at_once_and_a_cut_off_one_later(autojump_clock):
+async def test_a_new_layout_reaches_connected_nodes_at_once_and_a_partitioned_one_later(
+    autojump_clock,
+):
     async with running(4) as (network, cores):
         cut_off(network, cores, cores[-1])
         for epoch in (2, 3, 4):

@@ -1,4 +1,4 @@
-"""The records of hot keys are read from memory, and never after somebody has written to them."""
+"""The records of hot keys are served from memory until they are written."""
 
 import pytest
 import trio
@@ -85,7 +85,7 @@ async def test_keys_that_are_read_once_do_not_evict_hot_ones():
             assert not await memory.read(b"hot")
 
 
-async def test_the_budget_holds():
+async def test_the_cache_stays_within_its_budget():
     memory = Memory(21_000)  # four entries of 5,000 bytes, and their keys
     for number in range(50):
         for _ in range(4):
@@ -103,7 +103,7 @@ async def test_the_budget_holds():
     assert [await nothing.read(b"key") for _ in range(10)] == [True] * 10
 
 
-async def test_nothing_is_cached_where_other_nodes_write():
+async def test_nothing_is_cached_if_other_nodes_can_write():
     memory = Memory(100_000, version_ballot=None)
     assert [await memory.read(b"key") for _ in range(5)] == [True] * 5
 
@@ -151,7 +151,7 @@ async def test_waiters_of_a_cancelled_or_failed_read_read_again(autojump_clock):
 
 
 @pytest.mark.sim
-def test_a_hot_key_that_another_node_has_written_to_is_read_anew():
+def test_a_hot_key_that_another_node_has_written_to_is_read_again():
     async def main(rng, trace):
         async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, bucket):
             here, there, _ = (world.processes[node].store for node in NODES)

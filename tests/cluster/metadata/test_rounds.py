@@ -1,4 +1,4 @@
-"""One timer keeps the deadlines of all rounds, and ends them when it ends itself."""
+"""One timer enforces the deadlines of all rounds, and ends the rounds when it stops."""
 
 import trio
 

@@ -22,7 +22,7 @@ def machine(tmp_path):
     return Machine(tmp_path)
 
 
-async def test_an_empty_disk_takes_the_place_of_a_dead_one_also_over_a_restart(machine):
+async def test_an_empty_disk_replaces_a_dead_one_even_across_a_restart(machine):
     async with machine.running():
         bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")
         for key in (b"small", b"large"):
@@ -48,7 +48,7 @@ async def test_an_empty_disk_takes_the_place_of_a_dead_one_also_over_a_restart(m
         assert await read_all(machine.node.store, bucket, b"small") == noise(100)
 
 
-async def test_a_drive_with_a_damaged_index_becomes_another_one_that_keeps_the_shards(machine):
+async def test_a_drive_with_a_damaged_index_gets_a_new_identity_and_keeps_its_shards(machine):
     async with machine.running():
         bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")
         for key, size in ((b"small", 100), (b"large", 100_000)):
@@ -76,7 +76,7 @@ async def test_a_drive_with_a_damaged_index_becomes_another_one_that_keeps_the_s
 
 
 def damage_pages(index):
-    """Flip a bit in every page but the first, and remove the log, which has sound copies."""
+    """Flips a bit in every page but the first, and removes the log, which has intact copies."""
     for log in index.parent.glob("meta.db-*"):
         log.unlink()
     data = bytearray(index.read_bytes())
@@ -85,7 +85,7 @@ def damage_pages(index):
     index.write_bytes(data)
 
 
-async def test_a_directory_that_no_start_names_is_found_again(machine):
+async def test_an_added_directory_is_found_although_the_start_arguments_omit_it(machine):
     new = machine.root / "elsewhere"
     new.mkdir()
     async with machine.running():
@@ -96,7 +96,7 @@ async def test_a_directory_that_no_start_names_is_found_again(machine):
     async with machine.running():
         await machine.wait_for_vote(drive)
         assert (await machine.row(drive))["path"] == str(new)
-        # And it may be replaced in turn: the record of the directory goes with it.
+        # It can be replaced too, which removes the record of its directory.
         lose_directory(new)
         machine.directory(3).mkdir()
         await machine.tell("/drive/replace", old=drive[:8], new=str(machine.directory(3)))
@@ -105,7 +105,7 @@ async def test_a_directory_that_no_start_names_is_found_again(machine):
     ]
 
 
-async def test_what_cannot_be_replaced_is_refused_with_advice(machine):
+async def test_an_impossible_replacement_is_refused_with_advice(machine):
     async with machine.running():
         rows = await machine.ask("/drives")
         (machine.root / "letters").mkdir()
@@ -185,7 +185,7 @@ async def test_new_directories_wait_as_spares_until_they_get_a_position(machine)
         assert {row["state"] for row in await machine.ask("/drives")} == {"active"}
 
 
-async def test_a_drive_is_emptied_while_it_serves_and_then_let_go(machine):
+async def test_a_drive_is_drained_while_it_serves_and_then_removed(machine):
     async with machine.running():
         bucket = await machine.node.store.create_bucket("kept", owner="o", attributes=b"")
         await machine.node.store.put(bucket, b"large", put_request(noise(300_000)))
@@ -205,7 +205,7 @@ async def test_a_drive_is_emptied_while_it_serves_and_then_let_go(machine):
         assert await read_all(machine.node.store, bucket, b"large") == noise(300_000)
 
 
-async def test_an_unused_drive_is_let_go_at_once(machine):
+async def test_an_unused_drive_is_removed_at_once(machine):
     async with machine.running():
         machine.directory(7).mkdir()
         spare = (await machine.tell("/drive/add", directory=str(machine.directory(7))))["drive"]
@@ -244,7 +244,7 @@ async def test_a_seventh_drive_is_planned_and_filled_and_the_set_stays_one_row(m
         assert await read_all(machine.node.store, bucket, b"large") == noise(300_000)
 
 
-async def test_a_peer_may_forward_only_operations_that_are_meant_for_that(machine):
+async def test_a_peer_may_forward_only_forwardable_operations(machine):
     machine.drives = 1
     async with machine.running():
         service = AdminService(machine.node, OPERATIONS, print)

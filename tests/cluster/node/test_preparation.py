@@ -1,4 +1,4 @@
-"""Which drives a start opens, and when it forms a new store: a table of state directories, drives and --bootstrap."""
+"""Tests which drives a starting node opens, and when it forms a new store."""
 
 import random
 import shutil
@@ -20,7 +20,7 @@ from tests.support.objects.local_store import ThreadRuntime
 
 
 class Machine:
-    """Two drive directories and a state directory; `start` does the part of a node's start that comes before it serves."""
+    """Two drive directories and a state directory. `start` runs a node's startup up to the point of serving."""
 
     def __init__(self, root):
         self.root, self.files = root, FileOps()
@@ -67,20 +67,20 @@ def test_a_new_state_directory_and_empty_drives_become_a_store_once(machine):
     assert not (machine.root / "d1").exists()
 
 
-def test_the_master_key_alone_says_that_there_was_a_store(machine):
+def test_a_master_key_alone_shows_that_a_store_existed(machine):
     machine.start()
     (machine.state.path / NODE_FILE).unlink()
     machine.unmount()
     assert "belongs to a store" in machine.refused()
 
 
-def test_drives_of_another_name_are_told_from_where_the_drives_were(machine):
+def test_a_start_with_other_drive_paths_is_refused_and_names_the_previous_ones(machine):
     machine.start()
     machine.config = Config(drives=(f"{machine.root}/e{{1...2}}",))
     assert f"its drives were at {machine.root}/d1, {machine.root}/d2" in machine.refused()
 
 
-def test_a_new_store_on_purpose_leaves_the_former_ones_keys_in_a_state_directory(machine):
+def test_bootstrapping_a_new_store_archives_the_state_directory_of_the_former_one(machine):
     old, key = machine.start(), machine.state.read_key()
     for path in expand_drives(machine.config.drives):
         path.rename(machine.root / f"{path.name}-old")
@@ -115,7 +115,7 @@ def test_an_interrupted_first_start_is_finished_whatever_the_arguments_of_the_ne
     assert machine.start().cluster == cut.cluster
 
 
-def test_a_lost_state_directory_is_written_anew_from_the_drives(machine):
+def test_a_lost_state_directory_is_recreated_from_the_drives(machine):
     plan = machine.start()
     machine.use_state("state2")
     machine.start()
@@ -131,13 +131,13 @@ def test_a_state_directory_of_another_cluster_is_refused(machine):
     assert "pass the state directory of these drives with --state" in machine.refused()
 
 
-def test_a_record_that_cannot_be_read_forms_nothing(machine):
+def test_no_store_is_formed_if_the_node_record_is_unreadable(machine):
     (machine.state.path / NODE_FILE).write_text("{}")
     assert NODE_FILE in machine.refused()
     assert not (machine.root / "d1").exists()
 
 
-def test_a_drive_that_is_away_keeps_its_place_in_memory(machine):
+def test_the_path_of_an_absent_drive_is_remembered(machine):
     machine.start()
     (machine.root / "d2").rename(machine.root / "away")
     places = set(machine.state.read_record().drives.values())

@@ -1,4 +1,4 @@
-"""Attributes of versions and buckets are changed one after the other, and nothing else changes."""
+"""Changes to the attributes of versions and buckets are serialized, and affect nothing else."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from cluster.objects.model import Versioning
 from tests.support.objects.local_store import noise, open_store, put_request, read_all
 
 
-async def test_changes_by_many_requests_at_once_are_all_there(tmp_path: Path) -> None:
+async def test_no_concurrent_change_is_lost(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"")

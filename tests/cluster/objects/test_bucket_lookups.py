@@ -54,7 +54,7 @@ def test_a_known_bucket_is_found_without_asking_drives(tmp_path):
     trio.run(main)
 
 
-def test_what_another_process_does_to_a_bucket_is_seen_at_once(tmp_path):
+def test_a_bucket_change_by_another_process_is_seen_at_once(tmp_path):
     async def main():
         async with open_store(tmp_path) as local:
             here, there = local.store, local.open_another()
@@ -72,7 +72,7 @@ def test_what_another_process_does_to_a_bucket_is_seen_at_once(tmp_path):
     trio.run(main)
 
 
-def test_counts_say_nothing_where_other_nodes_have_the_drives(tmp_path):
+def test_write_counters_are_ignored_if_other_nodes_have_the_drives(tmp_path):
     async def main():
         async with open_store(tmp_path) as local:
             layout = make_layout(bytes(16), local.drives)

@@ -1,4 +1,4 @@
-"""One budget for all requests: never exceeded, first come first served, and given back to the last byte."""
+"""The buffer budget is never exceeded, is granted in order of arrival, and is released completely."""
 
 from functools import partial
 
@@ -56,7 +56,7 @@ def test_a_lease_ends_with_its_last_holder() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(1, 50), st.integers(0, 5), st.booleans()), max_size=30))
-def test_the_budget_holds(requests: list[tuple[int, int, bool]]) -> None:
+def test_the_budget_is_never_exceeded(requests: list[tuple[int, int, bool]]) -> None:
     async def main() -> None:
         pool = BufferPool(60)
 
@@ -85,7 +85,7 @@ async def test_buffers_are_used_again(size: int) -> None:
     assert (await pool.lease(size)).buffer.obj is first.buffer.obj
 
 
-async def test_free_buffers_make_way_for_other_uses_of_the_budget() -> None:
+async def test_free_buffers_are_dropped_for_other_uses_of_the_budget() -> None:
     pool = BufferPool(400)
     first = await pool.lease(100)
     first.release()
@@ -132,7 +132,7 @@ async def test_holders_are_asked_to_release_memory_on_demand_and_the_oldest_firs
 
     for number in range(2):
         pool.offer(number, partial(let_go, number))
-    assert not pool.try_reserve(30)  # reading ahead is no need
+    assert not pool.try_reserve(30)  # reading ahead does not count as demand
     assert not asked
     wanted = await pool.lease(50)
     assert asked == [0]
@@ -163,7 +163,9 @@ async def test_an_unregistered_holder_is_not_asked_to_release() -> None:
     first.release()
 
 
-async def test_memory_can_be_spare_from_a_moment_on(autojump_clock: trio.testing.MockClock) -> None:
+async def test_memory_can_become_reclaimable_at_a_given_time(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     pool = BufferPool(100)
     first = await pool.lease(100)
     pool.offer("first", first.release, since=trio.current_time() + 3)
@@ -173,7 +175,7 @@ async def test_memory_can_be_spare_from_a_moment_on(autojump_clock: trio.testing
     assert trio.current_time() - begun == pytest.approx(3)
 
 
-async def test_what_costs_redundancy_is_asked_for_last() -> None:
+async def test_memory_whose_release_costs_redundancy_is_reclaimed_last() -> None:
     pool = BufferPool(100)
     held = [await pool.lease(50), await pool.lease(50)]
     pool.offer("straggler", held[0].release, is_costly=True)
@@ -184,13 +186,13 @@ async def test_what_costs_redundancy_is_asked_for_last() -> None:
     held[0].release()
 
 
-def test_a_client_that_keeps_up_has_whole_chunks() -> None:
+def test_a_fast_client_gets_whole_chunks() -> None:
     pace = ClientWindow(16, 0.25)
     pace.update(16, 0.2)
     assert pace.is_full
 
 
-def test_a_slow_client_has_what_it_moves_in_a_moment_and_never_less_than_a_stripe() -> None:
+def test_a_slow_client_gets_a_buffer_sized_to_its_rate_but_at_least_a_stripe() -> None:
     pace = ClientWindow(16, 0.25)
     pace.update(16, 1.0)
     assert pace.stripes == 4
@@ -200,7 +202,7 @@ def test_a_slow_client_has_what_it_moves_in_a_moment_and_never_less_than_a_strip
     assert pace.stripes == 1
 
 
-def test_a_client_that_has_become_fast_gets_more_step_by_step() -> None:
+def test_the_buffer_of_a_client_that_speeds_up_grows_gradually() -> None:
     pace = ClientWindow(16, 0.25)
     pace.update(16, 60.0)
     seen = []

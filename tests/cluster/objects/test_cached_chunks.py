@@ -33,7 +33,7 @@ async def test_cached_bodies_are_read_without_the_drives_threads(tmp_path: Path)
             assert cached.count() == 0
 
 
-async def test_what_is_not_cached_is_read_from_the_drives(
+async def test_uncached_data_is_read_from_the_drives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     forget_pages(monkeypatch)
@@ -45,7 +45,7 @@ async def test_what_is_not_cached_is_read_from_the_drives(
 
 
 @pytest.mark.parametrize("missing", [0, 1])
-async def test_reads_from_the_drives_use_one_buffer_again_and_again(
+async def test_reads_from_the_drives_reuse_one_buffer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, missing: int
 ) -> None:
     async def miss(*_: object) -> None:
@@ -69,7 +69,7 @@ async def test_reads_from_the_drives_use_one_buffer_again_and_again(
 
 
 @pytest.mark.parametrize("end", ["hangs", "fails"])
-async def test_a_drive_that_writes_too_late_writes_into_no_buffer_of_another_reader(
+async def test_a_late_drive_never_writes_into_the_buffer_of_another_reader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
     rooms = []
@@ -99,7 +99,7 @@ async def test_a_drive_that_writes_too_late_writes_into_no_buffer_of_another_rea
 async def test_readers_never_see_each_others_bytes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str
 ) -> None:
-    """Buffers change hands while clients are slow, and give up."""
+    """Buffers are reused by other readers while clients are slow or disconnect."""
     if source == "drives":
         forget_pages(monkeypatch)
     async with open_cached(tmp_path, buffer_budget=24 * MI, client_seconds=0.01) as cached:

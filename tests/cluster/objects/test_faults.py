@@ -1,4 +1,4 @@
-"""Two broken drives of six do not show, damaged files give the right bytes, and what fails leaves nothing behind."""
+"""Two broken drives of six and damaged files are invisible to clients, and failed requests leave nothing behind."""
 
 import contextlib
 import itertools
@@ -38,8 +38,8 @@ from tests.support.objects.local_store import (
 from tests.support.s3.client import Client
 
 MI = 1 << 20
-# Patient enough for a busy machine's fsyncs, also those of the last shard: a test that damages two needs all the
-# others. Where drives hang, every second of patience is waited for.
+# The timeouts allow for the fsync of the last shard on a busy machine, because a test that damages two shards needs all
+# the others. Tests with hung drives wait for the whole timeout.
 PATIENT = ObjectSettings(
     retry_seconds=10.0, overflow_seconds=5.0, stage_seconds=20.0, stall_seconds=5.0,
     straggler_min_seconds=10.0, straggler_max_seconds=10.0,
@@ -88,7 +88,7 @@ async def open_faulty(root: Path, settings: ObjectSettings = PATIENT) -> AsyncIt
         ("broken-stages", PAIRS[::-3]),
     ],
 )
-async def test_two_broken_drives_do_not_show(
+async def test_two_broken_drives_are_tolerated(
     tmp_path: Path, mode: Mode, pairs: list[tuple[int, int]]
 ) -> None:
     async with open_faulty(tmp_path) as faulty:
@@ -108,7 +108,7 @@ async def test_two_broken_drives_do_not_show(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["hung", "hung-stages", "hung-reads"])
-async def test_two_hung_drives_do_not_show(tmp_path: Path, mode: Mode) -> None:
+async def test_two_hung_drives_are_tolerated(tmp_path: Path, mode: Mode) -> None:
     async with open_faulty(tmp_path, QUICK) as faulty:
         store = faulty.local.store
         for size in SIZES:
@@ -118,7 +118,7 @@ async def test_two_hung_drives_do_not_show(tmp_path: Path, mode: Mode) -> None:
                 assert await read_all(store, faulty.bucket, b"key") == noise(size, 2)
 
 
-async def test_three_broken_drives_fail_the_put_and_show_nothing(tmp_path: Path) -> None:
+async def test_three_broken_drives_fail_the_put_and_leave_no_visible_object(tmp_path: Path) -> None:
     async with open_faulty(tmp_path) as faulty:
         store = faulty.local.store
         await store.put(faulty.bucket, b"old", put_request(b"old"))
@@ -171,7 +171,7 @@ async def repairs(local: LocalStore) -> list[int]:
 
 
 @pytest.mark.parametrize("damage", ["delete", "flip-block", "flip-footer", "cut"])
-async def test_damaged_files_give_the_right_bytes_and_missing_shards(
+async def test_damaged_files_are_read_correctly_and_queued_for_repair(
     tmp_path: Path, damage: str
 ) -> None:
     # A hedged read could finish before the read that finds the damage, which is then cancelled.
@@ -199,7 +199,7 @@ async def test_damaged_files_give_the_right_bytes_and_missing_shards(
 
 @pytest.mark.parametrize("mode", ["fine", "hung-read"])
 @pytest.mark.parametrize("size", [200_000, MI, 5 * MI])
-async def test_wrong_bytes_with_right_checksums_are_found_out(
+async def test_wrong_bytes_with_valid_checksums_are_detected(
     tmp_path: Path, size: int, mode: Mode
 ) -> None:
     async with open_faulty(tmp_path) as faulty:
@@ -230,7 +230,9 @@ async def test_three_damaged_shards_are_an_error_and_never_wrong_bytes(tmp_path:
             await read_all(local.store, faulty.bucket, b"key")
 
 
-async def test_bad_blocks_in_all_shards_do_not_show_if_their_stripes_differ(tmp_path: Path) -> None:
+async def test_bad_blocks_in_all_shards_are_tolerated_if_their_stripes_differ(
+    tmp_path: Path,
+) -> None:
     async with open_faulty(tmp_path) as faulty:
         local, data = faulty.local, noise(MI + 5)
         await local.store.put(faulty.bucket, b"key", put_request(data))
@@ -239,7 +241,7 @@ async def test_bad_blocks_in_all_shards_do_not_show_if_their_stripes_differ(tmp_
         assert await read_all(local.store, faulty.bucket, b"key") == data
 
 
-async def test_a_superseded_shard_set_is_not_an_endless_read(tmp_path: Path) -> None:
+async def test_a_read_of_superseded_shards_does_not_retry_forever(tmp_path: Path) -> None:
     async with open_faulty(tmp_path) as faulty:
         local = faulty.local
         await local.store.put(faulty.bucket, b"key", put_request(noise(MI)))
@@ -252,7 +254,7 @@ async def test_a_superseded_shard_set_is_not_an_endless_read(tmp_path: Path) -> 
             await found.open(0, MI)
 
 
-async def test_buffers_of_a_body_are_gone_before_the_next_are_waited_for(tmp_path: Path) -> None:
+async def test_a_reader_releases_its_buffers_before_it_waits_for_more(tmp_path: Path) -> None:
     """Otherwise, waiting readers would together hold far more than the budget."""
     async with open_faulty(tmp_path) as faulty:
         local = faulty.local
@@ -295,7 +297,7 @@ async def test_a_slow_drive_is_left_out_and_its_shard_is_queued_for_repair(tmp_p
 
 
 @pytest.mark.parametrize("mode", ["faulty", "gone", "hung"])
-async def test_a_bucket_goes_without_two_drives_and_not_without_three(
+async def test_deleting_a_bucket_tolerates_two_failed_drives_but_not_three(
     tmp_path: Path, mode: Mode
 ) -> None:
     async with open_faulty(tmp_path) as faulty:

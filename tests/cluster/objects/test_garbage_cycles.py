@@ -11,7 +11,7 @@ REQUESTS = 50
 
 
 @pytest.mark.parametrize("size", [10, 100_000])
-async def test_what_a_request_used_is_freed_at_its_end(tmp_path, size):
+async def test_the_objects_of_a_request_are_freed_when_it_ends(tmp_path, size):
     async with open_store(tmp_path) as local:
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"")
@@ -28,6 +28,7 @@ async def test_what_a_request_used_is_freed_at_its_end(tmp_path, size):
             with trio.fail_after(60):
                 while late:  # noqa: ASYNC110
                     await trio.sleep(0.05)
-            assert gc.collect() < 10 * REQUESTS  # one alone used to leave fifty objects
+            # A cycle in a single request can leave fifty objects.
+            assert gc.collect() < 10 * REQUESTS
         finally:
             gc.enable()

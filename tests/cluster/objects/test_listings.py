@@ -24,7 +24,7 @@ async def keys(w, limit=100, *, only_live=True, delimiter=b""):
 
 
 def count_scans(w):
-    """How many pages each drive is asked for from now on."""
+    """Counts the pages requested from each drive from now on."""
     asked = Counter()
     for position, drive in enumerate(w.drives):
 
@@ -36,7 +36,7 @@ def count_scans(w):
     return asked
 
 
-async def test_deleted_keys_in_front_cost_no_round_trips(autojump_clock):
+async def test_leading_deleted_keys_cost_no_round_trips(autojump_clock):
     async with world() as w:
         for number in range(200):
             await w.put(b"%03d" % number)
@@ -76,7 +76,7 @@ async def test_only_the_first_reader_after_a_crash_waits(autojump_clock):
         assert seconds[1] < 0.01 < seconds[0]
 
 
-async def test_a_drive_that_missed_deletions_brings_nothing_back(autojump_clock):
+async def test_a_drive_that_missed_deletions_resurrects_no_keys(autojump_clock):
     """Its rows appear live and chosen, while the other drives omit their newer tombstones."""
     async with world() as w:
         names = [b"%02d" % number for number in range(40)]
@@ -109,7 +109,7 @@ async def test_a_drive_that_missed_rows_hides_nothing(autojump_clock):
         assert max(asked.values()) <= 12  # not one for each row
 
 
-async def test_rows_that_came_again_are_there(autojump_clock):
+async def test_recreated_rows_are_listed(autojump_clock):
     """One drive has the tombstone only, the others a newer version."""
     async with world() as w:
         for key in (b"a", b"b"):

@@ -1,4 +1,4 @@
-"""A PUT collects while it works, keeps little for a slow client, and leaves nothing when it is given up."""
+"""A PUT receives data while it writes, buffers little for a slow client, and cleans up when it is abandoned."""
 
 from pathlib import Path
 
@@ -50,17 +50,17 @@ def request_of(source: Paced) -> PutRequest:
     return PutRequest(source=source, summarize=lambda _: BodySummary(etag="v", attributes=b""))
 
 
-async def test_a_slow_client_has_one_stripe_to_fill(tmp_path: Path) -> None:
+async def test_a_slow_client_gets_a_buffer_of_one_stripe(tmp_path: Path) -> None:
     settings = ObjectSettings(client_seconds=0.01)
     async with open_store(tmp_path, settings=settings) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
         source = Paced(size=20 * STRIPE, pause=0.005)
         await local.store.put(bucket, b"slow", request_of(source))
-        # A first chunk is a try; after it one stripe at a time.
+        # The first chunk probes the client's rate. After it, the PUT reads one stripe at a time.
         assert sum(size > STRIPE for size in source.asked) <= 4 * MI // (STRIPE // 4)
 
 
-async def test_a_fast_client_has_a_whole_chunk_to_fill(tmp_path: Path) -> None:
+async def test_a_fast_client_gets_a_buffer_of_a_whole_chunk(tmp_path: Path) -> None:
     async with open_store(tmp_path, settings=ObjectSettings(client_seconds=600)) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
         source = Paced(size=3 * 16 * STRIPE, pause=0)
@@ -96,7 +96,7 @@ async def test_a_body_of_up_to_a_megabyte_reaches_each_drive_by_one_call(
     assert {drive.calls for drive in drives} == {1}
 
 
-async def test_a_body_that_breaks_off_leaves_nothing(tmp_path: Path) -> None:
+async def test_a_truncated_body_leaves_nothing_behind(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
         for size in (0, 100, STRIPE, 3 * STRIPE, 9 * MI):

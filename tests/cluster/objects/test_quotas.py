@@ -1,4 +1,4 @@
-"""Quotas: the limits by themselves, and two nodes that enforce them over the same drives in virtual time."""
+"""Tests quota limits in isolation, and their enforcement by two nodes over the same drives in virtual time."""
 
 import contextlib
 import random
@@ -35,7 +35,7 @@ SMALL = BARE + len(b"attributes")  # with those of put_request
         ),  # it holds more than it may, and gets nothing
     ],
 )
-def test_a_quota_says_what_fits(quota, added, fits):
+def test_a_quota_decides_whether_a_write_fits(quota, added, fits):
     refused = pytest.raises(QuotaExceededError, match="bucket b may hold")
     with contextlib.nullcontext() if fits else refused:
         check_quota("bucket", "b", quota, Usage(60, 7), added)
@@ -47,7 +47,7 @@ async def used(store, owner="root"):
 
 
 @with_two_nodes
-async def test_two_nodes_keep_a_quota_within_two_seconds(one, two):
+async def test_two_nodes_enforce_a_quota_within_two_seconds(one, two):
     await one.create_bucket("b", "root", b"")
     bucket = await one.get_bucket("b")
     await one.put(bucket, b"before", put_request(b"x" * 1000))
@@ -57,7 +57,7 @@ async def test_two_nodes_keep_a_quota_within_two_seconds(one, two):
         await two.put(bucket, b"large", put_request(b"x" * 10_001))
     with pytest.raises(
         QuotaExceededError, match="would hold 10001"
-    ):  # what it held before counts at once
+    ):  # existing usage counts at once
         await two.put(bucket, b"large", put_request(b"x" * 9001))
     await one.put(bucket, b"1", put_request(b"x" * 8000))
     with pytest.raises(QuotaExceededError):
@@ -65,7 +65,7 @@ async def test_two_nodes_keep_a_quota_within_two_seconds(one, two):
     await trio.sleep(2)
     with pytest.raises(QuotaExceededError):
         await two.put(bucket, b"2", put_request(b"x" * 1001))
-    await two.put(bucket, b"1", put_request(b""))  # what it replaces is free
+    await two.put(bucket, b"1", put_request(b""))  # the replaced object does not count
     for key in (b"2", b"3", b"4"):
         await two.put(bucket, key, put_request(b"x" * 200))
     with pytest.raises(QuotaExceededError, match="5 objects"):
@@ -109,7 +109,7 @@ async def test_a_body_that_cannot_fit_is_refused_as_soon_as_its_size_is_known(on
 
 
 @with_two_nodes
-async def test_concurrent_writers_of_a_node_do_not_pass_a_quota(one, two):
+async def test_concurrent_writers_of_a_node_do_not_exceed_a_quota(one, two):
     await one.create_bucket("b", "root", b"")
     await one.set_quota("b", Quota(objects=10))
     bucket, refused = await one.get_bucket("b"), []
@@ -175,7 +175,7 @@ async def test_versions_and_uploads_count(one, two):
 
 
 @with_two_nodes
-async def test_parts_of_an_upload_that_was_given_up_do_not_count(one, two):
+async def test_parts_of_an_aborted_upload_do_not_count(one, two):
     await one.create_bucket("b", "root", b"")
     await one.set_quota("b", Quota(bytes=2000))
     await trio.sleep(10)
@@ -218,7 +218,7 @@ async def test_a_user_has_a_quota_for_the_buckets_that_it_has_created(one, two):
     await two.put(await two.get_bucket("b"), b"k", put_request(b"x" * 2000))
     await one.set_account_quota("root", Quota(bytes=10_000))
     await one.set_user_quota("root", "ann", Quota())
-    assert (await one.get_bucket("a")).quota == Quota()  # it counts for the account's
+    assert (await one.get_bucket("a")).quota == Quota()  # it counts towards the account's quota
     await one.set_account_quota("root", Quota())
     assert (await one.get_bucket("a")).quota is None
 
@@ -236,7 +236,7 @@ async def test_a_bucket_that_was_created_during_the_command_is_counted_the_next_
 
 
 @with_two_nodes
-async def test_a_process_that_dies_takes_no_counts_along(one, two):
+async def test_no_usage_is_lost_when_a_process_dies(one, two):
     bucket = await limited(one, Quota(bytes=1000))
     await one.put(bucket, b"k", put_request(b"x" * 600))  # and `one` never does anything again
     with pytest.raises(QuotaExceededError):

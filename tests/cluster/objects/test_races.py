@@ -82,7 +82,7 @@ async def test_requests_with_an_old_bucket_record_survive_a_refused_deletion(
         assert [entry.key for entry in listing.entries] == [b"10", b"1000000", b"up"]
 
 
-async def test_a_bucket_that_was_made_anew_is_not_the_one_that_was_looked_up(
+async def test_a_recreated_bucket_is_distinct_from_the_one_that_was_looked_up(
     tmp_path: Path,
 ) -> None:
     async with open_store(tmp_path) as local:
@@ -168,7 +168,7 @@ async def test_an_upload_is_either_completed_or_aborted(tmp_path: Path) -> None:
                     await store.get(bucket, key)
 
 
-async def test_a_repeated_complete_after_an_overwrite_says_what_the_first_said(
+async def test_a_repeated_complete_after_an_overwrite_returns_the_original_result(
     tmp_path: Path,
 ) -> None:
     async with open_store(tmp_path) as local:
@@ -222,7 +222,7 @@ async def test_an_acknowledged_object_is_never_in_a_deleted_bucket(tmp_path: Pat
                     await store.get_bucket(bucket.name)
 
 
-async def test_a_part_that_lands_before_a_fence_is_answered_for(
+async def test_a_part_that_commits_before_a_fence_is_acknowledged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The final check of the upload hits the fence of a refused deletion, and must not fail."""
@@ -245,7 +245,7 @@ async def test_a_part_that_lands_before_a_fence_is_answered_for(
         assert [info.part for info in listed] == [part]
 
 
-async def test_a_bucket_whose_deletion_is_refused_again_and_again_is_there(tmp_path: Path) -> None:
+async def test_a_bucket_stays_usable_during_repeated_refused_deletions(tmp_path: Path) -> None:
     """Another deletion is refused between the second lookup of the bucket and its use."""
     async with open_store(tmp_path) as local:
         store = local.store
@@ -275,7 +275,7 @@ async def test_a_bucket_whose_deletion_is_refused_again_and_again_is_there(tmp_p
         assert refused == 3
 
 
-async def test_who_finishes_a_deletion_that_others_have_finished_and_begun_anew_finds_the_bucket(
+async def test_finishing_a_deletion_that_others_finished_and_restarted_finds_the_bucket(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with open_store(tmp_path) as local:
@@ -312,9 +312,7 @@ async def test_a_bucket_deletion_succeeds_even_if_a_reader_finishes_it(
         elsewhere = buckets.Buckets(
             local.registers, local.runtime, store.context.layout
         )  # another node's
-        for moment in range(
-            2
-        ):  # before the bucket is looked through, and before that is said everywhere
+        for moment in range(2):  # before the emptiness check, and before the final fence
             bucket = await store.create_bucket(f"bucket-{moment}", "me", b"")
             calls = 0
 
@@ -354,7 +352,7 @@ async def test_one_of_many_concurrent_deletions_of_a_bucket_succeeds(tmp_path: P
             assert sorted(told) == [False, False, True]
 
 
-async def test_a_deletion_that_a_reader_refuses_was_refused(
+async def test_a_deletion_that_a_reader_refuses_is_reported_as_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A reader finds the bucket not empty, and another client then empties and deletes it.
@@ -419,4 +417,4 @@ async def test_many_readers_of_a_bucket_under_deletion_finish_it_once(
                 nursery.start_soon(read)
             await trio.testing.wait_all_tasks_blocked(0.05)
             impatient.cancel()
-        assert fences == 3  # the first, before the look, and when it is gone
+        assert fences == 3  # at the start, before the emptiness check, and after the deletion

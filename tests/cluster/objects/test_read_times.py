@@ -14,19 +14,19 @@ def usual(seconds=0.002, count=KEPT):
     return times
 
 
-def test_a_read_is_late_after_one_and_a_half_of_what_nineteen_of_twenty_take():
+def test_a_read_is_late_after_one_and_a_half_times_the_95th_percentile():
     times = usual(0.1)
     assert times.delay == 0.15000000000000002
     for _ in range(5):
-        times.note(FAST, 3.0, 0.0)  # rarer than one of twenty
+        times.note(FAST, 3.0, 0.0)  # fewer than 5 % of reads
     assert times.delay < 0.2
 
 
-def test_nothing_is_late_before_the_least_time():
+def test_no_read_is_late_before_the_minimum_delay():
     assert usual(0.000_1).delay == 0.02
 
 
-def test_reads_that_were_given_up_do_not_move_the_percentiles():
+def test_abandoned_reads_do_not_move_the_percentiles():
     times = usual()
     for _ in range(10 * KEPT):
         times.note_given_up(SLOW, 9.0, 0.0)
@@ -34,7 +34,7 @@ def test_reads_that_were_given_up_do_not_move_the_percentiles():
     assert times.delay == 0.02
 
 
-def test_a_slow_drive_is_tried_again_after_a_while_and_believed():
+def test_a_slow_drive_is_retried_later_and_judged_by_the_new_result():
     times = usual()
     assert not times.is_slow(SLOW, 0.0)
     times.note_given_up(SLOW, 0.5, 1.0)
@@ -48,7 +48,7 @@ def test_a_slow_drive_is_tried_again_after_a_while_and_believed():
     assert not times.is_slow(SLOW, 13.0)
 
 
-def test_a_short_wait_says_nothing_against_a_drive():
+def test_a_short_wait_does_not_mark_a_drive_as_slow():
     times = usual()
     times.note(SLOW, 0.019, 0.0)
     times.note_given_up(SLOW, 0.001, 0.0)

@@ -53,7 +53,7 @@ async def test_a_damaged_source_is_left_out_and_queued_for_repair(tmp_path, is_c
                 await trio.sleep(0.01)
 
 
-async def test_bytes_that_the_record_does_not_name_are_not_written(tmp_path):
+async def test_rebuilt_bytes_that_do_not_match_the_record_are_not_written(tmp_path):
     async with open_cached(tmp_path) as cached:
         ref, part, files = await put(cached, MI)
         with pytest.raises(CorruptError):

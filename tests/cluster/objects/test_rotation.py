@@ -36,7 +36,7 @@ async def put(cached, key, data):
     )
 
 
-def test_the_parts_of_an_upload_take_turns():
+def test_the_parts_of_an_upload_get_different_rotations():
     """The tests that damage the first drives also rely on this key having its data there."""
     assert [rotation_of(b"key", number) for number in range(1, 8)] == [0, 1, 2, 3, 4, 5, 0]
 

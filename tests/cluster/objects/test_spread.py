@@ -1,4 +1,4 @@
-"""When the shards of a PUT are spread well enough."""
+"""Tests whether the shards of a PUT are spread over enough machines."""
 
 import pytest
 from hypothesis import given, strategies as st
@@ -32,12 +32,14 @@ THREE, SIX, ONE = machines(1, 2, 3, 1, 2, 3), machines(1, 2, 3, 4, 5, 6), machin
         (0, SIX, 1, False),
     ],
 )
-def test_what_survives_the_loss_of_a_machine(positions, places, k, survives):
+def test_surviving_the_loss_of_a_machine_depends_on_the_shard_positions(
+    positions, places, k, survives
+):
     assert survives_a_machine(positions, places, k) is survives
 
 
 @given(st.lists(st.integers(1, 4), min_size=1, max_size=8), st.integers(0, 255), st.integers(1, 5))
-def test_it_is_what_is_left_when_each_machine_is_taken_away_in_turn(numbers, positions, k):
+def test_the_result_matches_removing_each_machine_in_turn(numbers, positions, k):
     places = machines(*numbers)
     positions &= (1 << len(places)) - 1
     left = [
@@ -47,7 +49,7 @@ def test_it_is_what_is_left_when_each_machine_is_taken_away_in_turn(numbers, pos
     assert survives_a_machine(positions, places, k) is (min(left) >= k)
 
 
-def test_nobody_waits_for_what_cannot_be_reached():
+def test_a_put_does_not_wait_for_an_unattainable_spread():
     assert is_spread(0b011011, 0b011011, THREE, 4)
     assert is_spread(0b011111, 0b111111, ONE, 4)
     assert not is_spread(0b011111, 0b111111, THREE, 4)

@@ -1,4 +1,4 @@
-"""The store over six drives, of which up to two are broken at a time, against a dict."""
+"""Compares a store over six drives, of which up to two are broken at a time, with a dict."""
 
 import contextlib
 import shutil

@@ -20,7 +20,7 @@ SIZES = [
 ]  # fmt: skip
 
 
-async def test_bodies_of_every_size_come_back(tmp_path: Path) -> None:
+async def test_bodies_of_every_size_round_trip(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"")
@@ -173,7 +173,7 @@ async def test_copy(tmp_path: Path) -> None:
             assert await read_all(store, bucket, b"to") == noise(size)
 
 
-async def test_buckets_come_and_go(tmp_path: Path) -> None:
+async def test_buckets_are_created_and_deleted(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"settings")
@@ -200,7 +200,7 @@ async def test_buckets_come_and_go(tmp_path: Path) -> None:
             await store.get(again, b"key")
 
 
-async def test_a_store_remembers_across_a_restart(tmp_path: Path) -> None:
+async def test_a_store_keeps_its_contents_across_a_restart(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
         for size in SIZES[:-2]:

@@ -55,7 +55,7 @@ async def test_spilled_versions_count_once(world, bucket):
 
 
 @in_cluster
-async def test_a_node_that_has_missed_writes_does_not_believe_its_own_drives(world, bucket):
+async def test_a_node_that_has_missed_writes_does_not_rely_on_its_own_drives(world, bucket):
     store = world.processes[NODES[0]].store
     await store.put(bucket, b"gone", put_request(bytes(1000)))
     world.processes[NODES[1]].die()

@@ -1,4 +1,4 @@
-"""Versions of objects: what the store promises, and what the `Objects` in memory must do just the same."""
+"""Tests object versioning, on both the real store and the in-memory `Objects`."""
 
 import contextlib
 from collections.abc import AsyncIterator, Callable
@@ -157,7 +157,7 @@ async def test_a_suspended_bucket_has_one_null_version_and_keeps_the_others(
             (b"key", NULL_VERSION, True),
             (b"key", kept.version_id, False),
         ]
-        # A null marker alone keeps the bucket, too.
+        # A null delete marker alone also prevents the deletion of the bucket.
         await store.delete(bucket, b"key", version_id=kept.version_id)
         with pytest.raises(NotEmptyError):
             await store.delete_bucket(bucket)
@@ -165,7 +165,7 @@ async def test_a_suspended_bucket_has_one_null_version_and_keeps_the_others(
         await store.delete_bucket(await store.get_bucket("bucket"))
 
 
-async def test_preconditions_look_at_the_current_version(opening: Opening) -> None:
+async def test_preconditions_apply_to_the_current_version(opening: Opening) -> None:
     async with opening() as store:
         bucket = await store.create_bucket("bucket", "me", b"")
         bucket = await store.set_versioning(bucket, ENABLED)
@@ -199,7 +199,7 @@ async def test_a_conditional_deletion_by_id_is_not_acknowledged_while_the_versio
             assert await store.delete(bucket, b"key", expect, version_id=version.version_id) is None
 
 
-async def test_a_deletion_of_a_key_that_never_was_inserts_a_marker(opening: Opening) -> None:
+async def test_deleting_a_key_that_never_existed_inserts_a_marker(opening: Opening) -> None:
     async with opening() as store:
         bucket = await store.create_bucket("bucket", "me", b"")
         assert await store.delete(bucket, b"key") is None
@@ -211,7 +211,9 @@ async def test_a_deletion_of_a_key_that_never_was_inserts_a_marker(opening: Open
         assert listing.entries == ()
 
 
-async def test_an_upload_makes_a_version_and_a_repetition_names_the_same(opening: Opening) -> None:
+async def test_an_upload_creates_a_version_and_a_repeated_complete_returns_the_same_one(
+    opening: Opening,
+) -> None:
     async with opening() as store:
         bucket = await store.create_bucket("bucket", "me", b"")
         bucket = await store.set_versioning(bucket, ENABLED)
@@ -276,7 +278,7 @@ async def test_versions_are_listed_by_key_and_age_in_pages_of_any_size(opening: 
             assert rolled == sorted([*plain, *prefixes], key=lambda row: row[0])
 
 
-async def test_a_listing_goes_on_where_it_was_though_the_version_is_gone(opening: Opening) -> None:
+async def test_a_listing_resumes_at_a_version_that_has_been_deleted(opening: Opening) -> None:
     async with opening() as store:
         bucket = await store.create_bucket("bucket", "me", b"")
         await store.put(bucket, b"key", put_request(b"x"))
@@ -310,7 +312,9 @@ async def test_a_listing_goes_on_where_it_was_though_the_version_is_gone(opening
         assert await behind(page.resume.behind) == [ids[0], ids[2], ids[3]]
 
 
-async def test_an_upload_of_the_old_mode_lands_in_the_new_one(opening: Opening) -> None:
+async def test_an_upload_begun_in_the_old_versioning_mode_commits_in_the_new_one(
+    opening: Opening,
+) -> None:
     """The bucket was looked up before the change, and its fence forces a new lookup."""
     async with opening() as store:
         old = await store.create_bucket("bucket", "me", b"")
@@ -341,7 +345,7 @@ async def test_an_upload_of_the_old_mode_lands_in_the_new_one(opening: Opening) 
                 await store.set_versioning(bucket, other)
                 changed.set()
             assert (versions[0].version_id is not None) == (other is ENABLED)
-        # A deletion and a completion by those who know the first mode only.
+        # A deletion and a completion by requests that know only the first mode.
         marker = await store.delete(old, b"key")
         assert marker is not None
         assert marker.delete_marker
@@ -406,9 +410,7 @@ async def test_a_key_with_too_many_versions_takes_no_more(
         await store.delete(bucket, b"key")
 
 
-def test_a_deletion_that_met_its_own_effect_does_not_take_a_later_version_for_what_it_removed() -> (
-    None
-):
+def test_a_retried_deletion_does_not_report_a_later_version_as_the_one_it_removed() -> None:
     version_ballot = Ballot(5, 0, 1)
     later = Version(
         version_id=None, delete_marker=True, version_ballot=version_ballot, op_hlc=5, size=0, etag="", attributes=b"", mtime_ms=1,

@@ -16,7 +16,7 @@ ROWS = [b"b" * 16 + b"okey%05d" % number for number in range(2000)]
 
 
 def make_index(root, *, checkpoint):
-    """Leaves the files as a process that is killed does."""
+    """Creates an index, and leaves its files as a killed process would."""
     live = root / "live"
     live.mkdir()
     with closing(Index(live, writable=True)) as index:

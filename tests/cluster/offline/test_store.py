@@ -1,4 +1,4 @@
-"""Which copies of a register count, and where shards are looked for. The indexes are written by hand."""
+"""Tests which copies of a register count, and where shards are searched for, using handmade indexes."""
 
 from contextlib import ExitStack, closing
 
@@ -100,7 +100,7 @@ def key(name, bucket=BUCKET):
     return object_row(bucket, name.encode())
 
 
-def test_the_highest_ballot_counts_also_if_it_is_a_deletion(drives):
+def test_the_highest_ballot_wins_even_if_it_is_a_deletion(drives):
     for name in ("overwritten", "deleted"):
         drives.write(HOME, key(name), 10, b"old")
     drives.write((1, 2), key("overwritten"), 20, b"new")
@@ -159,7 +159,7 @@ def test_rows_of_a_bucket_that_a_read_quorum_does_not_know_are_left_out(drives):
     assert drives.read() == {}
 
 
-def test_without_the_system_set_buckets_go_by_their_ids_unless_they_are_deleted(drives):
+def test_without_the_system_set_undeleted_buckets_are_named_by_their_ids(drives):
     drives.write(OTHER_SET, key("key"), 10, b"value")
     drives.write([3], key("key", b"x" * 16), 10, b"value")
     drives.batches[4].fences[b"x" * 16] = (2, True)
@@ -224,7 +224,7 @@ def test_a_copy_from_a_tier_that_is_missing_or_cut_short_is_completed_from_elsew
             b"".join(found.read())
 
 
-def test_an_object_with_a_key_of_the_client_is_listed_as_such(drives):
+def test_an_object_with_a_customer_provided_key_is_listed_as_such(drives):
     attributes = encode(ObjectMeta(encryption=Encryption(CUSTOMER, b"md5", b"wrapped", 1)))
     drives.write(HOME, key("key"), 10, b"ciphertext", attributes=attributes)
     (found,) = drives.open().objects()

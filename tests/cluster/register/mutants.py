@@ -1,4 +1,4 @@
-"""Mutants of the protocol lack one safeguard each, to show that the checkers would find it missing."""
+"""Each mutant of the protocol lacks one safeguard, to show that the checkers detect its absence."""
 
 from cluster.base.clock import Ballot, floor_at
 from cluster.layout.quorum import Electorate, Group, all_vote

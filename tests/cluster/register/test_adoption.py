@@ -39,7 +39,7 @@ async def test_a_write_waits_for_a_quorum_to_adopt_the_layout(autojump_clock):
         assert (await w.registers.read(w.ref())).state.live is None
 
 
-async def test_drives_that_never_adopt_it_are_not_waited_for_long(autojump_clock):
+async def test_the_wait_for_drives_that_never_adopt_the_layout_is_short(autojump_clock):
     async with changing(adopting=()) as w:
         for ask in (lambda: w.registers.read(w.ref()), w.delete):
             begun = trio.current_time()

@@ -1,4 +1,4 @@
-"""A body row comes from the nearest drive that has it; one that is late or has none costs a hedge at most."""
+"""A body row is read from the nearest drive that has it. A slow drive costs at most one hedge delay."""
 
 import pytest
 import trio
@@ -19,7 +19,7 @@ async def read(w):
 
 
 def asked(w):
-    """Counts, for each drive, who is asked for a body from now on."""
+    """Counts the body requests to each drive from now on."""
     counts = [0] * len(w.drives)
     for position, drive in enumerate(w.drives):
 
@@ -32,13 +32,13 @@ def asked(w):
 
 
 def forget(w, *positions):
-    """These drives do not have the body any more."""
+    """Makes these drives lose the body."""
     for position in positions:
         w.drives[position].crash()
         w.drives[position].disk.index._bodies.clear()
 
 
-async def test_one_drive_is_asked_the_nearest(autojump_clock):
+async def test_only_the_nearest_drive_is_asked(autojump_clock):
     async with world() as w:
         await w.put(listed=LIST)
         for position, drive in enumerate(w.drives):
@@ -48,7 +48,7 @@ async def test_one_drive_is_asked_the_nearest(autojump_clock):
         assert counts == [0, 0, 0, 1]
 
 
-async def test_silent_drives_cost_a_hedge_each(autojump_clock):
+async def test_each_silent_drive_costs_one_hedge_delay(autojump_clock):
     async with world() as w:
         await w.put(listed=LIST)
         await trio.sleep(1)
@@ -58,7 +58,7 @@ async def test_silent_drives_cost_a_hedge_each(autojump_clock):
         assert seconds < 2 * HEDGE
 
 
-async def test_drives_without_it_cost_nothing(autojump_clock):
+async def test_drives_without_the_body_add_no_delay(autojump_clock):
     async with world() as w:
         await w.put(listed=LIST)
         await trio.sleep(1)
@@ -68,7 +68,7 @@ async def test_drives_without_it_cost_nothing(autojump_clock):
         assert seconds < HEDGE
 
 
-async def test_the_search_ends_at_once_where_no_drive_has_the_body(autojump_clock):
+async def test_the_search_ends_at_once_if_no_drive_has_the_body(autojump_clock):
     async with world() as w:
         await w.put(listed=LIST)
         await trio.sleep(1)
@@ -78,7 +78,7 @@ async def test_the_search_ends_at_once_where_no_drive_has_the_body(autojump_cloc
         assert seconds < HEDGE
 
 
-async def test_the_search_ends_in_time_where_no_drive_answers(autojump_clock):
+async def test_the_search_times_out_if_no_drive_answers(autojump_clock):
     async with world() as w:
         await w.put(listed=LIST)
         body = (await w.registers.read(w.ref())).state.live.body
@@ -86,7 +86,7 @@ async def test_the_search_ends_in_time_where_no_drive_answers(autojump_clock):
             assert await w.registers.read_body(w.ref(), body) is None
 
 
-async def test_wrong_bytes_are_not_taken(autojump_clock):
+async def test_wrong_bytes_are_rejected(autojump_clock):
     async with world() as w:
         await w.put(listed=LIST)
         await trio.sleep(1)

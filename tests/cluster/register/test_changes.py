@@ -1,4 +1,4 @@
-"""Which change a write leaves in its record, and for whom."""
+"""Tests which change entries a write adds to its record, and for which subscribers."""
 
 import pytest
 from msgspec.structs import replace
@@ -47,7 +47,7 @@ def test_a_change_names_the_version_that_differs(before, after, kind, changed):
     assert (change.sequencer, change.time_ms, change.details) == (at(9), 77, changed.etag.encode())
 
 
-def test_a_write_that_leaves_the_versions_alone_is_no_change():
+def test_a_write_that_does_not_modify_versions_records_no_change():
     assert add_change(ALL, KeyState((OLD,)), KeyState((OLD,)), at(9), 0) == ()
 
 

@@ -39,7 +39,7 @@ def test_a_protocol_without_a_safeguard_that_is_seldom_needed_is_caught(mutant):
     assert found is not None
 
 
-def test_the_histories_have_the_faults_that_matter():
+def test_the_histories_cover_the_relevant_faults():
     histories = [History(seed) for seed in range(300)]
     for history in histories:
         history.run()

@@ -135,7 +135,7 @@ def test_put_replaces_the_version_sets_its_ballot_and_clamps_the_time():
     assert new.live.mtime_ms == 5
 
 
-def test_delete_of_nothing_changes_nothing():
+def test_deleting_an_absent_key_changes_nothing():
     assert isinstance(apply_mutation(DeleteVersion(), OPEN, B2), Unchanged)
     assert apply_mutation(DeleteVersion(), LIVE, B2).is_tombstone
 
@@ -212,7 +212,7 @@ def test_forgotten_promises_are_covered_by_a_floor():
     assert isinstance(a.accept(accept(B1), BOTTOM, ()), Nack)
 
 
-def test_promises_for_long_keys_are_forgotten_by_their_bytes():
+def test_promises_for_long_keys_are_evicted_by_their_size():
     a, unknown = acceptor(), prepare(B1, row=object_row(BUCKET, b"unknown"))
     for number in range(PROMISED_BYTES // 1000):
         if number == 1000:  # until one is forgotten, no floor refuses a lower ballot
@@ -268,7 +268,7 @@ def test_missing_bodies_are_requested_and_missing_shards_are_queued_for_repair()
     assert len(a.accept(accept(B3, unstaged), BOTTOM, ()).repair) == 1
 
 
-def test_a_corrupt_row_gives_no_vote_and_is_repaired_from_above():
+def test_a_corrupt_row_gives_no_vote_and_is_repaired_at_a_higher_ballot():
     a = acceptor(ceiling_ms=1500)
     assert isinstance(a.prepare(prepare(B2), CORRUPT), NotVoting)
     assert isinstance(a.accept(accept(Ballot(1500, 0, 1)), CORRUPT, ()), NotVoting)
@@ -299,7 +299,7 @@ def test_which_data_is_collectable():
     assert is_collectable(late, data_id(1500), seen_chosen=False, limits=limits)
 
 
-def test_the_clock_only_rises():
+def test_the_clock_is_monotonic():
     wall = [5000]
     clock = HybridClock(lambda: wall[0], 7)
     first = clock.tick()
@@ -313,7 +313,7 @@ def test_the_clock_only_rises():
     assert floor_at(5000) > first
 
 
-def test_time_goes_on_after_a_ballot_from_the_future():
+def test_the_clock_keeps_advancing_after_a_ballot_from_the_future():
     now = [5000]
     clock = HybridClock(lambda: now[0], 7)
     clock.advance_past(Ballot(10**12, 0, 1))

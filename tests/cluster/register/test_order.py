@@ -1,4 +1,4 @@
-"""Local writes are ordered after everything that a record knows, and its memory of deletions is bounded."""
+"""Local writes are ordered after everything in a record, which keeps a bounded list of deletions."""
 
 from msgspec.structs import replace
 

@@ -66,12 +66,12 @@ STATES = st.builds(
 
 
 @given(STATES)
-def test_a_state_comes_back(state):
+def test_a_state_round_trips(state):
     assert decode_state(encode_state(state)) == state
 
 
 @given(st.lists(PARTS, max_size=3).map(tuple))
-def test_a_part_list_comes_back(parts):
+def test_a_part_list_round_trips(parts):
     assert decode_parts(encode_parts(parts)) == parts
 
 
@@ -83,7 +83,7 @@ def test_a_part_list_comes_back(parts):
     ],
 )
 @given(data=st.data())
-def test_damage_is_refused_or_gives_another_whole_record(decode, encode, records, data):
+def test_damaged_bytes_are_refused_or_decode_to_a_valid_record(decode, encode, records, data):
     good = encode(data.draw(records))
     at = data.draw(st.integers(0, len(good) - 1))
     cut = data.draw(st.integers(0, len(good)))
@@ -97,12 +97,12 @@ def test_damage_is_refused_or_gives_another_whole_record(decode, encode, records
 
 
 @given(st.dictionaries(IDS, NUMBERS, max_size=5))
-def test_body_ids_come_back(bodies):
+def test_body_ids_round_trip(bodies):
     assert unpack_bodies(pack_bodies(bodies.items())) == bodies
 
 
 @given(st.binary(max_size=40), st.integers(0, 10_000))
-def test_row_names_tell_what_they_name(key, number):
+def test_row_names_can_be_parsed(key, number):
     row, part = object_row(BUCKET, key), part_row(BUCKET, UPLOAD, number, key)
     assert is_object(row)
     assert is_part(part)
@@ -112,7 +112,7 @@ def test_row_names_tell_what_they_name(key, number):
 
 
 @given(st.binary(max_size=20), st.binary(max_size=5), st.binary(max_size=20))
-def test_the_successor_is_above_all_that_begin_so_and_below_the_rest(prefix, more, other):
+def test_the_successor_of_a_prefix_is_the_upper_bound_of_exactly_its_keys(prefix, more, other):
     after = successor(prefix)
     assert after is None or prefix + more < after
     if not other.startswith(prefix) and other > prefix:

@@ -56,7 +56,7 @@ def changes(before, after, row=ROW, chosen=True):
     return checks_on_change(row, HOME, held(before, chosen=chosen), after, at(2))
 
 
-def test_bodies_at_home_and_bodies_that_stay_cause_no_checks():
+def test_bodies_in_the_home_set_and_unchanged_bodies_cause_no_checks():
     home, remote = body(1, set_id=HOME, staged=0b11111), body(2)
     assert changes(KeyState(), state(home)) == []
     assert changes(state(home), KeyState()) == []
@@ -70,7 +70,7 @@ def test_a_new_body_without_some_shards_is_checked_at_their_positions():
 
 
 @pytest.mark.parametrize("chosen", [True, False])
-def test_a_body_that_is_left_out_is_checked_at_all_positions(chosen):
+def test_a_body_that_the_new_state_drops_is_checked_at_all_positions(chosen):
     (found,) = changes(state(body()), state(body(2, set_id=HOME)), chosen=chosen)
     assert found == check(ms=2, seen=chosen)
     assert found.positions == 0b111111
@@ -82,8 +82,8 @@ def test_the_check_of_a_part_has_its_upload_and_the_row_of_its_key():
         assert (found.owner, found.upload) == (ROW, UPLOAD)
 
 
-def test_a_copy_that_came_into_a_version_later_is_no_part_of_its_upload():
-    """Or it would be garbage before its record names it: the upload is closed."""
+def test_a_copy_added_to_a_version_later_does_not_belong_to_its_upload():
+    """Otherwise it would be garbage before its record names it, because the upload is closed."""
     copy = msgspec.structs.replace(body(2, staged=0), intro=at(2))
     (found,) = changes(KeyState(), state(copy, upload=UPLOAD))
     assert found.upload == b""
@@ -94,7 +94,7 @@ def test_unreferenced_remote_parts_are_found():
     assert unreferenced_remote_parts(parts, {parts[1].data_id}, HOME) == [parts[0]]
 
 
-def test_the_rank_of_a_check_rises_with_what_it_knows():
+def test_a_more_informative_check_has_a_higher_rank():
     checks = [check(ms=0), check(ms=5), check(ms=1, seen=True), check(ms=0, dead=True)]
     assert sorted(checks, key=lambda n: n.rank) == checks
 
@@ -137,14 +137,14 @@ def test_a_direct_body_is_collected_when_no_state_can_refer_to_it_any_more(
 
 
 def test_a_possible_part_of_an_open_upload_is_kept_at_any_age():
-    """A shard that was staged and never noted does not know whether it belongs to one."""
+    """For a shard that was staged but never recorded, it is unknown whether it belongs to an upload."""
     open_before, open_after = state(uploads=[opened(-10)]), state(uploads=[opened(10)])
     assert verdict(check(), held(open_before, ms=AGE + 1), now=AGE + 2) is BodyVerdict.OPEN
     assert verdict(check(), held(open_after, ms=AGE + 1), now=AGE + 2) is BodyVerdict.COLLECT
     assert verdict(check(seen=True), held(open_before)) is BodyVerdict.COLLECT
 
 
-def test_a_part_waits_for_its_upload_and_goes_when_that_is_closed_without_it():
+def test_a_part_is_kept_until_its_upload_is_closed_without_it():
     found = check(row=PART_ROW)
     assert verdict(found, held(state(uploads=[opened()]), ms=AGE + 1)) is BodyVerdict.OPEN
     other = opened(upload=UploadId(b"o" * 16))

@@ -163,7 +163,7 @@ SLOW = {
 
 
 @pytest.mark.parametrize("mutant", sorted(SLOW))
-def test_without_the_whole_floor_a_slow_writer_brings_back_what_was_purged(mutant):
+def test_without_the_full_floor_a_slow_writer_resurrects_a_purged_object(mutant):
     assert mutant in MUTANTS
     assert slow_writer_after_a_purge(mutant, **SLOW[mutant]) == (False, False)
     assert slow_writer_after_a_purge(None, **SLOW[mutant]) == (True, True)
@@ -208,7 +208,7 @@ def delete_after_a_replacement(mutant):
     return check_key(w.ops)
 
 
-def test_without_the_ceilings_of_others_a_new_drive_helps_to_choose_what_is_outranked():
+def test_without_the_ceilings_of_others_a_new_drive_helps_to_choose_an_outranked_ballot():
     assert not delete_after_a_replacement("sync-without-ceilings")
     assert delete_after_a_replacement(None)
 
@@ -238,7 +238,7 @@ def late_accept_at_a_corrupt_row(mutant):
     return check_key(w.ops)
 
 
-def test_without_a_ceiling_over_accepts_a_corrupt_row_takes_less_than_it_held():
+def test_without_a_ceiling_over_accepts_a_corrupt_row_accepts_an_older_ballot():
     assert not late_accept_at_a_corrupt_row("ceiling-of-promises-alone")
     assert late_accept_at_a_corrupt_row(None)
 

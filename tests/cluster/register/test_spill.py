@@ -45,7 +45,7 @@ class Registers:
     now: int = 1000
 
     def commit(self, row, mutation):
-        """The state after a commit; None: another register decides."""
+        """Returns the state after a commit, or None if another register decides."""
         self.now += 1
         base = self.states.get(row, EMPTY)
         if check_not_moved(mutation, base) is not None:
@@ -64,7 +64,7 @@ class Registers:
         return self.commit(row, step)
 
     def move(self):
-        """Take the next step of the move that is under way. True: there was one."""
+        """Takes the next step of the current move, and returns whether there was one."""
         state = self.states.get(KEY, EMPTY)
         spilled = state.spilled
         if spilled is None or spilled.move is Move.NONE:
@@ -88,12 +88,12 @@ class Registers:
         return True
 
     def spills(self, order):
-        """The registers with versions among those of the names from this order key on."""
+        """Returns the non-empty spill registers, starting at this order key."""
         start, stop = spills_from(KEY, order)
         return [r for r in sorted(self.states) if start <= r < stop and self.states[r].versions]
 
     def change(self, version_ballot, mutation):
-        """Change a named version in the register that has it, as `change_version` does."""
+        """Changes a named version in the register that has it, as `change_version` does."""
         while (after := self.commit(KEY, mutation)) is None:
             state = self.states[KEY]
             if self.move():
@@ -107,12 +107,12 @@ class Registers:
         return after
 
     def purge(self):
-        """Much later old tombstones are gone."""
+        """Purges old tombstones, as would happen much later."""
         self.now += 2 * TTL_MS
         self.states = {row: s for row, s in self.states.items() if not s.is_tombstone}
 
     def versions(self):
-        """What a listing shows."""
+        """Returns the versions that a listing would show."""
         state = self.states.get(KEY, EMPTY)
         found = list(state.versions)
         if state.spilled is not None:
@@ -141,7 +141,7 @@ STEPS = st.lists(st.tuples(st.sampled_from(KINDS), st.integers(0, 1000)), max_si
 
 @settings(max_examples=150)
 @given(STEPS, st.sampled_from([(1, 1), (2, 1), (4, 2)]))
-def test_moving_versions_are_one_list_and_their_data_stays(steps, sizes):
+def test_moving_versions_appear_as_one_list_and_keep_their_data(steps, sizes):
     usual = spill.MOST_VERSIONS, spill.KEPT_VERSIONS
     spill.MOST_VERSIONS, spill.KEPT_VERSIONS = sizes
     try:
@@ -188,7 +188,7 @@ def run(steps):
         assert not registers.garbage & record_data(KeyState(versions=tuple(shown)))
 
 
-def test_a_spill_register_is_named_so_that_a_version_finds_it():
+def test_the_spill_register_of_a_version_can_be_found_by_name():
     rows = [spill_row(KEY, Ballot(at, 0, 1).pack(), Ballot(at + 9, 0, 1)) for at in (30, 20, 10)]
     assert rows == sorted(rows)
     for version_ballot, first in ((35, 0), (30, 0), (29, 1), (10, 2)):

@@ -53,7 +53,7 @@ class Model:
         self.versions.append((number, not named, marker))
 
     def delete(self, number):
-        """By the step that made it; None: the null version."""
+        """Deletes the version created by the given step, or the null version for None."""
         gone = [v for v in self.versions if (v[1] if number is None else v[0] == number)]
         self.versions = [v for v in self.versions if v not in gone]
         return gone
@@ -174,7 +174,7 @@ def test_a_version_that_is_proposed_again_exists_once_with_its_first_ballot():
     assert [v.etag for v in step.state.versions] == ["w", "v"]
 
 
-def test_a_deletion_by_id_that_is_proposed_again_does_not_touch_what_came_later():
+def test_a_retried_deletion_by_id_does_not_affect_later_versions():
     base = apply_mutation(PutVersion(version=template("old")), EMPTY, ballot(0))
     proposer = Proposer(operation(DeleteVersion()))
     sent = promised(proposer, 1, Register(ballot=ballot(0), state=base, chosen=True)).message

@@ -47,7 +47,7 @@ from tests.support.transport.pair import (
     between_two_nodes,
 )
 
-# -- what headers are for
+# -- header checks
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ async def test_a_newer_layout_is_noticed_by_both_sides(pair):
 
 
 @between_two_nodes()
-async def test_a_node_that_is_no_member_is_refused_and_does_not_move_the_clock(pair):
+async def test_a_non_member_is_refused_and_does_not_advance_the_clock(pair):
     pair.peer.members.discard(HERE)
     ahead_ms = pair.here.wall_ms() + 30_000
     pair.here_clock.advance_past(Ballot(ahead_ms, 0, 0))
@@ -320,7 +320,7 @@ def large_version(ballot, body):
 
 
 @between_two_nodes()
-async def test_a_drive_that_the_peer_has_let_go_is_forgotten_before_the_next_ping(pair):
+async def test_a_drive_that_the_peer_has_removed_is_forgotten_before_the_next_ping(pair):
     pair.bare.pop()
     await pair.drives[1].status()
     assert list(pair.node.drives) == [pair.bare[0].drive_id]
@@ -373,7 +373,7 @@ async def test_answers_that_do_not_fit_one_message_come_in_several(pair):
 
 
 @between_two_nodes()
-async def test_nobody_waits_for_the_status_of_a_drive_whose_node_is_away(pair):
+async def test_the_status_of_a_drive_on_an_absent_node_returns_without_waiting(pair):
     pair.network.partition(HERE, THERE)
     await trio.sleep(10)
     begun = trio.current_time()
@@ -384,7 +384,7 @@ async def test_nobody_waits_for_the_status_of_a_drive_whose_node_is_away(pair):
 
 
 @between_two_nodes(ahead_ms=20_000)
-async def test_a_ping_tells_how_far_the_clock_of_a_peer_is_ahead(pair):
+async def test_a_ping_measures_the_clock_offset_of_a_peer(pair):
     await trio.sleep(2)
     assert pair.node.wall_clock.offset_ms == pytest.approx(-20_000, abs=500)
     assert len(pair.node.drives) == len(pair.bare)

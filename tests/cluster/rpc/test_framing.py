@@ -70,7 +70,7 @@ def test_no_rpc_is_accepted_twice(numbers):
         seen.add(number)
 
 
-def test_a_peer_that_restarts_for_ever_costs_bounded_memory():
+def test_a_peer_that_keeps_restarting_costs_bounded_memory():
     guard = ReplayGuard()
     rng = random.Random(1)
     for _ in range(2 * MAX_STARTS):

@@ -1,4 +1,4 @@
-"""A node tells its peers which system documents have changed: the bytes of the message, its bounds, its arrival."""
+"""Tests the encoding, bounds and delivery of the message that invalidates system documents on peers."""
 
 from functools import partial
 
@@ -29,7 +29,7 @@ def test_the_bytes_are_pinned():
 @pytest.mark.parametrize(
     "names", [[], [b""], [b"n" * 257], [b"n"] * 257, ["text"], b"n", None, [[b"n"]]]
 )
-def test_what_is_out_of_bounds_is_refused(names):
+def test_values_out_of_bounds_are_refused(names):
     header = msgspec.msgpack.decode(msgspec.msgpack.encode(HEADER))
     with pytest.raises(WireError):
         rpc.REQUESTS.decode(msgspec.msgpack.encode([header, [9, names]]))
@@ -48,7 +48,7 @@ async def test_a_notified_peer_invalidates_its_cache(pair):
 
 
 @between_two_nodes()
-async def test_a_peer_that_refuses_or_is_away_is_no_error(pair):
+async def test_a_refusing_or_absent_peer_causes_no_error(pair):
     told = []
     pair.server.invalidate = partial(note, told)
     pair.peer.members.discard(HERE)

@@ -88,7 +88,7 @@ def fields(message):
 
 
 @pytest.mark.parametrize("message", REQUESTS + REPLIES, ids=lambda m: type(m).__name__)
-def test_messages_come_back_as_they_were(message):
+def test_messages_round_trip(message):
     assert fields(there_and_back(message)) == fields(message)
 
 
@@ -131,7 +131,7 @@ def damaged_ballots():
 
 
 @pytest.mark.parametrize("message", list(damaged_ballots()))
-def test_numbers_that_no_ballot_may_have_are_refused(message):
+def test_invalid_ballot_numbers_are_refused(message):
     with pytest.raises(WireError):
         there_and_back(message)
 
@@ -144,7 +144,7 @@ def test_numbers_that_no_ballot_may_have_are_refused(message):
         ScanRow(RowKey(bytes(2000)), None, 0, b""),
     ],
 )
-def test_a_row_of_a_page_that_cannot_be_one_is_refused(row):
+def test_an_invalid_row_in_a_page_is_refused(row):
     with pytest.raises(WireError):
         there_and_back(Page([row], None))
 
@@ -222,12 +222,12 @@ def read_untrusted(data):
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_message_or_one_error(data):
+def test_arbitrary_bytes_decode_to_a_message_or_raise_the_expected_error(data):
     read_untrusted(data)
 
 
 @given(st.sampled_from(WHOLE), st.data())
-def test_damaged_messages_are_a_message_or_one_error(whole, data):
+def test_damaged_messages_decode_or_raise_the_expected_error(whole, data):
     damaged = bytearray(whole)
     for _ in range(data.draw(st.integers(1, 3))):
         damaged[data.draw(st.integers(0, len(damaged) - 1))] = data.draw(st.integers(0, 255))
@@ -247,7 +247,7 @@ def test_a_message_over_its_cap_is_not_decoded():
         StrictCodec(bytes, 10).decode(msgspec.msgpack.encode(bytes(10)))
 
 
-def test_a_page_that_is_too_large_says_less():
+def test_an_oversized_page_is_shortened():
     rows = [
         ScanRow(RowKey(ROW + bytes([i])), LOW.pack(), CHOSEN | LIVE, bytes(1000)) for i in range(10)
     ]

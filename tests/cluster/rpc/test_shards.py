@@ -1,4 +1,4 @@
-"""Shards of a peer's drive: bounded, cut off or damaged on the way, and never half stored."""
+"""Shard transfers to a peer are bounded, and a shard that is truncated or damaged in transit is never stored."""
 
 import pytest
 import trio
@@ -197,7 +197,7 @@ async def test_an_abort_reaches_the_peer_although_the_running_write_succeeds(pai
 
 
 @between_two_nodes()
-async def test_a_block_that_is_damaged_on_its_way_is_never_stored_nor_served(pair):
+async def test_a_block_damaged_in_transit_is_never_stored_or_served(pair):
     blocks = [bytes(65536), bytes(65536)]
     await stage(pair.drives[0], header(1), blocks)
     link = pair.network.link(HERE, THERE)

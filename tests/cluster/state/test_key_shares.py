@@ -1,4 +1,4 @@
-"""Shares of the master key: enough of them give it back, fewer tell nothing."""
+"""Enough shares restore the master key, and fewer reveal nothing about it."""
 
 from itertools import combinations
 from random import Random
@@ -28,7 +28,7 @@ def list_shares(root):
     return [path.name for path in root.glob(f"*/{KEY_SHARE_FILE}*")]
 
 
-async def test_drives_keep_the_key_together(tmp_path):
+async def test_the_drives_jointly_hold_the_key(tmp_path):
     directories = drives(tmp_path)
     shares = shares_on(directories, 4)
     assert await shares.candidates() == []
@@ -44,11 +44,11 @@ async def test_drives_keep_the_key_together(tmp_path):
     assert await shares.candidates() == [KEY]
     (directories[2] / KEY_SHARE_FILE).unlink()
     assert await shares.candidates() == []
-    await shares.keep(KEY)  # whoever has the key makes them whole
+    await shares.keep(KEY)  # a node that has the key restores the shares
     assert KEY in await shares.candidates()
 
 
-async def test_any_drives_that_are_enough_restore_the_key(tmp_path):
+async def test_any_sufficient_subset_of_drives_restores_the_key(tmp_path):
     directories = drives(tmp_path, 4)
     await shares_on(directories, 3).keep(KEY)
     for count, expected in ((2, []), (3, [KEY])):
@@ -67,7 +67,7 @@ async def test_a_share_with_a_flipped_bit_is_ignored_and_replaced(tmp_path):
     assert await combine_shares(directories[:2]) == [KEY]
 
 
-async def test_another_key_takes_the_place_of_the_old_one(tmp_path):
+async def test_a_new_key_replaces_the_old_one(tmp_path):
     directories = drives(tmp_path)
     shares = shares_on(directories, 4)
     await shares.keep(KEY)
@@ -82,7 +82,7 @@ async def test_too_few_drives_get_no_share(tmp_path, count, least):
     assert not any((directory / KEY_SHARE_FILE).exists() for directory in directories)
 
 
-async def test_a_directory_that_is_not_mounted_gets_none(tmp_path):
+async def test_an_unmounted_directory_gets_no_share(tmp_path):
     directories = drives(tmp_path)
     (directories[3] / "format.json").unlink()
     await shares_on(directories, 4).keep(KEY)

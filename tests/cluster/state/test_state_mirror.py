@@ -1,4 +1,4 @@
-"""The mirror of a state directory undoes what a disk does to a file, and nothing that anybody has meant to do."""
+"""The mirror of a state directory repairs disk corruption, and never undoes a deliberate change."""
 
 import shutil
 
@@ -51,7 +51,7 @@ def test_garbage_is_recognized_in_a_restored_directory_and_is_never_mirrored(sta
 
 
 @pytest.mark.parametrize(("change", "copies"), [("overwrite", 2), ("delete", 0), ("link", 1)])
-def test_the_mirror_follows_an_operator(state, tmp_path, change, copies):
+def test_the_mirror_follows_changes_by_an_operator(state, tmp_path, change, copies):
     if change != "overwrite":
         state.key_path.unlink()
     if change == "link":
@@ -91,7 +91,7 @@ def test_a_damaged_key_is_moved_and_archived_intact(state, tmp_path):
 
 
 @pytest.mark.parametrize("byte", [b"\0", b"\xfe"])
-def test_a_damaged_file_is_no_root_secret(tmp_path, byte):
+def test_a_damaged_file_is_not_used_as_the_root_secret(tmp_path, byte):
     (file := tmp_path / "secret").write_bytes(byte * 40)
     with pytest.raises(ConfigError, match="restore the file"):
         read_root_key_pair(

@@ -85,7 +85,7 @@ def test_an_unsuitable_target_is_refused(tmp_path, name):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_root_leaves_the_files_to_their_owner(tmp_path):
+def test_a_move_by_root_preserves_file_ownership(tmp_path):
     old, new = make_state(tmp_path).path, tmp_path / "new"
     for path in old.iterdir():
         os.chown(path, 1234, 1234)

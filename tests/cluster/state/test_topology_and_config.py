@@ -1,4 +1,4 @@
-"""Settings, set formation and what a layout tolerates; quorum arithmetic against the table that it must give."""
+"""Tests settings, set formation, the fault tolerance of layouts, and quorum arithmetic."""
 
 import random
 
@@ -46,7 +46,7 @@ def layout_of(sets, k, m):
         ((8, 4), 7, 6, 9, 5, 4),
     ],
 )
-def test_what_each_code_survives(code, accept, read, durable, writes, reads):
+def test_each_code_tolerates_the_expected_drive_losses(code, accept, read, durable, writes, reads):
     k, m = code
     quorum = Quorum(k + m)
     assert (quorum.accept, quorum.read, durable_shards(k, k + m)) == (accept, read, durable)
@@ -66,7 +66,7 @@ def test_what_each_code_survives(code, accept, read, durable, writes, reads):
         ((8, 4), 6, 2, 2),
     ],
 )
-def test_what_each_code_survives_in_whole_nodes(code, nodes, writes, reads):
+def test_each_code_tolerates_the_expected_node_losses(code, nodes, writes, reads):
     k, m = code
     sets = one_set((DriveId(bytes([i])), NodeId(i % nodes)) for i in range(k + m))
     tolerance = tolerates(layout_of(sets, k, m))
@@ -95,7 +95,7 @@ def test_keys_spread_over_the_placement_sets():
     assert min(counts) > 800
 
 
-def test_file_environment_and_flags_in_rising_order(tmp_path):
+def test_flags_override_the_environment_which_overrides_the_file(tmp_path):
     path = tmp_path / "node.toml"
     path.write_text(
         '[node]\nlisten = "file:1"\nerasure = "4+2"\n[s3]\nidle_seconds = 5\nsignature_v2 = false\n'
@@ -147,7 +147,7 @@ def test_the_error_says_what_a_setting_accepts(name, text, message):
     assert str(raised.value) == message
 
 
-def test_every_setting_says_what_it_means():
+def test_every_setting_has_a_description():
     assert all(name and text for name, _, text in describe_settings())
     assert Config().address == ("127.0.0.1", 9000)
     with pytest.raises(ConfigError):

@@ -1,7 +1,7 @@
-"""Registers that are written once, on a partition whose positions are handed over and rebuilt, in any order of events.
+"""Models write-once registers on a partition whose positions are handed over and rebuilt in any order.
 
 The acceptors, their holdings, the quorums and the steps of the layout are the real ones. Proposers have any epoch and
-any ballot, and drives adopt layouts late and skip some. A register must never be seen with two values, or lose its one.
+any ballot, and drives adopt layouts late and skip some. A register must never show two values, or lose its value.
 """
 
 import random

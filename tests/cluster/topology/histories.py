@@ -29,7 +29,7 @@ class Held:
     """What a drive holds durably."""
 
     epoch: int = 1
-    value: int = 0  # its ballot and its content in one
+    value: int = 0  # serves as both ballot and content
     dead: bool = False
 
 

@@ -142,7 +142,7 @@ class Overtaken:
 
 @pytest.mark.parametrize("loses_answer", [False, True])
 @pytest.mark.parametrize(("is_before", "order"), [(True, [5, 4]), (False, [4, 5])])
-async def test_a_change_that_meets_another_is_made_once(
+async def test_a_change_that_races_with_another_is_applied_once(
     autojump_clock, is_before, order, loses_answer
 ):
     async with world() as w:
@@ -170,7 +170,7 @@ class CutOff:
         raise OutcomeUnknownError("the answers were lost")
 
 
-async def test_a_change_that_may_be_chosen_is_not_called_refused(autojump_clock):
+async def test_a_change_that_may_be_chosen_is_not_reported_as_refused(autojump_clock):
     async with world() as w:
         with pytest.raises(OutcomeUnknownError):
             await w.nodes[0][0].propose(CutOff(w), lambda layout: add_node(layout, FOURTH))
@@ -187,7 +187,7 @@ async def test_a_refused_change_changes_nothing(autojump_clock):
         assert (await agreement.refresh(registers), w.drives[0].layout.data) == (LAYOUT, b"")
 
 
-async def test_a_layout_that_peers_tell_of_while_the_register_is_read_is_no_conflict(
+async def test_a_layout_that_peers_announce_during_a_register_read_is_not_a_conflict(
     autojump_clock,
 ):
     """The answer was sent before the change: this does not mean that the register went back."""
@@ -220,7 +220,7 @@ async def test_a_layout_that_was_chosen_but_never_announced_is_found(autojump_cl
         assert [n.node for n in changed.nodes] == [1, 2, 3, 4, 5]
 
 
-async def test_lower_epochs_are_left_alone_and_two_of_one_are_refused(autojump_clock):
+async def test_lower_epochs_are_ignored_and_two_layouts_of_one_epoch_are_refused(autojump_clock):
     async with world() as w:
         agreement, registers = w.nodes[0]
         await agreement.propose(registers, lambda layout: add_node(layout, FOURTH))
@@ -248,7 +248,8 @@ async def test_a_start_takes_the_newest_copy_of_the_drives_and_repairs_the_other
         assert [d.layout.epoch for d in w.drives] == [1, 2, 1]
         elsewhere = replace(LAYOUT, nodes=(NodeEntry(NodeId(9), "n9:1"), *LAYOUT.nodes))
         agreement = LayoutAgreement(elsewhere, lambda: [d.layout for d in w.drives[:2]])
-        assert (await agreement.open()).epoch == 2  # what it was made with is no second layout
+        # The initial layout does not count as a conflicting one.
+        assert (await agreement.open()).epoch == 2
         assert [d.layout.data for d in w.drives] == [newer, newer, b""]
         assert [d.layout.epoch for d in w.drives] == [2, 2, 1]
         assert not await agreement.adopt(encode_layout(LAYOUT))

@@ -96,7 +96,7 @@ def test_activation_needs_rows_of_a_read_quorum_that_had_adopted_the_epoch():
         activate(rebuilding, FIRST, evidence(rebuilding, NEW, many[:2], hold=many))
     with pytest.raises(NotSyncedError):
         activate(rebuilding, FIRST, evidence(rebuilding, NEW, many, epoch=1))
-    with pytest.raises(NotSyncedError):  # a drive of no consequence does not count
+    with pytest.raises(NotSyncedError):  # an unrelated drive does not count
         activate(
             rebuilding, FIRST, evidence(rebuilding, NEW, [*many[:2], drive_ref(9, 9)], hold=many)
         )
@@ -116,7 +116,10 @@ def test_activation_needs_the_ceilings_of_an_accept_quorum_or_of_all_that_are_le
 
 
 def test_drives_that_were_rebuilding_do_not_count_as_having_voted():
-    """Two of four drives are replaced in turn. If the first new one counted, the two old ones could still serve reads."""
+    """Two of four drives are replaced in turn.
+
+    If the first new one counted, the two old ones could still serve reads.
+    """
     layout = with_system_apart(make_layout(4, 1, 2, 2))  # Qw 3, Qr 2
     both = begin_replacement(begin_replacement(layout, FIRST, NEW), SECOND, OTHER)
     rest, old, second_old = [drive_ref(3, 0), drive_ref(4, 0)], drive_ref(1, 0), drive_ref(2, 0)
@@ -127,7 +130,7 @@ def test_drives_that_were_rebuilding_do_not_count_as_having_voted():
     assert activate(both, FIRST, evidence(both, NEW, [*rest, old]))
     with pytest.raises(NotSyncedError):
         activate(both, FIRST, evidence(both, NEW, rest, gone=[old]))
-    # A position that votes again since is counted by no drive; but what its drive has taken over counts.
+    # A position that has regained its vote adds no former voter, but its drive counts as a source.
     again = activate(both, SECOND, evidence(both, OTHER, rest, gone=[second_old]))
     with pytest.raises(NotSyncedError):
         activate(again, FIRST, evidence(again, NEW, rest, gone=[old]))
@@ -186,7 +189,7 @@ def test_a_move_learns_then_switches_then_votes():
     position = at(switched, FIRST)
     assert (position.ref, position.previous, position.voting) == (NEW, drive_ref(1, 0), False)
     assert (position.vote_since, position.learner) == (3, None)
-    # The drive before counts as a source, once it has adopted the switch.
+    # The previous drive counts as a source once it has adopted the switch.
     sources = [drive_ref(1, 0), drive_ref(2, 0), drive_ref(3, 0)]
     voting = activate(switched, FIRST, evidence(switched, NEW, [*sources, drive_ref(4, 0)]))
     assert at(complete_data(voting, FIRST), FIRST).previous is None
@@ -207,8 +210,8 @@ def test_a_position_without_a_successor_cannot_switch():
         switch_move(LAYOUT, FIRST)
 
 
-def test_a_voluntary_change_waits_for_the_set_to_be_whole():
-    # One that broke in the middle holds the switch up, and its own replacement nothing.
+def test_a_voluntary_change_waits_for_the_set_to_be_healthy():
+    # Another drive that fails during the move blocks the switch, but the move blocks no replacement.
     moving = begin_move(LAYOUT, FIRST, NEW)
     broken = begin_replacement(moving, SECOND, OTHER)
     with pytest.raises(ChangeInFlightError):
@@ -226,7 +229,7 @@ def test_moves_of_one_set_may_be_planned_together_and_run_sequentially():
 # -- nodes and pools
 
 
-def test_nodes_join_without_data_and_leave_when_nothing_is_theirs():
+def test_nodes_join_without_data_and_leave_when_they_hold_none():
     joined = add_node(LAYOUT, NodeEntry(NodeId(9), "n9:1"))
     assert (joined.epoch, joined.partitions) == (2, LAYOUT.partitions)
     assert remove_node(joined, NodeId(9)).nodes == LAYOUT.nodes
@@ -282,7 +285,7 @@ def test_the_system_set_grows_in_three_epochs():
     for less in (
         {},
         {new[0].drive: [old.drive]},
-    ):  # what the old one promised has to be known to all
+    ):  # the promises of the old set must be known to all drives
         with pytest.raises(NotSyncedError, match="0 of the old system drives"):
             finish_system_change(leading, Evidence(epochs={old.drive: 3}, synced=less))
     alone = finish_system_change(leading, Evidence(epochs={old.drive: 3}, synced=synced))

@@ -107,7 +107,7 @@ def test_a_wider_code_is_used_when_the_positions_exist_and_counts_when_all_is_re
     assert admitted(ended, body=(1, 2)) == [True]  # of an outage
 
 
-def test_a_narrower_code_needs_a_second_report_before_positions_go():
+def test_a_narrower_code_needs_a_second_report_before_positions_are_removed():
     recoding = code.begin_recoding(code.begin_code_change(store(3, 2, 4, 2), Code(2, 1)))
     verifying = code.follow_reports(recoding, reports(recoding))
     assert admitted(recoding, verifying, body=(4, 2)) == [True, False]
@@ -144,7 +144,7 @@ def test_a_change_that_replaces_another_remembers_all_codes_that_bodies_may_have
         (store(3, 2, 4, 2), 0.1, (1, 1), "Writes would fail"),
     ],
 )
-def test_a_code_is_refused_with_what_is_lacking(layout, used, target, words):
+def test_a_refused_code_reports_what_is_lacking(layout, used, target, words):
     found = inventory(layout, used=used)
     for one in found.reports.values():
         one.set_bytes[0] = round(layout.k * used * TB)
@@ -157,7 +157,7 @@ def test_a_code_is_refused_with_what_is_lacking(layout, used, target, words):
             plan_code(found, Code(*target), force=True)
 
 
-def test_the_plan_of_a_narrower_code_shows_the_space_on_the_way():
+def test_the_plan_of_a_narrower_code_shows_the_space_needed_during_the_change():
     plan = plan_code(inventory(store(3, 2, 4, 2), used=0.1), Code(2, 1), force=False)
     outlooks = plan.before, plan.on_the_way, plan.after
     assert [round(one.usable_bytes / TB) for one in outlooks] == [4, 2, 4]
@@ -183,7 +183,9 @@ def test_a_full_drive_must_get_space_first_but_going_back_is_never_refused_for_s
 
 
 @pytest.mark.parametrize(("nodes", "drives", "domain"), [(3, 2, "machine"), (6, 1, "zone")])
-def test_a_narrower_code_needs_force_if_a_failure_domain_is_fatal_on_the_way(nodes, drives, domain):
+def test_a_narrower_code_needs_force_if_losing_a_domain_during_the_change_is_fatal(
+    nodes, drives, domain
+):
     layout = store(nodes, drives, 4, 2)
     (partition,) = layout.partitions
     in_pairs = tuple(sorted(partition.positions, key=lambda one: one.node))

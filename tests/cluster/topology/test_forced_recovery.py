@@ -1,4 +1,4 @@
-"""The forced layout: when it is refused, what it admits to risk, and that its quorums find what survived."""
+"""Tests when a forced layout is refused, which risks it reports, and that its quorums find the surviving values."""
 
 from itertools import combinations
 
@@ -93,7 +93,7 @@ def test_the_risk_follows_from_the_read_quorum(layout, losses, risks):
         assert voters.electorate.read.is_met(voters.bitmap(survivors.drives))
 
 
-def test_excluded_nodes_stay_so_and_later_recoveries_have_higher_epochs():
+def test_excluded_nodes_stay_excluded_and_later_recoveries_have_higher_epochs():
     first = force(TWO_SETS, nodes=[4, 5, 6]).layout
     assert first.is_gc_paused
     assert "forced recovery; node 4 was excluded" in first.history[-1].text

@@ -1,4 +1,4 @@
-"""A new store uses all its drives. A code that the loss of a machine would break is refused, with what would work."""
+"""A new store uses all its drives. A code that cannot survive the loss of a machine is refused with alternatives."""
 
 import re
 from collections import Counter
@@ -85,7 +85,7 @@ def test_with_a_node_of_the_first_version_only_n_drives_are_used():
         ((2, 2), "4+2", "at least 6 drives, not 4: give more drives, or take 2.2"),
     ],
 )
-def test_a_code_that_does_not_fit_is_refused_with_what_would_work(counts, code, says):
+def test_a_code_that_does_not_fit_is_refused_with_alternatives(counts, code, says):
     with pytest.raises(ConfigError, match=says):
         formed(counts, code)
 

@@ -19,11 +19,11 @@ def grown_from_one(nodes, k, m):
 
 
 def free(**counts):
-    """Free drives of nodes: n2=3 are three of node 2."""
+    """Returns free drives. For example, n2=3 gives three drives of node 2."""
     return {NodeId(int(node[1:])): [drive_ref(int(node[1:]), 50 + i).drive for i in range(count)] for node, count in counts.items()}  # fmt: skip
 
 
-def test_the_system_set_grows_when_it_survives_more_machines_then():
+def test_the_system_set_grows_if_it_then_survives_more_machine_losses():
     alone = grown_from_one(5, 1, 1)
     assert find_system_size(alone) is None
     three = add_pool(alone, "second", free(n2=1, n3=1))

@@ -1,4 +1,4 @@
-"""A handover keeps every chosen value and every promise. Without any one of its rules, a register gets two values."""
+"""A handover keeps every chosen value and promise. Without any one of its rules, a register gets two values."""
 
 import pytest
 
@@ -169,7 +169,7 @@ def test_no_register_gets_two_values_while_positions_are_handed_over_and_rebuilt
     assert find_disagreement(seeds) is None
 
 
-def test_the_histories_have_the_events_that_matter():
+def test_the_histories_cover_the_relevant_events():
     histories = [History(seed).run() for seed in range(40)]
     assert sum(one.finished for one in histories) > 40
     assert sum(one.partition.value is not None for one in histories) > 10

@@ -16,7 +16,7 @@ def test_no_read_is_stale_while_drives_are_replaced_and_moved():
     assert stale(range(HISTORIES)) is None
 
 
-def test_the_histories_have_the_faults_that_matter():
+def test_the_histories_cover_the_relevant_faults():
     histories = [History(seed) for seed in range(250)]
     for history in histories:
         history.run()

@@ -38,11 +38,11 @@ SYSTEM = begin_system_change(LAYOUT, 3)
         (LAYOUT, replace(SYSTEM, nodes=JOINED.nodes), "node 9 joined; the system set begins to move to 3 drives"),
     ],
 )  # fmt: skip
-def test_each_change_has_its_words(old, new, says):
+def test_each_change_has_a_description(old, new, says):
     assert describe_change(old, new) == says
 
 
-def test_the_layout_remembers_its_last_changes_and_no_more():
+def test_the_layout_keeps_only_its_latest_changes():
     layout = LAYOUT
     for number in range(MAX_HISTORY + 5):
         nodes = (*LAYOUT.nodes, NodeEntry(NodeId(9), f"n9:{number}"))

@@ -68,7 +68,7 @@ def test_the_planner_spreads_objects_over_the_ssds_and_the_status_counts_them(ss
     assert bool(warn_of_index_disks(store.layout, statuses)) == (losses == 0)
 
 
-def test_a_retirement_must_not_crowd_an_ssd():
+def test_a_retirement_must_not_put_too_many_shards_behind_one_ssd():
     store = planned_store("1112233")
     first, *_, last = store.statuses
     assert find_shortage(store, [first]) is None
@@ -76,7 +76,7 @@ def test_a_retirement_must_not_crowd_an_ssd():
     assert find_shortage(store, [last], keeps_tolerance=False) is None
 
 
-def test_a_code_must_have_the_parity_for_an_ssd():
+def test_a_code_must_have_enough_parity_to_lose_an_ssd():
     with pytest.raises(ConfigError, match="one disk with indexes"):
         plan_code(planned_store("112233"), Code(5, 1), force=False)
     plan_code(planned_store("112233"), Code(5, 1), force=True)

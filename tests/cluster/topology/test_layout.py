@@ -40,7 +40,7 @@ CHANGING = replace(
 
 
 @pytest.mark.parametrize("layout", [LAYOUT, CHANGING, make_layout(1, 6, 4, 2)])
-def test_what_is_written_is_read_back(layout):
+def test_a_layout_round_trips(layout):
     assert decode_layout(encode_layout(layout)) == layout
 
 
@@ -65,7 +65,7 @@ def test_the_stored_bytes_are_pinned():
 
 
 @given(st.data())
-def test_damaged_bytes_are_refused_or_mean_something_whole(data):
+def test_damaged_bytes_are_refused_or_decode_to_a_valid_layout(data):
     good = encode_layout(CHANGING)
     at = data.draw(st.integers(0, len(good) - 1))
     damaged = bytearray(good)
@@ -79,7 +79,7 @@ def test_damaged_bytes_are_refused_or_mean_something_whole(data):
 
 
 @given(st.binary(max_size=64))
-def test_any_other_bytes_are_refused_by_name(junk):
+def test_arbitrary_bytes_raise_the_expected_error(junk):
     for prefix in (b"", LAYOUT_MAGIC, LAYOUT_MAGIC + b"\x01", LAYOUT_MAGIC + b"\x01\xdc\x00\x10"):
         with pytest.raises((LayoutError, FeatureLevelError)):
             decode_layout(prefix + junk)
@@ -145,7 +145,7 @@ TWICE = replace(
         ),
     ],
 )
-def test_a_layout_that_does_not_hold_together_is_refused(changes, why):
+def test_an_inconsistent_layout_is_refused(changes, why):
     bad = replace(LAYOUT, **changes)
     with pytest.raises(LayoutError, match=why):
         check_layout(bad)

@@ -1,4 +1,4 @@
-"""Positions move step by step, each of which the layout alone tells; and free drives are chosen for them."""
+"""Positions move to free drives in steps, each of which follows from the layout alone."""
 
 import pytest
 from msgspec.structs import replace
@@ -21,7 +21,7 @@ PLACE, NEW = PositionRef(0, 0), drive_ref(1, 7)
 
 
 def settle_system_set(layout):
-    """The system set as it is when its change has come to its end."""
+    """Completes the pending change of the system set."""
     return replace(
         layout, epoch=layout.epoch + 2, system=layout.system_next, system_next=(), system_since=0
     )
@@ -68,7 +68,7 @@ def test_fewer_system_drives_are_better_than_dead_ones():
     assert len(continue_move(named, PLACE, {layout.system[0].drive}).system_next) == 1
 
 
-def test_the_system_set_goes_to_no_drive_that_is_leaving():
+def test_the_system_set_never_moves_to_a_drive_that_is_leaving():
     layout = make_layout(6, 1, 4, 2, system=1)
     moving = begin_move(layout, PositionRef(0, 1), drive_ref(2, 7))
     draining = set_node_state(moving, NodeId(3), "draining")
@@ -85,7 +85,7 @@ def test_data_is_not_given_up_by_naming_a_successor():
     assert begin_replacement(layout, PLACE, NEW, accept_data_loss=True)
 
 
-def test_drives_are_needed_until_their_successors_have_all():
+def test_drives_are_needed_until_their_successors_have_all_data():
     layout = make_layout(6, 1, 4, 2)
     old = position_at(layout, PLACE).drive
     moving = begin_move(layout, PLACE, NEW)

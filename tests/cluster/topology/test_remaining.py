@@ -13,7 +13,7 @@ from tests.support.topology.layouts import make_layout
 
 
 def drives(**others):
-    """Six that are whole, but for some."""
+    """Returns six drives, which are healthy unless specified otherwise."""
     return [others.get(f"d{number}", status(number)) for number in range(6)]
 
 
@@ -33,7 +33,7 @@ def drives(**others):
         ({"d1": status(1, FULL)}, 2, 1),
     ],
 )
-def test_what_the_drives_can_prove(some, reads, writes):
+def test_the_tolerance_follows_from_the_reports_of_the_drives(some, reads, writes):
     counts = remaining_tolerance(LAYOUT, drives(**some), can_read=True, can_write=writes >= 0)
     assert (counts.read_drives, counts.write_drives) == (reads, writes)
     assert (
@@ -83,8 +83,8 @@ def test_a_full_set_counts_for_reads_and_its_writes_fail():
     st.lists(st.sets(st.integers(0, 5), max_size=2), max_size=5),
     st.sets(st.integers(0, 5), max_size=2),
 )
-def test_never_more_than_is_true(objects, down):
-    """`objects`: the positions of which each lacks its shard."""
+def test_the_reported_tolerance_never_exceeds_the_true_one(objects, down):
+    """`objects` lists, for each object, the positions that lack its shard."""
     found = remaining_tolerance(
         LAYOUT,
         [

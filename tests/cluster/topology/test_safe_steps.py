@@ -1,4 +1,4 @@
-"""The steps that would lower the fault tolerance wait, and a store that has lost it says so and regains it."""
+"""Steps that would lower the fault tolerance wait, and lost tolerance is reported and restored."""
 
 from functools import partial
 
@@ -71,7 +71,7 @@ def test_a_code_with_less_parity_is_used_only_once_its_shards_are_spread(second,
     assert SafeSteps(layout).must_move_before_recoding() == waits
 
 
-def test_a_store_with_too_many_shards_on_a_machine_says_so_and_corrects_it():
+def test_too_many_shards_on_a_machine_are_reported_and_corrected():
     layout = store("a0 a1 a2 b0 b1 c0", 4, 2, spares="c1")
     spaces = plan_spaces(layout, {})
     for moving in with_plan(layout, spaces), store("a0 a1 a2~c1 b0 b1 c0", 4, 2):

@@ -20,7 +20,7 @@ from tests.support.topology.layouts import make_layout
         ((6, 1, 4, 2), [1, 3], [2], [], "set 0 would have too few drives for reads and writes"),
     ],
 )
-def test_what_a_stop_would_cost(shape, stopping, down, full, says):
+def test_the_impact_of_stopping_nodes_is_reported(shape, stopping, down, full, says):
     layout = make_layout(*shape)
     drives = (drives_on(layout, nodes) for nodes in (stopping, down, full))
     assert describe_shortfall(layout, *drives) == says

@@ -41,7 +41,7 @@ def can_write(layout, lost):
 
 
 def worst(things, holds):
-    """The greatest f for which `holds` is true whichever f are lost, by trying all."""
+    """Returns the greatest f for which `holds` is true after any f losses, by exhaustive search."""
     for f in range(len(things) + 1):
         if not all(holds(set(lost)) for lost in combinations(things, f)):
             return f - 1
@@ -134,13 +134,13 @@ def test_the_computed_tolerance_is_the_brute_force_one(layout, data):
         (make_layout(6, 1, 4, 2, system=1), 0, 0),
     ],
 )
-def test_the_system_set_counts(layout, drives, nodes):
+def test_the_system_set_limits_the_tolerance(layout, drives, nodes):
     tolerance = tolerates(layout)
     assert min(tolerance.read_drives, tolerance.write_drives) == drives
     assert min(tolerance.read_nodes, tolerance.write_nodes) == nodes
 
 
-def test_a_rebuilding_position_is_a_drive_less():
+def test_a_rebuilding_position_counts_as_a_lost_drive():
     layout = make_layout(6, 1, 4, 2)
     positions = layout.partitions[0].positions
     rebuilding = replace(positions[0], voting=False, data_complete=False)

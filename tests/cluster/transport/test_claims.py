@@ -27,7 +27,7 @@ both_protocols = pytest.mark.parametrize("prefer", ["quic", "tcp"])
 
 
 class Pair:
-    """Node TWO judges the processes of node ONE."""
+    """Two nodes, of which TWO verifies the processes that claim to be ONE."""
 
     def __init__(self, stack, nursery, prefer) -> None:
         self._stack, self._nursery, self._prefer, self._shared = stack, nursery, prefer, Cluster()
@@ -93,7 +93,7 @@ async def test_an_old_copy_at_the_address_of_a_seed_is_not_dialled():
         assert not pair.judge.statuses()
 
 
-async def test_nobody_is_challenged_at_the_first_level():
+async def test_no_node_is_challenged_at_feature_level_1():
     async with open_pair("tcp") as pair:
         pair.layout, pair.seen = (
             replace(pair.layout, feature_level=1),

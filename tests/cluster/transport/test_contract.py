@@ -1,4 +1,4 @@
-"""What every transport promises: the simulated network and the real ones pass the same tests."""
+"""The contract of all transports, which the simulated network and the real ones must satisfy."""
 
 from contextlib import suppress
 from random import Random
@@ -22,7 +22,7 @@ async def send_on(stream):
 
 @pytest.mark.slow
 @over_all_transports
-async def test_its_streams_keep_the_rules_of_streams(nodes):
+async def test_streams_satisfy_the_stream_contract(nodes):
     async def clog(stream):
         is_clogged = False
         while not is_clogged:
@@ -41,7 +41,7 @@ async def test_its_streams_keep_the_rules_of_streams(nodes):
 
 
 @over_all_transports
-async def test_what_is_sent_arrives_whole_and_in_order_both_ways(nodes):
+async def test_data_arrives_complete_and_in_order_in_both_directions(nodes):
     data = Random(1).randbytes(3_000_000)
 
     async def send(stream):
@@ -68,8 +68,8 @@ async def test_either_node_opens_streams(nodes):
 
 
 @over_all_transports
-async def test_a_peer_that_stops_reading_stops_its_writer_and_nobody_else(nodes):
-    """Each of the stuck streams holds as much as a call may have on its way."""
+async def test_a_peer_that_stops_reading_blocks_only_its_own_writer(nodes):
+    """Each blocked stream holds as much data as one RPC may have in flight."""
     stuck = [await nodes.connect(Traffic.SHARDS) for _ in range(4)]
     async with trio.open_nursery() as nursery:
         for ours, _ in stuck:
@@ -81,7 +81,7 @@ async def test_a_peer_that_stops_reading_stops_its_writer_and_nobody_else(nodes)
 
 
 @over_all_transports
-async def test_a_reader_that_stops_costs_its_writer_a_bounded_amount_and_may_go_on(nodes):
+async def test_a_paused_reader_costs_its_writer_bounded_memory_and_can_resume(nodes):
     ours, theirs = await nodes.connect(Traffic.SHARDS)
     sent = 0
     with trio.move_on_after(3) as patience:
@@ -105,7 +105,7 @@ async def test_a_close_under_cancellation_is_a_reset(nodes):
 
 
 @over_all_transports
-async def test_what_was_sent_before_a_close_arrives(nodes):
+async def test_data_sent_before_a_close_arrives(nodes):
     for traffic in Traffic:
         ours, theirs = await nodes.connect(traffic)
         await ours.send_all(b"last words" * 10_000)
@@ -134,7 +134,7 @@ async def test_hundreds_of_concurrent_rpcs_get_their_own_answers(nodes):
 
 
 @over_all_transports
-async def test_what_arrives_is_delivered_in_order_until_the_end(nodes):
+async def test_received_data_is_delivered_in_order_until_the_stream_ends(nodes):
     ours, theirs = await nodes.connect()
     pieces = [b"%d," % number * (number % 40) for number in range(1000)]
     delivered = bytearray()
@@ -154,7 +154,7 @@ async def test_what_arrives_is_delivered_in_order_until_the_end(nodes):
 
 
 @over_all_transports
-async def test_who_takes_what_arrives_may_fail_and_harms_no_other_stream(nodes):
+async def test_a_failing_receiver_does_not_affect_other_streams(nodes):
     ours, theirs = await nodes.connect()
     other, there = await nodes.connect()
 

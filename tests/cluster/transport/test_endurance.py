@@ -1,4 +1,4 @@
-"""Connections that live for weeks: their stream numbers wrap around, and they keep nothing of their predecessors."""
+"""Long-lived connections wrap their stream numbers around, and hold no references to earlier connections."""
 
 import socket
 import weakref
@@ -75,7 +75,7 @@ async def test_a_gateway_channel_outlives_its_stream_numbers():
 
 
 @in_time
-async def test_a_connection_does_not_keep_the_attempt_that_made_it():
+async def test_a_connection_holds_no_reference_to_its_dial_attempt():
     """If both nodes dialled at once, the attempt refers to the other connection, which may be closed long since."""
     async with open_nodes() as nodes:
         async with trio.open_nursery() as nursery:

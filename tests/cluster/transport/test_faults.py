@@ -30,7 +30,7 @@ pytestmark = pytest.mark.slow  # these tests wait for real timers
 
 
 @in_time
-async def test_loss_reorder_and_duplicates_change_nothing_of_what_arrives():
+async def test_loss_reordering_and_duplication_do_not_affect_the_received_data():
     data = Random(1).randbytes(400_000)
     faults = {"loss": 0.02, "duplicate": 0.05, "late": 0.05, "largest": 1500}
 
@@ -50,7 +50,7 @@ async def test_loss_reorder_and_duplicates_change_nothing_of_what_arrives():
 
 @pytest.mark.parametrize("largest", [1200, 1472, 9000])
 @in_time
-async def test_datagrams_are_as_large_as_the_path_takes(largest):
+async def test_datagrams_are_as_large_as_the_path_allows(largest):
     async with over_relay(prefer="quic", largest=largest) as (nodes, _):
         ours, theirs = await nodes.connect(Traffic.SHARDS)
         for stream in (ours, theirs):
@@ -59,7 +59,7 @@ async def test_datagrams_are_as_large_as_the_path_takes(largest):
 
 
 @in_time
-async def test_where_udp_does_not_get_through_tcp_does():
+async def test_tcp_is_used_if_udp_is_blocked():
     async with over_relay(udp=False) as (nodes, _):
         await nodes.connect()
         await nodes.connect(Traffic.SHARDS)
@@ -111,7 +111,7 @@ async def test_acknowledgements_travel_with_requests_and_replies(monkeypatch):
 
 
 @in_time
-async def test_where_tcp_does_not_get_through_quic_does(monkeypatch):
+async def test_quic_is_used_if_tcp_is_blocked(monkeypatch):
     monkeypatch.setattr(dialling, "GREETING_SECONDS", 2.0)  # the relay accepts the connection
     async with over_relay(tcp=False) as (nodes, _):
         await nodes.connect()
@@ -150,9 +150,7 @@ async def test_a_peer_that_falls_silent_is_dead_and_found_again(prefer):
 
 @pytest.mark.parametrize("prefer", ["auto", "quic", "tcp"])
 @in_time
-async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_silent(
-    prefer, monkeypatch
-):
+async def test_an_exited_peer_is_detected_sooner_than_a_silent_one(prefer, monkeypatch):
     """Its machine reports that the port is closed. No timeout could end the connections here."""
     monkeypatch.setattr("cluster.transport.quic.connection._IDLE_SECONDS", 3600)
     assert link._CONFIRM_SECONDS < PEER_TIMEOUT_SECONDS / 2
@@ -170,7 +168,7 @@ async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_si
 
 
 @in_time
-async def test_a_node_answers_from_the_address_that_it_was_asked_at():
+async def test_a_node_replies_from_the_address_that_received_the_request():
     """Its machine has several addresses."""
     cluster = Cluster()
     async with cluster.open(ONE, prefer="quic") as one:
@@ -186,7 +184,7 @@ async def test_a_node_answers_from_the_address_that_it_was_asked_at():
 @pytest.mark.skipif(not socket.has_ipv6, reason="needs IPv6")
 @pytest.mark.parametrize("prefer", ["quic", "tcp"])
 @in_time
-async def test_addresses_may_be_of_ipv6(prefer):
+async def test_ipv6_addresses_work(prefer):
     cluster = Cluster()
     listen = "[::1]:0"
     try:
@@ -200,7 +198,7 @@ async def test_addresses_may_be_of_ipv6(prefer):
 
 @pytest.mark.parametrize("prefer", ["quic", "tcp"])
 @in_time
-async def test_a_reader_that_does_not_read_is_not_taken_for_dead(prefer):
+async def test_a_peer_that_does_not_read_is_not_declared_dead(prefer):
     async with over_relay(prefer=prefer) as (nodes, _):
         ours, theirs = await nodes.connect(Traffic.SHARDS)
         with trio.move_on_after(4):

@@ -54,7 +54,7 @@ async def test_a_gateway_serves_a_dedicated_connection_until_the_multiplexed_one
 
 
 @in_time
-async def test_the_name_does_not_get_another_kind_of_connection_past_the_check_for_copies(
+async def test_the_dedicated_server_name_does_not_let_other_connections_skip_the_copy_check(
     monkeypatch,
 ):
     def named(tcp, context, **_):

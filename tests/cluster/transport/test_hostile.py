@@ -1,4 +1,4 @@
-"""Whatever a stranger or a broken peer sends: the node goes on, serves others, and holds little of it."""
+"""A node keeps serving with bounded memory, whatever an unknown client or a broken peer sends."""
 
 import socket
 from contextlib import suppress
@@ -29,11 +29,11 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow  # these tests wait for real timers
 
-# -- pure
+# -- without a network
 
 
 @given(st.binary(max_size=200), st.booleans())
-def test_bytes_that_are_no_frames_raise_the_one_error(data, dialled):
+def test_invalid_frames_raise_the_expected_error(data, dialled):
     mux = Mux(dialled=dialled)
     try:
         frames = list(mux.receive(data))
@@ -48,7 +48,7 @@ frame = st.tuples(
 
 
 @given(st.lists(frame, max_size=40))
-def test_frames_in_any_order_are_taken_or_refused(frames):
+def test_frames_in_any_order_are_accepted_or_refused(frames):
     mux = Mux(dialled=True)
     mux.open()
     try:
@@ -86,7 +86,7 @@ def test_a_peer_cannot_open_more_streams_than_allowed():
 
 
 @given(st.binary(min_size=38, max_size=38))
-def test_a_greeting_is_understood_or_refused(data):
+def test_a_greeting_is_decoded_or_refused(data):
     try:
         hello = unpack_hello(data)
     except GreetingError:
@@ -138,7 +138,7 @@ async def test_handshakes_and_packets_that_were_damaged_do_no_harm():
 
 
 @in_time
-async def test_junk_on_the_tcp_port_leaves_no_slot_taken():
+async def test_junk_on_the_tcp_port_leaks_no_slot():
     rng, cluster = Random(1), Cluster()
     async with cluster.open(ONE, prefer="tcp") as one, cluster.open(TWO, prefer="tcp") as two:
         async with serving(two):
@@ -155,7 +155,7 @@ async def test_junk_on_the_tcp_port_leaves_no_slot_taken():
 
 
 @in_time
-async def test_a_peer_that_sends_junk_after_its_greeting_is_cut_off():
+async def test_a_peer_that_sends_junk_after_its_greeting_is_disconnected():
     rng, cluster = Random(1), Cluster()
     broken = issue(cluster.authority, ONE)
     async with cluster.open(TWO) as two, serving(two):
@@ -178,7 +178,7 @@ async def test_a_peer_that_sends_junk_after_its_greeting_is_cut_off():
 
 
 @in_time
-async def test_a_peer_that_asks_and_never_reads_is_cut_off():
+async def test_a_peer_that_sends_requests_and_never_reads_is_disconnected():
     cluster = Cluster()
     broken = issue(cluster.authority, ONE)
     async with cluster.open(TWO) as two, serving(two):
@@ -200,7 +200,7 @@ async def flood(stream, data):
 
 
 @in_time
-async def test_streams_that_are_opened_and_dropped_leave_nothing():
+async def test_streams_that_are_opened_and_dropped_leak_nothing():
     async with open_nodes() as nodes:
         for traffic in Traffic:
             for _ in range(300):
@@ -218,7 +218,7 @@ async def test_streams_that_are_opened_and_dropped_leave_nothing():
 
 @in_time
 async def test_an_error_in_aioquic_ends_its_connection_and_no_other():
-    """Whatever a crafted packet may do to it."""
+    """A crafted packet could cause any error in aioquic."""
 
     def fail(*_):
         raise ZeroDivisionError

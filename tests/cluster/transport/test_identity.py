@@ -1,4 +1,4 @@
-"""Certificates name nodes, and nothing else passes for one."""
+"""Only a valid certificate identifies a node."""
 
 import pytest
 from cryptography import x509
@@ -36,7 +36,7 @@ def test_a_certificate_names_its_node():
     assert to_pem(to_der(theirs.certificate)) == theirs.certificate
 
 
-def test_clocks_may_differ_by_a_day_and_certificates_end():
+def test_certificates_allow_a_day_of_clock_skew_and_expire():
     theirs = to_der(issue(AUTHORITY, TWO).certificate)
     assert MINE.verify_peer(theirs, NOW_MS - DAY_MS + 1000)
     assert MINE.verify_peer(theirs, NOW_MS + 90 * DAY_MS - 1000)
@@ -46,7 +46,7 @@ def test_clocks_may_differ_by_a_day_and_certificates_end():
         MINE.verify_peer(theirs, NOW_MS + 90 * DAY_MS + 1000)
 
 
-def test_a_certificate_is_renewed_after_two_thirds_of_its_time():
+def test_a_certificate_is_renewed_after_two_thirds_of_its_lifetime():
     assert not MINE.needs_renewal(NOW_MS + 60 * DAY_MS - 1)
     assert MINE.needs_renewal(NOW_MS + 60 * DAY_MS)
 
@@ -69,7 +69,7 @@ def test_a_node_of_another_cluster_is_refused_even_with_our_authority():
         MINE.verify_peer(to_der(stranger.certificate), NOW_MS)
 
 
-def test_the_authority_is_no_node():
+def test_the_certificate_of_the_authority_is_not_a_node_certificate():
     with pytest.raises(IdentityError, match="names no node"):
         MINE.verify_peer(to_der(AUTHORITY.certificate), NOW_MS)
 
@@ -107,7 +107,7 @@ def test_a_seed_is_known_by_the_fingerprint_of_its_authority():
         verify_pinned(to_der(issue(other, ONE).certificate), authority, pin, NOW_MS)
 
 
-def test_a_signing_request_counts_for_its_key_alone():
+def test_only_the_key_of_a_signing_request_is_used():
     key = make_key()
     request = make_request(key)
     name = PeerName(CLUSTER, NodeId(7))
@@ -139,14 +139,14 @@ def damage(data, where, value):
 
 
 @given(st.binary(max_size=600))
-def test_bytes_that_are_no_certificate_raise_the_one_error(data):
+def test_invalid_certificate_bytes_raise_the_expected_error(data):
     with pytest.raises(IdentityError):
         MINE.verify_peer(data, NOW_MS)
     with pytest.raises(IdentityError):
         issue_certificate(AUTHORITY, data, MINE.name, NOW_MS)
 
 
-@example(where=12, value=1)  # an unknown version, which cryptography tells by an error of its own
+@example(where=12, value=1)  # an unknown version, for which cryptography raises its own error type
 @given(st.integers(0, 10_000), st.integers(0, 255))
 def test_a_damaged_certificate_or_request_never_passes(where, value):
     der = to_der(MINE.certificate)

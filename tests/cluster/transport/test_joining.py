@@ -30,7 +30,7 @@ def place(cluster):
 
 
 @in_time
-async def test_a_joining_node_knows_its_seed():
+async def test_a_joining_node_authenticates_its_seed():
     cluster = Cluster()
     pin = fingerprint(cluster.authority.certificate)
     async with cluster.open(ONE) as seed, trio.open_nursery() as nursery:
@@ -49,7 +49,7 @@ async def test_a_joining_node_knows_its_seed():
 
 
 @in_time
-async def test_nothing_is_said_to_a_seed_of_another_cluster():
+async def test_nothing_is_sent_to_a_seed_of_another_cluster():
     cluster, heard = Cluster(), []
     pin = fingerprint(make_authority(CLUSTER, NOW_MS).certificate)
 
@@ -100,7 +100,7 @@ async def test_join_requests_are_bounded_in_number_and_size():
 
 
 @in_time
-async def test_who_has_no_certificate_is_served_nothing_but_joining():
+async def test_a_client_without_a_certificate_can_only_join():
     cluster = Cluster()
     async with cluster.open(ONE):
         context = make_joining_context()

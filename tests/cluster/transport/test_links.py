@@ -1,4 +1,4 @@
-"""Which connections are used, and which are dead or superfluous: without any network."""
+"""Tests, without a network, which connections are used and which are dead or redundant."""
 
 import attrs
 
@@ -70,7 +70,7 @@ def test_a_peer_that_is_down_keeps_only_the_connections_that_it_has_just_used():
     assert [name for name, link in links.items() if link.is_up] == ["after"]
 
 
-def test_both_nodes_take_the_connection_that_the_lower_id_has_dialled():
+def test_both_nodes_use_the_connection_that_the_lower_id_has_dialled():
     table, links = make(mine=ME, theirs=PEER)
     assert table.find((PEER, Traffic.CALLS)) is links["theirs"]
     links["mine"].open_streams = 1
@@ -82,12 +82,12 @@ def test_both_nodes_take_the_connection_that_the_lower_id_has_dialled():
     assert links["theirs"].is_up
 
 
-def test_of_two_connections_that_a_node_has_dialled_the_later_one_counts():
+def test_the_later_of_two_connections_dialled_by_one_node_is_used():
     table, links = make(before=PEER, after=PEER)
     assert table.find((PEER, Traffic.CALLS)) is links["after"]
 
 
-def test_who_is_no_member_any_more_is_cut_off():
+def test_a_former_member_is_disconnected():
     table, links = make(members=(OTHER,), calls=PEER)
     sweep(table, 0)
     assert links["calls"].reason == "node 1 is not in the layout"

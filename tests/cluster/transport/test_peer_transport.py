@@ -1,4 +1,4 @@
-"""Real transports on loopback: who is let in, what is noticed, and how a peer is found again."""
+"""Tests admission, failure detection and reconnection with real transports on loopback."""
 
 import hashlib
 import socket
@@ -34,7 +34,7 @@ async def test_two_nodes_have_one_connection_for_each_kind_of_traffic():
 
 
 @in_time
-async def test_of_two_that_were_dialled_at_once_one_connection_stays():
+async def test_one_connection_remains_when_both_nodes_dial_at_once():
     async with open_nodes() as nodes:
 
         async def call(transport, peer):
@@ -52,7 +52,7 @@ async def test_of_two_that_were_dialled_at_once_one_connection_stays():
 
 
 async def acknowledge(peer, stream):
-    """Answer each piece of a shard, as the credit for it does, and in the end say what has arrived."""
+    """Answers each piece of a shard, as flow control credit does, and finally reports what has arrived."""
     digest = hashlib.sha256()
     while data := await stream.receive_some():
         digest.update(data)
@@ -93,7 +93,7 @@ async def test_streams_that_end_while_others_begin_do_not_break_the_connection()
 
 @both_ways
 @in_time
-async def test_a_peer_that_is_no_member_is_refused_and_told_so(prefer):
+async def test_a_non_member_is_refused_with_the_reason(prefer):
     cluster = Cluster()
     async with cluster.open(ONE, prefer=prefer) as one, cluster.open(TWO, prefer=prefer) as two:
         cluster.strangers = {ONE}
@@ -132,7 +132,7 @@ async def test_a_node_with_a_certificate_of_another_authority_is_refused(prefer)
 @both_ways
 @pytest.mark.parametrize("days", [0, -400])
 @in_time
-async def test_the_authority_s_key_is_not_enough_to_pass_for_a_member(prefer, days):
+async def test_the_key_of_the_authority_is_not_enough_to_impersonate_a_member(prefer, days):
     cluster = Cluster()
     cluster.pins[ONE] = key_fingerprint(issue(cluster.authority, ONE).certificate)
     forged = issue(cluster.authority, ONE, now_ms=NOW_MS + days * 86_400_000)
@@ -169,7 +169,7 @@ async def test_another_node_at_the_address_is_not_taken_for_the_peer(prefer):
 
 @both_ways
 @in_time
-async def test_a_peer_that_starts_again_elsewhere_is_found_again(prefer):
+async def test_a_peer_that_restarts_at_another_address_is_found_again(prefer):
     cluster = Cluster()
     async with cluster.open(ONE, prefer=prefer) as one:
         for _ in range(2):
@@ -198,7 +198,7 @@ class Hosts(trio.abc.HostnameResolver):
 
 @both_ways
 @in_time
-async def test_a_peer_whose_name_leads_elsewhere_later_is_found_again(prefer):
+async def test_a_peer_whose_name_resolves_to_a_new_address_is_found_again(prefer):
     cluster, hosts = Cluster(), Hosts()
     trio.socket.set_custom_hostname_resolver(hosts)
     async with cluster.open(ONE, prefer=prefer) as one:
@@ -214,7 +214,7 @@ async def test_a_peer_whose_name_leads_elsewhere_later_is_found_again(prefer):
 
 @both_ways
 @in_time
-async def test_of_the_addresses_of_a_name_the_one_that_answers_is_taken(prefer):
+async def test_the_responsive_address_of_a_name_is_used(prefer):
     cluster = Cluster()
     trio.socket.set_custom_hostname_resolver(Hosts(two=["127.0.0.2", "127.0.0.3"]))
     async with cluster.open(ONE, prefer=prefer) as one:
@@ -252,7 +252,7 @@ async def test_a_transport_without_a_port_dials_but_cannot_be_dialled():
 
 
 @in_time
-async def test_a_transport_that_has_ended_has_no_way_to_any_peer():
+async def test_a_closed_transport_cannot_reach_any_peer():
     async with open_nodes() as nodes:
         one = nodes.one
     with pytest.raises(PeerDownError, match="the node is stopping"):
@@ -293,7 +293,7 @@ async def test_a_node_receives_nothing_while_it_is_cut_off():
 @both_ways
 @pytest.mark.parametrize("days", [-400, 400])
 @in_time
-async def test_nodes_that_a_date_keeps_apart_learn_the_time_of_the_other(prefer, days):
+async def test_nodes_separated_by_clock_skew_learn_the_time_of_the_other(prefer, days):
     cluster = Cluster()
     misdated = issue(cluster.authority, TWO, now_ms=NOW_MS + days * 86_400_000)
     async with (

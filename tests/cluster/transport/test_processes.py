@@ -32,7 +32,7 @@ async def open_waiting(transport):
 
 @both_ways
 @in_time
-async def test_the_death_of_a_process_is_noticed_by_who_waits_for_it(prefer):
+async def test_a_waiting_caller_notices_the_death_of_the_peer_process(prefer):
     with peer(prefer) as (process, address, credentials):
         async with open_client(credentials, prefer, {SERVER: address}) as transport:
             assert await call(transport) == CALL

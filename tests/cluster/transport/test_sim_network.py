@@ -35,7 +35,7 @@ def in_network(settings=None):
 
 
 async def connect(network, nursery):
-    """Two ends of a stream; the handler gives its own away."""
+    """Returns both ends of a new stream."""
     accept, accepted = trio.open_memory_channel(1)
 
     async def handler(peer, stream):
@@ -52,7 +52,7 @@ async def connect(network, nursery):
 
 
 @in_network(QUICK)
-async def test_its_streams_keep_the_rules_of_streams(network, nursery):
+async def test_streams_satisfy_the_stream_contract(network, nursery):
     async def clogged():
         ours, theirs = await connect(network, nursery)
         for stream in (ours, theirs):
@@ -63,7 +63,7 @@ async def test_its_streams_keep_the_rules_of_streams(network, nursery):
 
 
 @in_network(LinkSettings(loss=0.3, jitter=0.05))
-async def test_a_stream_is_in_order_whatever_is_lost(network, nursery):
+async def test_a_stream_stays_in_order_despite_packet_loss(network, nursery):
     ours, theirs = await connect(network, nursery)
     data = Random(1).randbytes(400_000)
     nursery.start_soon(ours.send_all, data)
@@ -117,7 +117,7 @@ async def test_a_reset_reaches_both_ends(network, nursery):
 
 
 @in_network()
-async def test_a_node_that_is_gone_refuses(network, nursery):
+async def test_a_stopped_node_refuses_connections(network, nursery):
     ours, _ = await connect(network, nursery)
     network.crash(TWO)
     with pytest.raises(trio.BrokenResourceError):

@@ -63,7 +63,7 @@ def test_slots_keep_their_limits_and_never_lock_an_address_out(steps):
         assert max(Counter(held.values()).values(), default=0) <= SLOTS // 4
 
 
-def test_the_oldest_connection_of_the_greediest_address_is_evicted():
+def test_the_address_with_the_most_connections_loses_its_oldest():
     evicted = []
     slots = FairSlots(SLOTS, evicted.append)
     for holder, number in enumerate([1, 2, 3, 3, 4, 5, 6, 7, 8]):

@@ -1,4 +1,4 @@
-"""Drives the console in Chromium as a user would, and collects whatever the browser complains about."""
+"""Drives the console in Chromium as a user would, and collects the errors that the browser reports."""
 
 import contextlib
 import os

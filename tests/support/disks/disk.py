@@ -212,7 +212,7 @@ class Disk:
                 self.sync()
 
     def free(self) -> None:
-        """Gives back what `fill` has taken."""
+        """Releases the space that `fill` has taken."""
         (self.path / "foreign").unlink()
         self.sync()
 

@@ -1,7 +1,7 @@
 """Fills the drives of a stopped node with small objects, by writing to their indexes directly.
 
-`python -m tests.support.disks.fill DRIVES STATE BUCKET COUNT [--sharded]` makes the rows that COUNT PUTs would have made, with
-the product's own mutations, encoders and index, whose triggers keep the usage. The objects are inline. With
+`python -m tests.support.disks.fill DRIVES STATE BUCKET COUNT [--sharded]` makes the rows that COUNT PUTs would have
+made, with the product's own mutations, encoders and index, whose triggers keep the usage. The objects are inline. With
 `--sharded`, every twentieth is just too large for that, and has a shard on each drive.
 """
 

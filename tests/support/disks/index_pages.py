@@ -1,4 +1,4 @@
-"""Finds the pages of a stopped drive's index. It uses SQLite's own account of them, and not that of the product."""
+"""Finds the pages of a stopped drive's index, using SQLite's own page map instead of the product's."""
 
 import contextlib
 from pathlib import Path

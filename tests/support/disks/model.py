@@ -35,7 +35,10 @@ class DefectKind(enum.IntEnum):
 
 
 class Defect(ctypes.Structure):
-    """A range of bytes on a disk. `hits` counts the requests that it has affected, including the kernel's read-ahead."""
+    """A range of bytes on a disk.
+
+    `hits` counts the requests that it has affected, including the kernel's read-ahead.
+    """
 
     _fields_ = (
         *((name, ctypes.c_int64) for name in ("start", "end", "kind", "hits", "pattern_bytes")),
@@ -62,7 +65,10 @@ class Control(ctypes.Structure):
 
 @contextlib.contextmanager
 def model_device(path: Path, image: int, control: int) -> Iterator[Path]:
-    """Yields a block device that serves an image through the new file `path`. The other arguments are file descriptors."""
+    """Yields a block device that serves an image through the new file `path`.
+
+    The other arguments are file descriptors.
+    """
     # Inside the namespace, the model would keep alive the mounts whose end it waits for.
     command = ["nsenter", f"--mount={enter_mount_namespace()}", _compile()]
     with contextlib.ExitStack() as stack:

@@ -1,7 +1,7 @@
 """The private mount namespace that keeps runs apart, and through which the kernel cleans up after them.
 
-When the process that has entered it ends, even by SIGKILL, a watchdog kills the processes that are left in it. The kernel
-then unmounts its file systems, which releases their loop devices, which ends the models, which frees the images.
+When the process that has entered it ends, even by SIGKILL, a watchdog kills the processes that are left in it. The
+kernel then unmounts its file systems, which releases their loop devices, which ends the models, which frees the images.
 """
 
 import atexit

@@ -25,7 +25,7 @@ _PATIENCE_SECONDS = 120
 
 @attrs.frozen
 class Shape:
-    """What a store consists of. Six drives have the code 4+2."""
+    """The composition of a store. Six drives have the code 4+2."""
 
     file_system: FileSystem = "xfs"
     nodes: int = 1

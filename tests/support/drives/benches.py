@@ -274,7 +274,7 @@ async def expect(drive: Drive, request: Request, kind: type[R]) -> R:
 
 
 def at(bench: Bench, step: int, proposer: int = 1) -> Ballot:
-    """A ballot near the wall clock; steps are minutes, so that a later step is above the ceiling of an earlier one."""
+    """Returns a ballot near the wall clock. Steps are minutes, so that each is above the previous ceiling."""
     return Ballot(bench.started_ms + step * 60_000, 0, proposer)
 
 

@@ -23,7 +23,7 @@ def plan_for(paths, ids, code=None, **remembered):
 
 
 def form(paths, ids):
-    """Form a store on these directories, as a first start does."""
+    """Forms a store on these directories, as a first start does."""
     plan = plan_for(paths, ids)
     format_drives(plan, FILES)
     mark_formed(plan, FILES)

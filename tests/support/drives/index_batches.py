@@ -11,7 +11,7 @@ BUCKET = BucketId(bytes(16))
 
 
 def some_batch(rng, rowids):
-    """Any changes of a few rows, so that later ones meet earlier ones."""
+    """Returns random changes to a few rows, so that later batches overlap earlier ones."""
     keys = [object_row(BUCKET, bytes([number])) for number in range(6)]
     data = [DataId(bytes([number]) * 16) for number in range(4)]
 
@@ -60,7 +60,7 @@ def some_batch(rng, rowids):
 
 
 def everything_in(index):
-    """What all reads of an index show."""
+    """Returns the results of all reads of an index."""
     first, last = RowKey(b""), RowKey(b"\xff")
     data = [DataId(bytes([number]) * 16) for number in range(4)]
     return {

@@ -31,7 +31,7 @@ def _find_ephemeral_start() -> int:
 
 
 def _share_of_ports() -> Iterator[int]:
-    """Consecutive ports, of which other processes of this test run get none: a port is not bound at once."""
+    """Returns a range of ports reserved for this test process, because a port is not bound at once."""
     process = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     share = (_find_ephemeral_start() - 12_000) // processes

@@ -6,19 +6,19 @@ from cli import exits
 
 
 def said(node, *command):
-    """What a command answers, for scripts."""
+    """Returns the decoded JSON output of a command that must succeed."""
     answer = node.storectl(*command, "--json")
     assert answer.returncode == exits.OK, answer.stderr
     return json.loads(answer.stdout)
 
 
 def id_of(node):
-    """The number that the cluster knows the node by: which of two joined first is not known."""
+    """Returns the id of a node, which depends on the order in which the nodes joined."""
     return next(row["node"] for row in said(node, "node", "list") if row["is_asked"])
 
 
 def refused(node, *command):
-    """The exit status of a command that fails, and why."""
+    """Returns the exit status and the error message of a command that must fail."""
     answer = node.storectl(*command)
     assert "Traceback" not in answer.stderr
     return answer.returncode, answer.stderr

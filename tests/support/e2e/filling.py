@@ -7,7 +7,7 @@ from cluster.engine.index.sqlite import INDEX_FILE
 
 
 def body_of(key: str, size: int) -> bytes:
-    """Bytes that name their writer: a mixture of two objects would show."""
+    """Returns bytes that identify their writer, so that a mixture of two objects is detected."""
     seed = hashlib.sha256(f"{key}:{size}".encode()).digest()
     return (seed * (size // len(seed) + 1))[:size]
 

@@ -1,6 +1,6 @@
 """Runs storectl in new processes, forked from one that has loaded the program already.
 
-To load it takes most of the CPU time of a command or of a node's start. What runs is the same, in a process of its own.
+Loading takes most of the CPU time of a command or of a node's start. The same code still runs in its own process.
 """
 
 import atexit
@@ -36,7 +36,7 @@ _LOADED_ON_DEMAND = (
 
 
 class Forks:
-    """The process that forks the others, and knows how they ended."""
+    """The fork server, which also collects the exit statuses of its children."""
 
     def __init__(self) -> None:
         self._process = subprocess.Popen(
@@ -46,14 +46,14 @@ class Forks:
         atexit.register(self.close)
 
     def ask(self, *request: Any) -> Any:
-        """Send a request, and return the answer."""
+        """Sends a request, and returns the answer."""
         with self._lock:
             self._process.stdin.write(json.dumps(request).encode() + b"\n")
             self._process.stdin.flush()
             return json.loads(self._process.stdout.readline())
 
     def close(self) -> None:
-        """End the process. Those that it forked go on."""
+        """Ends the fork server. Its children keep running."""
         self._process.communicate()
 
 
@@ -83,7 +83,7 @@ class ForkedProcess:
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
-        """Wait for the exit status. Raises TimeoutExpired."""
+        """Waits for the exit status. Raises TimeoutExpired."""
         deadline = None if timeout is None else time.monotonic() + timeout
         while (status := self.poll()) is None:
             if deadline is not None and time.monotonic() > deadline:
@@ -163,7 +163,7 @@ if __name__ == "__main__":
         try:
             cli.main.main(asked, prog_name="storectl")
         except SystemExit as end:
-            # To unload the modules would take most of the time of a command. A node ends as it always does.
+            # Unloading the modules would take most of the time of a command. A node exits normally.
             if asked[:2] != ["node", "start"] and isinstance(end.code, int):
                 sys.stdout.flush()
                 sys.stderr.flush()

@@ -1,7 +1,7 @@
-"""A small network of its own for real nodes: each in a network namespace, and every packet passes through the test.
+"""A private network in which each real node has its own namespace, and every packet passes through the test.
 
 The test can delay packets, lose some, or drop all that go from one node to another. Kernels often lack `tc netem`, so a
-thread of the test is the wire: it holds the other end of one TUN device for each node, and one for the clients.
+thread of the test forwards the packets between one TUN device for each node, and one for the clients.
 """
 
 import contextlib
@@ -77,7 +77,7 @@ class Lan:
     # -- setting up
 
     def open(self) -> None:
-        """Make the namespaces and devices. Raises NoNamespacesError."""
+        """Makes the namespaces and devices. Raises NoNamespacesError."""
         try:
             for number in range(self._count):
                 # A namespace lives as long as a process in it: this one ends with the test, however that ends.
@@ -118,7 +118,7 @@ class Lan:
         _run(*inside, "ip", "link", "set", name, "mtu", str(self._mtu), "up")
 
     def close(self) -> None:
-        """Remove everything: a device goes with its last descriptor, a namespace with its last process."""
+        """Removes the devices by closing their descriptors, and the namespaces by ending their processes."""
         for device in self._devices.values():
             os.close(device)
         for holder in self._namespaces:
@@ -129,7 +129,7 @@ class Lan:
     # -- the wire
 
     def carry(self) -> None:
-        """Pass packets on until `stop`."""
+        """Forwards packets until `stop`."""
         waiting: list[tuple[float, int, int, bytes]] = []
         numbers = itertools.count()
         with selectors.DefaultSelector() as selector:
@@ -163,7 +163,7 @@ class Lan:
         return None
 
     def stop(self) -> None:
-        """End `carry`."""
+        """Ends `carry`."""
         self._is_over = True
 
 

@@ -1,4 +1,4 @@
-"""A client that knows exactly what a store must hold, and holds its objects, listings, usage and events against that.
+"""A client that tracks what a store must hold, and compares its objects, listings, usage and events with that.
 
 It sends one request at a time, each to a random node. It uses versions, multipart uploads, shared bodies and a quota,
 and a webhook receives the events of all its buckets. A request that fails is recorded, and sent again.
@@ -107,7 +107,7 @@ class Ledger:
 
     @contextlib.contextmanager
     def working(self) -> Iterator[None]:
-        """Goes on in a thread until the block ends."""
+        """Keeps sending requests from a thread until the block ends."""
         is_over = threading.Event()
 
         def work() -> None:
@@ -154,7 +154,10 @@ class Ledger:
         assert b"Quota" in self._ask("PUT", f"/{LIMITED}/more", b"x", expected=(400, 403)).body
 
     def check_events(self) -> None:
-        """Every write has its event, in order, and there is no other. Only a write that was repeated may have several."""
+        """Every write has its event, in order, and there is no other.
+
+        Only a write that was repeated may have several.
+        """
 
         def check() -> None:
             found = defaultdict(dict)

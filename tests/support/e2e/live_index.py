@@ -17,7 +17,10 @@ class _UnlockedIndex(IndexCheck):
 
 
 def read_live_index(root, read):
-    """Returns `read(index)`. No lock is taken, so the result is exact only if the node does not checkpoint meanwhile."""
+    """Returns `read(index)`.
+
+    No lock is taken, so the result is exact only if the node does not checkpoint meanwhile.
+    """
 
     def attempt():
         with closing(ReadOnlyIndex(root)) as opened:

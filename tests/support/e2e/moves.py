@@ -34,7 +34,7 @@ def shares_of(node: NodeProcess) -> Counter[str]:
 
 
 def wait_until(node: NodeProcess, condition: Callable[[], object]) -> None:
-    """Waits for a condition, and shows the history of the layout if that is in vain."""
+    """Waits for a condition, and shows the history of the layout on a timeout."""
     try:
         block_until(condition, MOVE_SECONDS)
     except AssertionError as error:
@@ -50,7 +50,7 @@ def wait_moving(node: NodeProcess) -> None:
 
 
 def wait_settled(node: NodeProcess, drives: int) -> None:
-    """Waits until so many drives hold the data, and nothing is left to move."""
+    """Waits until the given number of drives hold the data, and nothing is left to move."""
 
     def is_settled() -> bool:
         layout = layout_of(node)

@@ -34,7 +34,7 @@ def usual_locations(node: "NodeProcess") -> tuple[str, ...]:
 
 
 def lose_directory(directory: Path) -> None:
-    """Take a drive's directory away for ever. It is renamed first, because a node may still write there."""
+    """Deletes a drive's directory. It is renamed first, because a node may still write there."""
     lost = directory.with_name(f"{directory.name}.lost")
     directory.rename(lost)
     shutil.rmtree(lost, ignore_errors=True)
@@ -50,7 +50,7 @@ class NodeProcess:
     secret_key: str
     arguments: tuple[str, ...] = ()
     settings: Mapping[str, str] = NO_RESERVE
-    gives_keys: bool = True  # False: the node draws its root key pair
+    gives_keys: bool = True  # if False, the node generates its root key pair
     process: Running | None = None
     starts: int = 0
     source: Path | None = (
@@ -147,7 +147,7 @@ class NodeProcess:
             time.sleep(0.1)
 
     def learn_keys(self) -> None:
-        """Take the root key pair from the state directory."""
+        """Takes the root key pair from the state directory."""
         pair = json.loads((self.state / "root-credentials.json").read_text())
         self.access_key, self.secret_key = pair["access_key"], pair["secret_key"]
 
@@ -174,7 +174,7 @@ class NodeProcess:
     def storectl(
         self, *arguments: str, timeout: float = 120, target: Sequence[str] = ()
     ) -> "subprocess.CompletedProcess[str]":
-        """Run a storectl command against this node. `target` replaces the option --state."""
+        """Runs a storectl command against this node. `target` replaces the option --state."""
         command = (*arguments, *(target or ("--state", str(self.state))))
         if self.source is None:
             return run_forked(command, os.environ, timeout)

@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.support.checkout import ROOT
 
 HERE = Path(__file__).parent / "clients"
-# What the machine says about AWS or proxies must not reach a client that talks to loopback.
+# The machine's AWS and proxy settings must not affect a client that connects to loopback.
 CLEAN_ENVIRONMENT = {
     name: value
     for name, value in os.environ.items()

@@ -7,7 +7,7 @@ from tests.support.e2e.client import Client
 
 
 def ask(client: Client, method: str, path: str, data: bytes = b"") -> tuple[int, bytes]:
-    """Ask as SDKs do: a 503 is tried again, soon at first."""
+    """Sends a request, and retries a 503 with backoff, as the SDKs do."""
     for pause in (0.1, 0.3, 1, 2, 4):
         status, _, answer = client.ask(method, path, data)
         if status != 503:

@@ -39,7 +39,7 @@ def verify(client: Client) -> None:
 
 
 def refused(node: NodeProcess) -> str:
-    """Starts a node that must refuse to. Returns its last words."""
+    """Starts a node that must refuse to start, and returns its log."""
     node.start(wait=False)
     assert node.process.wait(timeout=120) == exits.CONFIG, node.log.read_text()
     node.process = None

@@ -17,7 +17,7 @@ def status_of(drive):
 
 
 def count_reads(bench):
-    """Which shard files the scrubber opens from now on."""
+    """Records the shard files that the scrubber opens from now on."""
     opened, open_file = [], bench.tools.open_direct
 
     def noted(path):

@@ -28,7 +28,7 @@ class Machine:
         return self.root / f"d{number}"
 
     def pull(self, number, *, put_in=True):
-        """The disk dies, and an empty one comes in its place."""
+        """Replaces a disk with an empty one, as after a failure."""
         lose_directory(self.directory(number))
         if put_in:
             self.directory(number).mkdir()
@@ -58,7 +58,7 @@ class Machine:
         return content
 
     async def refusal(self, **arguments):
-        """What both calls about a replacement answer, and neither does."""
+        """Returns the error with which both the check and the execution of a replacement are refused."""
         before = self.node.layout, list(self.node.slots.by_id)
         status, content = await self.call("GET", "/drive/replace", **arguments)
         assert await self.call("POST", "/drive/replace", **arguments) == (status, content)

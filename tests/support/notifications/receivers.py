@@ -83,7 +83,7 @@ class Receiver:
         return [key_in(post.body) for post in self.accepted]
 
     def records(self, count: int) -> list[dict]:
-        """Waits for so many messages, and returns the records of all."""
+        """Waits for the given number of messages, and returns all their records."""
         block_until(lambda: len(self.accepted) >= count)
         return [json.loads(post.body)["Records"][0] for post in self.accepted]
 

@@ -6,7 +6,7 @@ from tests.support.waiting import until
 
 
 class Counting:
-    """Counts the questions that the drives of a store get."""
+    """Counts the queries that the drives of a store receive."""
 
     def __init__(self):
         self.asked, self._drives = [], []
@@ -24,5 +24,5 @@ class Counting:
         return self._drives[-1]
 
     async def wait_for_writes(self):
-        """A write returns with a quorum. Each late drive makes what was read until then look old."""
+        """Waits for late drives, whose writes would invalidate cached reads after a quorum has answered."""
         await until(lambda: not any(drive.unanswered for drive in self._drives))

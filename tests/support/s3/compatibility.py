@@ -1,6 +1,6 @@
-"""Writes docs/s3-compatibility.md: every operation of AWS's own model of S3, and what this server makes of it.
+"""Writes docs/s3-compatibility.md, which says how this server handles each operation in AWS's model of S3.
 
-`python -m tests.support.s3.compatibility` writes the file. tests/s3/test_compatibility.py fails where it is out of date.
+`python -m tests.support.s3.compatibility` writes the file. tests/s3/test_compatibility.py fails if it is out of date.
 """
 
 import re

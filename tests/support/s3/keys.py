@@ -1,4 +1,4 @@
-"""Data keys in memory, and the headers that ask for encryption."""
+"""Key-encryption keys in memory, and the headers that request encryption."""
 
 from cluster.base.errors import DisabledError, NotFoundError
 from s3.encryption.segments import SEGMENT
@@ -11,7 +11,7 @@ MIB5 = 5 << 20
 
 
 class Keys:
-    """Data keys in memory. Random bytes are counted, so that no test depends on luck."""
+    """Key-encryption keys in memory. Random bytes come from a counter, so that tests are deterministic."""
 
     def __init__(self):
         self.keys, self.newest, self.drawn = {b"1": KEY}, b"1", 0
@@ -43,7 +43,7 @@ NAMED = {**KMS, KEY_ID: "shop"}
 
 
 class NamedKeys(Keys):
-    """Knows some names, too. A secret belongs to one name."""
+    """Keys that also include named ones, each with its own secret."""
 
     def __init__(self):
         super().__init__()

@@ -37,7 +37,7 @@ REFUSED = {
     "TargetGrants", "WriteOffsetBytes",
     "AccessControlTranslation", "Metrics", "PutBucketReplication.Token", "ReplicationTime",
 }  # fmt: skip
-# Members whose every value is honoured by doing what is done without them.
+# Members for which the default behaviour satisfies every value.
 WITHOUT_EFFECT = {
     "RequestPayer": "the requester agrees to pay, and nobody charges",
     "OptionalObjectAttributes": "RestoreStatus is only listed for tiered objects, and this store has none",

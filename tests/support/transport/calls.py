@@ -16,7 +16,7 @@ async def read_all(stream):
 
 
 def in_time(test):
-    """Real time, with a generous end."""
+    """Runs a test in real time, with a generous timeout."""
 
     @wraps(test)
     async def run(*args, **kwargs):

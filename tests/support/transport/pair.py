@@ -112,7 +112,7 @@ def open_pair(rng, nursery, ahead_ms, links, settings, bounds):
 
 @attrs.define
 class Peer:
-    """What the nodes are told beside calls, and what the answering one says."""
+    """The members, and the newer layouts and pings of which the nodes were notified."""
 
     members: set[NodeId] = attrs.field(factory=lambda: {HERE, THERE})
     newer: dict[NodeId, set[NodeId]] = attrs.field(factory=lambda: {HERE: set(), THERE: set()})

@@ -33,7 +33,7 @@ def running_frozen_store(root, level, *, without_drive=None):
 
 
 def assert_unchanged(then, now, path=""):
-    """A later version may answer with more fields."""
+    """Compares two descriptions, allowing a later version to return more fields."""
     if isinstance(then, dict):
         for name, value in then.items():
             assert name in now, f"{path}/{name}"

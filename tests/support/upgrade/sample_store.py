@@ -260,7 +260,7 @@ def _add_services(node: NodeProcess, s3) -> None:
 
 
 def describe_store(node: NodeProcess) -> dict[str, Any]:
-    """Returns the identities, some state of the drives, and the settings and contents of all buckets, as JSON values."""
+    """Returns the identities, some drive state, and the settings and contents of all buckets as JSON values."""
     found = {
         f"{noun} list": said(node, noun, "list")
         for noun in ("account", "user", "group", "role", "policy", "encryption-key", "tier")

@@ -28,7 +28,7 @@ BLOCKS = [bytes([number]) * BLOCK for number in range(4)]
 
 
 async def read_each(drive, shard, blocks):
-    """Read all blocks. Returns how many can be read; each of these must be right."""
+    """Reads all blocks, and returns how many were readable. Each of those must be correct."""
     good = 0
     for number, block in enumerate(blocks):
         try:

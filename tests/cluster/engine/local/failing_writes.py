@@ -11,7 +11,7 @@ ALL_ACTIVE = ("active", "active", "active")
 
 
 async def commit(drive, number=1):
-    """Make one commit. Returns whether it was acknowledged."""
+    """Makes one commit. Returns whether it was acknowledged."""
     fence = Fence(bucket=BucketId(bytes([number]) * 16), bucket_epoch=2)
     return not isinstance(await ask(drive, fence), Failed)
 

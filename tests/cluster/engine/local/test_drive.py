@@ -549,7 +549,7 @@ async def test_the_search_for_files_without_rows_resumes_after_a_stop(bench):
 
 
 async def discard(drive, count):
-    """Make a number of shards garbage."""
+    """Makes a number of shards garbage."""
     shards = [header(number) for number in range(count)]
     async with trio.open_nursery() as nursery:
         for shard in shards:
@@ -572,7 +572,7 @@ async def test_garbage_is_removed_without_throttling_on_a_nearly_full_drive(benc
 
 
 async def put_rows(bench, drive, names, step=1):
-    """Accept one row after the other, each known to be chosen afterwards. Returns the rows."""
+    """Accepts one row after the other, each known to be chosen afterwards. Returns the rows."""
     ballot = at(bench, step)
     rows = [object_row(BUCKET, name) for name in names]
     for row in rows:

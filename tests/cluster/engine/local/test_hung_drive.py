@@ -37,7 +37,7 @@ def gate():
 
 
 def hang(tools, verb, gate):
-    """Make a file function wait for the gate. Returns an event that is set when a call waits."""
+    """Makes a file function wait for the gate. Returns an event that is set when a call waits."""
     do, arrived = getattr(tools, verb), threading.Event()
 
     def hanging(*arguments):

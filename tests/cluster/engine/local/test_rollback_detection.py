@@ -32,7 +32,7 @@ def put(number):
 
 
 async def write(bench, drive, count, incarnation=1):
-    """Make `count` commits, at a ballot above the promises of the former incarnation."""
+    """Makes `count` commits, at a ballot above the promises of the former incarnation."""
     ballot = at(bench, incarnation)
     for number in range(count):
         row = object_row(BUCKET, b"%d" % number)
@@ -107,7 +107,7 @@ async def test_a_peer_remembers_what_every_drive_has_committed(pair):
     forgetful, sound = pair.bare
 
     async def restart(**changes):
-        """Restart the process before its peers notice."""
+        """Restarts the process before its peers notice."""
         for name, index in changes.items():
             {"forgetful": forgetful, "sound": sound}[name].disk.index = index
         for drive in pair.bare:

@@ -29,7 +29,7 @@ class Survivor(ThreadRuntime):
 
 @contextlib.contextmanager
 def no_files_left():
-    """Let this process open no more files."""
+    """Lets this process open no more files."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     lowest_free = os.open("/", os.O_RDONLY)
     os.close(lowest_free)

@@ -1,4 +1,4 @@
-"""Fail an fsync as Linux does, take the drive in again, go on writing, and then cut the power.
+"""Fails an fsync as Linux does, readmits the drive, continues writing, and then cuts the power.
 
 The writes of a failed fsync stay in the page cache and never reach the disk (Rebello et al., 2020). The drive must
 either keep everything that it has acknowledged, before the error and after it, or stay out of service.
@@ -41,7 +41,7 @@ CUTS = 4
 
 
 async def fail_and_return(root, form, log, fault):
-    """Record the error, and the work after it. Returns whether the drive came back into service."""
+    """Records the error, and the work after it. Returns whether the drive came back into service."""
     files = RecordingFiles(log)
     # A checkpoint would persist the commits that the disk must lose in this test.
     settings = attrs.evolve(SETTINGS, checkpoint_bytes=1 << 30) if fault.forgets else SETTINGS

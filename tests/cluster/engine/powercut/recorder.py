@@ -27,9 +27,7 @@ SECTOR = 512
 
 @attrs.frozen
 class Io:
-    """One entry of the log: write, truncate, sync, failed-sync, create, sync-dir, unlink, or ack (a promise to a
-    client).
-    """
+    """A log entry for a write, truncate, sync, failed-sync, create, sync-dir, unlink, or ack to a client."""
 
     kind: str
     path: str = ""
@@ -56,7 +54,7 @@ class Log:
         self.fault: SyncFault | None = None
 
     def sync(self, path):
-        """Record a sync. Returns whether it succeeds."""
+        """Records a sync. Returns whether it succeeds."""
         fault = self.fault
         if fault is None or not path.endswith(fault.suffix):
             self.add("sync", path)
@@ -171,7 +169,7 @@ class _File:
     before_syncs: deque = attrs.field(factory=lambda: deque([b""], maxlen=FORGOTTEN_SYNCS))
 
     def record(self, io: Io):
-        """Follow a write, a truncation or a sync."""
+        """Follows a write, a truncation or a sync."""
         if io.kind in {"write", "truncate"}:
             self.pending.append(io)
         elif io.kind in {"sync", "failed-sync"}:

@@ -1,4 +1,4 @@
-"""A power cut between any two I/Os loses nothing that was acknowledged, and the missing sync of each mutant is caught."""
+"""A power cut between any two I/Os loses no acknowledged write, and each mutant's missing sync is caught."""
 
 import re
 import subprocess

@@ -21,7 +21,7 @@ def test_three_nodes_of_two_drives_survive_the_loss_of_one():
     assert tolerates(layout).write_nodes == 1
 
 
-def test_a_node_that_asks_again_is_the_same_node_with_what_it_says_now():
+def test_a_repeated_join_request_updates_the_same_node():
     formed = bootstrap()
     formed.add(joining(2, count=4))
     formed.add(joining(2, count=2, uses=1))
@@ -30,21 +30,21 @@ def test_a_node_that_asks_again_is_the_same_node_with_what_it_says_now():
     assert len(formed.layout().partitions[0].positions) == 6
 
 
-def test_a_token_for_one_node_lets_one_in():
+def test_a_token_for_one_node_admits_only_one():
     formed = bootstrap()
     formed.add(joining(2, uses=1))
     with pytest.raises(TokenError, match="used up"):
         formed.add(joining(3, uses=1))
 
 
-def test_a_node_too_many_waits_for_the_cluster():
+def test_a_surplus_node_waits_until_the_cluster_has_formed():
     formed = bootstrap(wanted=2)
     formed.add(joining(2))
     with pytest.raises(JoinPendingError):
         formed.add(joining(3))
 
 
-def test_a_code_that_no_node_may_leave_is_refused_with_better_ones():
+def test_a_code_that_survives_no_node_loss_is_refused_with_alternatives():
     formed = bootstrap(wanted=2, code="4+2", own=3)
     formed.add(joining(2, count=3))
     with pytest.raises(ConfigError, match=r"take 3\+3"):
@@ -58,7 +58,7 @@ def test_the_default_code_survives_the_loss_of_a_node():
     assert (layout.k, layout.m) == (3, 3)
 
 
-def test_nodes_of_one_machine_count_as_one_and_may_be_all_there_are():
+def test_nodes_of_one_machine_count_as_one_but_may_form_a_cluster():
     def on(*machines):
         nodes = bootstrap(code="4+2")
         for number, machine in enumerate(machines, 2):

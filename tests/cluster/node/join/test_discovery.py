@@ -61,7 +61,7 @@ STRANGER = SeedState(stage="member", token=token_of(2))
         (b"a", (A, MEMBER, STRANGER), "not all in the same cluster"),
     ],
 )
-def test_decisions(key, answers, expected):
+def test_the_decision_follows_from_the_replies_of_the_seeds(key, answers, expected):
     decision = decide_first_start(key, dict(zip(SEEDS, answers, strict=True)))
     if isinstance(expected, str):
         assert isinstance(decision, WaitForSeeds)
@@ -87,7 +87,7 @@ def test_a_weak_secret_is_refused(text):
         ClusterSecret(text)
 
 
-def test_a_reply_is_secret_and_fits_only_its_query():
+def test_a_reply_is_encrypted_and_bound_to_its_query():
     rng = random.Random(1)
     ours, theirs = ClusterSecret(rng.randbytes(16).hex()), ClusterSecret(rng.randbytes(16).hex())
     query = ours.make_query(rng)

@@ -1,4 +1,4 @@
-"""What a node needs to be a member: a layout that it can read, and an address that others can reach."""
+"""A member needs a layout that it can read, and an address that other nodes can reach."""
 
 from types import SimpleNamespace
 
@@ -18,7 +18,7 @@ from tests.cluster.node.join.bootstrap import bootstrap, joining
 from tests.support.node.shifted_clock import ShiftedRuntime
 
 
-def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():
+def test_an_unreadable_copy_of_the_layout_does_not_prevent_a_start():
     formed = bootstrap()
     formed.add(joining(2))
     formed.add(joining(3))
@@ -32,7 +32,7 @@ def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():
 
 
 @pytest.mark.parametrize("address", ["node7", "node7:port", "a..b:1", "a" * 200 + ":1"])
-async def test_an_address_that_is_none_is_refused_with_advice(address):
+async def test_an_invalid_address_is_refused_with_advice(address):
     with pytest.raises(JoinError, match="--peer-address"):
         await check_address(address, bytes(32))
 
@@ -52,7 +52,7 @@ async def test_nodes_that_join_after_the_master_key_was_replaced_get_the_new_one
         assert join_server.secrets.master_key == directory.read_key()
 
 
-async def test_a_node_that_others_could_not_reach_says_so_at_its_start(tmp_path):
+async def test_an_unreachable_address_is_reported_at_startup(tmp_path):
     config = Config(
         drives=(f"{tmp_path}/d{{1...2}}",), state=f"{tmp_path}/state", peer_listen="0.0.0.0:0"
     )

@@ -1,4 +1,4 @@
-"""When a member with empty drives gives up its identity in order to join again, and when it does not."""
+"""Tests when a member with empty drives discards its identity in order to join again."""
 
 import attrs
 import pytest
@@ -29,7 +29,7 @@ def state(tmp_path, config):
     return state
 
 
-def test_only_a_new_token_lets_it_rejoin(config, state):
+def test_a_node_rejoins_only_with_a_new_token(config, state):
     assert prepare_rejoin(config, state, "", NOW_MS) is None
     assert prepare_rejoin(config, state, token(0), NOW_MS) is None
     assert prepare_rejoin(attrs.evolve(config, peer_listen=""), state, token(1), NOW_MS) is None
@@ -41,7 +41,7 @@ def test_only_a_new_token_lets_it_rejoin(config, state):
 
 
 @pytest.mark.parametrize("drive", ["d2", "added"])
-def test_one_drive_that_is_not_empty_keeps_the_identity(config, state, tmp_path, drive):
+def test_a_node_keeps_its_identity_if_any_drive_is_not_empty(config, state, tmp_path, drive):
     (tmp_path / drive).mkdir()
     (tmp_path / drive / "format.json").touch()
     assert prepare_rejoin(config, state, token(1), NOW_MS) is None

@@ -27,7 +27,7 @@ from tests.support.waiting import until
 
 
 @in_time
-async def test_a_removed_node_gets_in_neither_as_itself_nor_as_another_nor_by_a_token(tmp_path):
+async def test_a_removed_node_cannot_connect_under_any_identity_or_with_a_token(tmp_path):
     async with start(tmp_path, "first") as first, start(tmp_path, "stays", first) as stays:
         core, token = first.core, first.member.join_server.make_token(uses=5, seconds=600)
         async with start(tmp_path, "removed", first, token) as removed:
@@ -79,7 +79,7 @@ async def test_a_member_gets_its_key_back_from_its_drives_or_by_a_new_authority(
 
 
 @in_time
-async def test_a_join_token_ends_with_every_credential_that_led_to_it(tmp_path):
+async def test_a_join_token_is_revoked_with_any_credential_that_it_derives_from(tmp_path):
     async with start(tmp_path, "first") as first:
         issuer = Authenticator(first.core)
         await first.directory.add_user("ops", ["consoleAdmin"])

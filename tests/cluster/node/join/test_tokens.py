@@ -1,4 +1,4 @@
-"""Join tokens: read back as written, and good for one cluster, for a while, and as they are only."""
+"""Join tokens round-trip, are valid for one cluster and a limited time, and cannot be modified."""
 
 import attrs
 import pytest
@@ -27,7 +27,7 @@ TOKEN = sign_token(
 )
 
 
-def test_a_token_is_read_back_and_is_good():
+def test_a_token_round_trips_and_is_valid():
     word = encode_token(TOKEN)
     assert decode_token(f"{word}\n") == TOKEN
     assert " " not in word
@@ -45,12 +45,12 @@ def test_a_token_is_read_back_and_is_good():
         (attrs.evolve(TOKEN, expires_ms=5000), CLUSTER, KEY, 0, "not made by this cluster"),
     ],
 )
-def test_a_bad_token_says_why(token, cluster, key, now, says):
+def test_an_invalid_token_is_refused_with_the_reason(token, cluster, key, now, says):
     with pytest.raises(TokenError, match=says):
         check_token(token, cluster, key, SALT, now)
 
 
-def test_a_token_lets_so_many_nodes_in_and_each_of_them_again():
+def test_a_token_admits_a_limited_number_of_nodes_and_allows_their_retries():
     uses = use_for(TOKEN, ONE, (), 0)
     uses = use_for(TOKEN, TWO, uses, 0)
     assert use_for(TOKEN, ONE, uses, 0) == uses
@@ -65,20 +65,20 @@ def test_uses_are_forgotten_with_their_token():
     assert use_for(TOKEN, TWO, uses, 500) == (TokenUse(TOKEN.token_id, 1000, (ONE, TWO)),)
 
 
-def test_who_came_before_there_was_a_cluster_is_added_to_what_that_knows():
+def test_token_uses_from_before_the_cluster_formed_are_merged():
     known, first = (TokenUse(b"t" * 8, 1000, (3, 4)),), (TokenUse(b"t" * 8, 1000, (1, 3)),)
     assert merge_uses(known, first) == (TokenUse(b"t" * 8, 1000, (3, 4, 1)),)
     assert merge_uses((), first) == first
 
 
 @given(st.text() | st.binary().map(lambda data: "storectl-" + data.hex()))
-def test_what_is_no_token_is_one_named_error(text):
+def test_a_malformed_token_raises_the_expected_error(text):
     with pytest.raises(TokenError):
         decode_token(text)
 
 
 @given(st.integers(0, len(encode_token(TOKEN)) - 1), st.characters(codec="ascii"))
-def test_no_other_token_can_be_made_of_one(place, character):
+def test_a_token_cannot_be_modified_into_another_valid_one(place, character):
     word = encode_token(TOKEN)
     changed = word[:place] + character + word[place + 1 :]
     try:

@@ -1,4 +1,4 @@
-"""Real nodes in one process replace their certificate authority, and the old one admits nobody on the way."""
+"""Real nodes in one process replace their certificate authority, and the old one admits no intruder meanwhile."""
 
 import shutil
 from pathlib import Path
@@ -62,7 +62,7 @@ def has_ready(node, step, count):
 
 
 async def connects(credentials, target):
-    """Returns whether a gateway with these credentials, which trusts the target's authorities, passes as their node."""
+    """Returns whether a gateway with these credentials, which trusts the target, is accepted as their node."""
     trusted = (*credentials.authorities, *target.member.identity.credentials.authorities)
     credentials = PeerCredentials(credentials.certificate, credentials.key, trusted)
     book = AddressBook(credentials.name.node, lambda: target.layout)
@@ -76,7 +76,7 @@ async def connects(credentials, target):
     return True
 
 
-async def test_the_old_authority_admits_only_members_that_have_not_moved_on(tmp_path):
+async def test_the_old_authority_admits_only_members_that_have_not_switched_yet(tmp_path):
     async with start(tmp_path, "first") as first:
         old, now_ms = first.member.identity, ShiftedRuntime().wall_ms()
         async with start(tmp_path, "late", first) as late:
@@ -133,7 +133,7 @@ async def test_a_member_returns_from_the_new_backup_even_after_a_start_from_the_
         assert state.list_keys() == [first.core.vault.key]
 
 
-async def test_an_outdated_backup_never_brings_an_authority_back_in_silence(tmp_path, is_recorded):
+async def test_an_outdated_backup_never_silently_restores_an_authority(tmp_path, is_recorded):
     async with start(tmp_path, "first") as first:
         outdated, state = back_up(first), first.keyring.directory
         backup = await rotate(first)
@@ -167,7 +167,7 @@ async def test_the_backup_of_the_last_rotation_but_one_is_refused(tmp_path, is_r
 
 
 @pytest.mark.parametrize("is_recorded", [False], indirect=True)
-async def test_a_retired_master_key_is_named_and_not_replaced(tmp_path, is_recorded):
+async def test_a_retired_master_key_is_reported_and_not_replaced(tmp_path, is_recorded):
     async with start(tmp_path, "first") as first:
         outdated, state = back_up(first), first.keyring.directory
         backup = await rotate(first, master_key=True)

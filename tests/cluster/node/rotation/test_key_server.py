@@ -114,7 +114,9 @@ async def test_no_copy_of_the_key_is_left_and_a_starting_node_waits(tmp_path):
         assert await one.core.key_encryption_keys.find(used[0]) == used[1]
 
 
-async def test_only_a_local_operator_takes_the_key_off_the_server_and_the_status_says_so(tmp_path):
+async def test_only_a_local_operator_can_take_the_key_off_the_server_and_status_reports_it(
+    tmp_path,
+):
     async with start(tmp_path, "one", LocalKeyServer()) as one:
         await rotate(one, on_server=True)
         execute = AdminService(
@@ -138,7 +140,7 @@ def open_escrowed_keys(node, root):
     return found
 
 
-async def test_the_remains_of_deleted_records_do_not_reveal_the_key_from_before(tmp_path):
+async def test_the_remains_of_deleted_records_do_not_reveal_the_previous_key(tmp_path):
     server = LocalKeyServer()
     async with start(tmp_path, "one", server) as one, start(tmp_path, "two", server, one) as two:
         # Closing a file of SQLite here would release the locks of this process, so copies are read.

@@ -99,7 +99,7 @@ async def until_step(node, step):
 
 
 @pytest.mark.parametrize("left", ["state directory", "shares", "backup"])
-async def test_a_rotation_goes_on_after_a_stop_at_each_step(tmp_path, left):
+async def test_a_rotation_resumes_after_a_stop_at_each_step(tmp_path, left):
     store, steps = Store(tmp_path), []
     async with store.running() as node:
         await store.fill(node)
@@ -214,7 +214,7 @@ async def test_nothing_depends_on_the_key_of_a_cancelled_rotation(tmp_path):
     assert decrypt_backup(encrypt_backup(backup, PASSWORD), PASSWORD) == backup
 
 
-async def test_drives_from_before_a_rotation_do_not_cost_the_new_key(tmp_path):
+async def test_drives_restored_from_before_a_rotation_do_not_lose_the_new_key(tmp_path):
     store = Store(tmp_path)
     async with store.running() as node:
         await store.fill(node)
@@ -233,7 +233,7 @@ async def test_drives_from_before_a_rotation_do_not_cost_the_new_key(tmp_path):
     assert (restored.state.path / "cluster.key.old").read_text().strip() == backup.next_key.hex()
 
 
-async def test_a_rotation_is_refused_at_the_first_level(tmp_path):
+async def test_a_rotation_is_refused_at_feature_level_1(tmp_path):
     async with Store(tmp_path).running() as node:
         agreement = node.core.agreement
         agreement.current = replace(agreement.current, feature_level=1)

@@ -74,7 +74,7 @@ def test_a_change_gives_the_best_space_for_the_fewest_moves(old, new, usable_tb)
         (SIX_BY_FOUR, 4),
     ],
 )
-def test_it_splits_only_as_far_as_balance_needs(disks, partitions):
+def test_partitions_are_split_only_as_far_as_balance_requires(disks, partitions):
     spaces = planned(disks)
     assert len(spaces[0].partitions) == len(groups(spaces)) == partitions
 
@@ -91,7 +91,7 @@ def test_it_splits_only_as_far_as_balance_needs(disks, partitions):
         ([[4] * 4, [4], [4]], (2, 2), 2),
     ],
 )
-def test_a_machine_holds_what_may_be_lost(sizes, code, most):
+def test_a_machine_holds_no_more_shards_than_may_be_lost(sizes, code, most):
     disks = machines(*sizes)
     assert most_in_a_domain(disks, planned(disks, *code)[0], "machine") == most
 
@@ -106,7 +106,7 @@ def test_a_code_without_parity_gives_up_no_space_for_the_rule():
     assert usable_bytes(disks, planned(disks, 2, 0)) == 32 * TB
 
 
-def test_naming_zones_makes_the_store_survive_one():
+def test_naming_zones_makes_the_store_survive_the_loss_of_a_zone():
     sizes = [[4, 4]] * 6
     disks = machines(*sizes, zones="aabbcc")
     before = [erasure_set(disks[:6]), erasure_set(disks[6:])]
@@ -235,7 +235,7 @@ def assert_well_formed(disks, before, after):
 
 @settings(max_examples=40)
 @given(changes())
-def test_any_assignment_becomes_lawful_balanced_and_stable(change):
+def test_any_assignment_becomes_valid_balanced_and_stable(change):
     disks, before = change
     after = assign(disks, before)
     assert_well_formed(disks, before, after)

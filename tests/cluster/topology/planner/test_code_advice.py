@@ -1,4 +1,4 @@
-"""Which erasure code is advised for which disks."""
+"""Tests which erasure code is advised for given disks."""
 
 import pytest
 from hypothesis import given, strategies as st
@@ -34,7 +34,7 @@ def advised(sizes, code):
         ([[1] * 5], (4, 2), None),  # a drive has failed
     ],
 )
-def test_the_advice(sizes, code, expected):
+def test_the_advised_code_fits_the_disks(sizes, code, expected):
     assert advised(sizes, code) == expected
 
 

@@ -108,5 +108,5 @@ def test_the_next_purchase_gains_what_it_promises(disks, tb, machine, zone):
     assert usable_bytes(more, assign(more, before)) == pytest.approx(promised, rel=0.03)
 
 
-def test_nothing_is_to_be_bought_if_nothing_is_stranded():
+def test_no_purchase_is_advised_if_no_space_is_stranded():
     assert next_purchase(THREE, planned(THREE)) is None

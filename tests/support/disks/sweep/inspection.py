@@ -1,4 +1,4 @@
-"""Decides from the media of a stopped store whether it has repaired a fault, whatever its status has said."""
+"""Checks on the disks of a stopped store whether it has repaired a fault, regardless of its status."""
 
 import contextlib
 import re

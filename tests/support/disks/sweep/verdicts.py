@@ -1,4 +1,4 @@
-"""Every way in which the store is known to fall short in the sweep, and why. All other cells must be flawless."""
+"""The known shortcomings of the store in the sweep, with their reasons. All other cells must have no findings."""
 
 import attrs
 

@@ -15,7 +15,7 @@ class StoredShard:
 
     blocks: list[tuple[bytes, bytes]]
     digests: bytes
-    row: ShardRow  # what the file says about itself
+    row: ShardRow  # the metadata stored in the file
 
 
 @attrs.define
@@ -38,7 +38,7 @@ class DiskImage:
         ]
 
     def tear(self, rng: Random) -> None:
-        """Cut the power: shards that were never synced keep only some of their blocks."""
+        """Simulates a power cut, after which unsynced shards keep only some of their blocks."""
         for key in sorted(self.unsynced):
             shard = self.shards.get(key)
             if shard is not None:

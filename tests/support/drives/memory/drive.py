@@ -57,7 +57,7 @@ from tests.support.drives.memory.disk_image import DiskImage, StoredShard
 from tests.support.sim.clock import call_at
 
 _COLLECT_BATCH = 256
-_NOTICE_SECONDS = 0.0  # until the event loop hears of a commit; the simulator lengthens it
+_NOTICE_SECONDS = 0.0  # until the event loop sees a commit; the simulator lengthens it
 _RECONCILE_SECONDS = 2.0
 _ALL_BODIES = DataId(bytes(16)), DataId(b"\xff" * 16)
 
@@ -155,7 +155,7 @@ class MemoryDrive:
 
     @property
     def state(self) -> DriveState:
-        """What the drive can do now."""
+        """The current state of the drive."""
         if self._state is not DriveState.ACTIVE:
             return self._state
         if self.faults.out_of_space:
@@ -227,9 +227,9 @@ class MemoryDrive:
     # -- faults
 
     def crash(self) -> None:
-        """Kill the process or cut the power: pending writes and promises are lost, and open requests get no answer.
+        """Simulates a crash, which loses pending writes and promises, and leaves open requests unanswered.
 
-        The batch in flight may have become durable, as a whole, though nothing of it was acknowledged.
+        The batch in flight may have become durable as a whole, although none of it was acknowledged.
         """
         in_flight = self._commits.in_flight
         if in_flight is not None and not in_flight.is_written and self._runtime.rng.random() < 0.5:
@@ -256,11 +256,11 @@ class MemoryDrive:
                     self._rows.restore(shard.row, "")
 
     def fail(self, reason: str) -> None:
-        """Take the drive out of service, until `reopen`."""
+        """Takes the drive out of service, until `reopen`."""
         self._commits.fail(reason)
 
     def reopen(self) -> None:
-        """Open a drive again that has failed, as SlotKeeper does. It stays out if it has lost acknowledged commits."""
+        """Reopens a failed drive as SlotKeeper does, unless it has lost acknowledged commits."""
         acknowledged, failed = self._commits.durable, self._failed_batch
         if failed is not None and self._runtime.rng.random() < 0.5:
             self.disk.index.apply(failed)
@@ -272,7 +272,7 @@ class MemoryDrive:
             self.fail(self._rollback)
 
     def vanish(self) -> None:
-        """Remove the drive with all its data."""
+        """Removes the drive with all its data."""
         self.disk = DiskImage()
         self._state, self.reason = DriveState.MISSING, "gone"
         self._restart()
@@ -364,7 +364,7 @@ class MemoryDrive:
         return _MemoryStage(self, header, for_repair=for_repair)
 
     def check_writable(self) -> None:
-        """Raise DriveFullError or DriveError if the drive takes no shards now."""
+        """Raises DriveFullError or DriveError if the drive takes no shards now."""
         if self.faults.full or self.faults.out_of_space:
             raise DriveFullError("full")
         if self._state not in STAGING:
@@ -378,7 +378,7 @@ class MemoryDrive:
     async def keep_shard(
         self, header: ShardHeader, shard: StoredShard, *, for_repair: bool
     ) -> None:
-        """Store a shard durably, as a file of a real drive. Raises DriveError."""
+        """Stores a shard durably, as a file of a real drive. Raises DriveError."""
         key, writing = (header.data_id, header.position), self.writing
         awaits_record = header.home is None and not for_repair
         if awaits_record:
@@ -479,7 +479,7 @@ class MemoryDrive:
         self._rows.queue_repair(header, reason)
 
     async def collect(self) -> None:
-        """Remove superseded shards whose grace is over, and search all bodies for unreferenced ones."""
+        """Removes superseded shards whose grace period is over, and searches for unreferenced bodies."""
         await self._rows.cleanup.look_for_strays(list(self.disk.index.shards.values()))
         await self.reference_checks.add_unreferenced(*_ALL_BODIES)
 

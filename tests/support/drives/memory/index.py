@@ -56,7 +56,7 @@ class MemoryIndex:
     # -- writing
 
     def apply(self, batch: Batch) -> None:
-        """Write a batch."""
+        """Writes a batch."""
         for row in batch.states.keys() & self.rows.keys():
             assert batch.states[row].ballot == self.rows[row].ballot
             self.rows[row] = batch.states[row]

@@ -1,6 +1,6 @@
-"""Each object is read and listed through other nodes than it was written to. ACCESS SECRET PREFIX ENDPOINT…
+"""Reads and lists each object through nodes other than the one that it was written to.
 
-The clients retry as boto3 does by itself.
+The clients use boto3's default retries. Arguments: ACCESS SECRET PREFIX ENDPOINT...
 """
 
 import sys

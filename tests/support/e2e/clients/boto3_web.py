@@ -1,4 +1,7 @@
-"""What web applications do with boto3: tags, public objects, browsers. Run by tests/e2e/s3/test_clients.py. ENDPOINT ACCESS SECRET."""
+"""Uses tags, public objects and browser requests with boto3, as web applications do.
+
+tests/e2e/s3/test_clients.py runs it. Arguments: ENDPOINT ACCESS SECRET.
+"""
 
 import datetime as dt
 import hashlib
