@@ -17,7 +17,13 @@ import msgspec
 
 from cli import exits
 from cli.exits import fail
-from cli.target import describe_running_nodes, fail_without_node, find_endpoint, refuse_remote
+from cli.target import (
+    announce_found_node,
+    describe_running_nodes,
+    fail_without_node,
+    find_endpoint,
+    refuse_remote,
+)
 from cluster.admin.api.base import API_PREFIX, AdminError, AdminRequest
 from cluster.base.unix_path import short_path
 from cluster.state.directory import SOCKET
@@ -76,6 +82,8 @@ def send_request(state: Path | None, request: AdminRequest[_R]) -> _R:
         AdminError: The node has refused the request.
         OSError: No node answers, or its response cannot be decoded.
     """
+    if request.is_change():
+        announce_found_node()
     method, target = request.route.split()
     fields, body = msgspec.to_builtins(request), ""
     headers = {"content-type": "application/json"}

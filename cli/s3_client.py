@@ -9,6 +9,7 @@ from xml.etree import ElementTree as ET
 from cli import exits
 from cli.client import describe_silence, exchange, exit_status_of
 from cli.exits import fail
+from cli.target import announce_found_node
 
 
 class S3Refusal(Exception):  # noqa: N818 - S3Error is the server's class
@@ -83,6 +84,8 @@ def send_s3(
         S3Refusal: The node has refused the request.
         OSError: No node answers.
     """
+    if method not in {"GET", "HEAD"}:
+        announce_found_node()
     address = {"bucket": bucket, "key": key, "account": account}
     parameters = {name: value for name, value in address.items() if value} | dict(query or {})
     target = f"/s3?{urlencode(parameters, errors='surrogateescape', quote_via=quote)}"

@@ -17,6 +17,7 @@ from cli.commands.options import JSON, NAMED_STATE, STATE, YES
 from cli.exits import fail
 from cli.output.console import show, warn
 from cli.output.text import escaped
+from cli.target import announce_found_node
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
 from cluster.admin.api.rotation import ExportMasterKeys
 from cluster.base.errors import ConfigError, SealedError
@@ -48,6 +49,7 @@ def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None
     nodes, including those that join later. It holds no objects. The node need not be running, unless a key
     server has the master key.
     """
+    announce_found_node()
     prepare_backup(file, passphrase_file, state)()
 
 

@@ -103,3 +103,21 @@ def test_offline_commands_and_last_resorts_need_the_name_of_the_node(start):
         refused = CliRunner().invoke(main, command)
         assert refused.exit_code == exits.USAGE, command
         assert "--state DIR" in refused.stderr
+
+
+@pytest.mark.parametrize(
+    ("command", "notices"),
+    [
+        ("user add bob", 1),
+        ("bucket remove photos", 1),
+        ("cluster backup file", 1),
+        ("heal give-up-keys drive --yes", 1),
+        ("user list", 0),
+        ("bucket list", 0),
+        ("user add bob --state=/named", 0),
+    ],
+)
+def test_a_change_says_once_which_node_was_found(start, tmp_path, command, notices):
+    start("a")
+    said = CliRunner().invoke(main, command).stderr
+    assert said.count(f"This concerns the store of the node at {tmp_path}/a.") == notices
