@@ -35,7 +35,7 @@ def read_plaintext(
     if encryption.key_encryption_key not in secrets:
         raise SealedError(
             "it is encrypted, and its key was not found: pass the cluster's backup to --backup, or a state directory "
-            "to --state, and include the drives of the system set"
+            "to --state, and include the drives that hold the cluster's configuration"
         )
     stored, pending = found.read(), bytearray()
     try:
