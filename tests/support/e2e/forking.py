@@ -9,6 +9,7 @@ import gc
 import importlib
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.checkout import ROOT
+from tests.support.e2e.derived_keys import CachedScrypt
 
 # What nodes and commands import only when they need it. Nothing here may start a thread, as gRPC does.
 _LOADED_ON_DEMAND = (
@@ -27,6 +29,7 @@ _LOADED_ON_DEMAND = (
     "cli.migrate.run",
     "cli.remote",
     "cli.serve.start",
+    "encodings.idna",
     "ext.admin_api.site",
     "rich.console",
     "rich.progress",
@@ -39,8 +42,9 @@ class Forks:
     """The fork server, which also collects the exit statuses of its children."""
 
     def __init__(self) -> None:
+        self._derived_keys = tempfile.mkdtemp(prefix="derived-keys-")
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.support.e2e.forking"], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            [sys.executable, "-m", __name__, self._derived_keys], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )  # fmt: skip
         self._lock = threading.Lock()
         atexit.register(self.close)
@@ -55,6 +59,7 @@ class Forks:
     def close(self) -> None:
         """Ends the fork server. Its children keep running."""
         self._process.communicate()
+        shutil.rmtree(self._derived_keys, ignore_errors=True)
 
 
 @functools.cache
@@ -147,15 +152,24 @@ def become(
     return arguments
 
 
+def exit_at_once(status: int) -> None:
+    """Ends the process without unloading its modules, which takes longer than most commands."""
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(status)
+
+
 if __name__ == "__main__":
     gc.disable()  # loading makes little garbage, and many objects to search for it
     import cli.main
+    from cluster.state import backup
     from ext.loading import BUILT_IN_EXTENSIONS
 
     dict(cli.main.main.commands), dict(cli.main.node.commands)  # loads them
     for name in *_LOADED_ON_DEMAND, *BUILT_IN_EXTENSIONS.values():
         importlib.import_module(name.partition(":")[0])
 
+    backup.Scrypt = functools.partial(CachedScrypt, Path(sys.argv[1]))
     gc.freeze()
     gc.enable()
     asked = serve()
@@ -163,9 +177,8 @@ if __name__ == "__main__":
         try:
             cli.main.main(asked, prog_name="storectl")
         except SystemExit as end:
-            # Unloading the modules would take most of the time of a command. A node exits normally.
-            if asked[:2] != ["node", "start"] and isinstance(end.code, int):
-                sys.stdout.flush()
-                sys.stderr.flush()
-                os._exit(end.code)
+            if isinstance(end.code, int):
+                if asked[:2] != ["node", "start"]:
+                    exit_at_once(end.code)
+                atexit.register(exit_at_once, end.code)  # a node waits for its threads, as ever
             raise

@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 import attrs
+from msgspec.structs import asdict
 
 from cli.client import send_request
 from cluster.admin.api.base import AdminError
-from cluster.admin.api.status import InspectObject
+from cluster.admin.api.status import GetClusterStatus, InspectObject
 from tests.support.e2e.forking import ForkedProcess, run_forked
 from tests.support.waiting import block_until
 
@@ -141,10 +142,14 @@ class NodeProcess:
 
     def wait_caught_up(self) -> None:
         """Waits until no drive is known to lack a shard or a row."""
-        deadline = time.monotonic() + READY_SECONDS
-        while (status := self.status())["missing_shards"] != 0 or status["catching_up"]:
-            assert time.monotonic() < deadline, status
-            time.sleep(0.1)
+        block_until(self._is_caught_up, describe=self.status)
+
+    def _is_caught_up(self) -> bool:
+        if self.source is None:
+            status = asdict(send_request(self.state, GetClusterStatus()))
+        else:
+            status = self.status()  # another version is asked with its own command
+        return status["missing_shards"] == 0 and not status["catching_up"]
 
     def learn_keys(self) -> None:
         """Takes the root key pair from the state directory."""
