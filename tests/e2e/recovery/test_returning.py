@@ -46,7 +46,8 @@ def test_a_node_of_two_workers_survives_a_stall_and_errors_of_all_disks(tmp_path
         assert "readmitted" in outcomes(node, "--all")
         assert outcomes(node, str(node.drive(1))) == {"healthy"}
 
-        node.settings = NO_RESERVE | {"STORECTL_DRIVE_TIMEOUT_SECONDS": "2"}
+        # With a short timeout, a busy machine would make healthy drives count as hung.
+        node.settings = NO_RESERVE | {"STORECTL_DRIVE_TIMEOUT_SECONDS": "15"}
         node.start()
         break_disks(node, "hang", 1, 2, 3)
         assert write(node, "meanwhile") == 503

@@ -2,12 +2,14 @@
 
 import json
 import time
+from itertools import count
 
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from cli import exits
+from cluster.access.leases import LeaseSettings
 from tests.support.e2e.commands import done
 from tests.support.e2e.node import running_node
 from tests.support.identity.clients import code
@@ -34,7 +36,7 @@ def client(node, access_key, secret_key, signature="s3v4"):
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with running_node(tmp_path_factory.mktemp("access")) as started:
+    with running_node(tmp_path_factory.mktemp("access"), drives=2) as started:
         yield started
 
 
@@ -226,12 +228,9 @@ def quota_row(node, bucket):
     return next(row for row in rows if row["bucket"] == bucket)
 
 
-def test_clients_configured_for_another_region_find_the_region_of_the_store(tmp_path):
-    with running_node(tmp_path, drives=3) as node:
-        node.stop()
-        settings = {"STORECTL_S3_REGION": "eu-west-1", "STORECTL_S3_SIGNATURE_V2": "false"}
-        node.settings = {**node.settings, **settings}
-        node.start()
+def test_a_region_of_its_own_is_found_by_clients_that_look_elsewhere(tmp_path):
+    settings = {"STORECTL_S3_REGION": "eu-west-1", "STORECTL_S3_SIGNATURE_V2": "false"}
+    with running_node(tmp_path, drives=1, settings=settings) as node:
         asks = client(node, node.access_key, node.secret_key)  # for us-east-1
         asks.create_bucket(Bucket="own")
         asks.put_object(Bucket="own", Key="k", Body=b"x")
@@ -282,8 +281,8 @@ def test_commands_list_identities_and_explain_errors(node, root, tmp_path):
     assert "cid" not in done(node, "key", "list")
 
 
-def test_identities_survive_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path):
-    with running_node(tmp_path, arguments=()) as node:
+def test_it_outlives_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path):
+    with running_node(tmp_path, drives=1) as node:
         with_root = client(node, node.access_key, node.secret_key)
         with_root.create_bucket(Bucket="own")
         pair, dan = new_user(node, "dan", "readwrite")
@@ -301,32 +300,29 @@ def test_identities_survive_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tm
         assert pair["secret_key"].encode() not in raw
 
 
-def test_when_too_few_drives_answer_cached_credentials_are_used_and_changes_fail(tmp_path):
-    with running_node(tmp_path, drives=3) as node:
-        node.stop()
-        node.settings = {**node.settings, "STORECTL_ACCESS_OUTAGE_SECONDS": "8"}
-        node.start()
+@pytest.mark.parametrize(("seconds", "answer"), [(3600, "NoSuchBucket"), (1, "ServiceUnavailable")])
+def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(
+    tmp_path, seconds, answer
+):
+    """The outage is surely shorter or surely longer than the setting. tests/sim/test_revocation.py checks the bound."""
+    settings = {"STORECTL_ACCESS_OUTAGE_SECONDS": str(seconds)}
+    with running_node(tmp_path, drives=3, settings=settings) as node:
         pair, fay = new_user(node, "fay", "readwrite")
 
         def ask():
-            """Sends a request that reaches no drive after authentication, because its bucket name is invalid."""
+            """Sends a request that needs no drive once the key is accepted, because the bucket name is invalid."""
             return code(fay.list_parts, Bucket="no_bucket", Key="k", UploadId="0" * 32)
 
         assert ask() == "NoSuchBucket"  # the key is cached from now on
         for number in (1, 2):
             node.drive(number).rename(tmp_path / f"away{number}")
-        status, tries = exits.OK, 0
-        while status == exits.OK:
-            assert ask() == "NoSuchBucket"
-            tries += 1
-            assert tries < 60
-            status = node.storectl("user", "add", f"user{tries}").returncode
+        names = (f"user{number}" for number in count())
+        status = block_until(lambda: node.storectl("user", "add", next(names)).returncode)
         assert status == exits.UNAVAILABLE
-        assert ask() == "NoSuchBucket"
-        refused = node.storectl("key", "disable", pair["access_key"])
-        assert refused.returncode == exits.UNAVAILABLE
         assert code(client(node, "SK" + "2" * 18, "x").list_buckets) == "ServiceUnavailable"
-        block_until(lambda: ask() == "ServiceUnavailable")
+        time.sleep(LeaseSettings().lease)  # until then, the key is accepted without a read
+        assert ask() == answer
+        done(node, "key", "disable", pair["access_key"], status=exits.UNAVAILABLE)
         for number in (1, 2):
             (tmp_path / f"away{number}").rename(node.drive(number))
         block_until(lambda: ask() == "NoSuchBucket")
