@@ -12,6 +12,8 @@ from typing import Self
 
 import pytest
 
+from cli.client import send_request
+from cluster.admin.api.status import GetClusterStatus
 from tests.support.e2e.client import Client
 from tests.support.e2e.filling import body_of, fill_small_drives
 from tests.support.e2e.node import NodeProcess, lose_directory, running_node
@@ -24,13 +26,14 @@ SIZES = (10, 4096, 5000, 70_000, 300_000, 2_000_000)
 class Load:
     """Writer threads, which record the acknowledged and the unanswered writes."""
 
-    def __init__(self, node: NodeProcess, bucket: str = "chaos", writers: int = 4) -> None:
+    def __init__(self, node: NodeProcess, bucket: str = "chaos", pause: float = 0) -> None:
         self.node, self.bucket = node, bucket
+        self._pause = pause  # of each writer before each write
         self.acknowledged: dict[str, int] = {}
         self.uncertain: dict[str, set[int]] = {}
         self.statuses: list[int] = []
         self._stop = threading.Event()
-        self._threads = [threading.Thread(target=self._work, args=(n,)) for n in range(writers)]
+        self._threads = [threading.Thread(target=self._work, args=(n,)) for n in range(4)]
 
     def _client(self) -> Client:
         return Client(self.node.endpoint, self.node.access_key, self.node.secret_key)
@@ -39,7 +42,7 @@ class Load:
         rng = random.Random(number)
         client = self._client()
         for turn in range(100_000):
-            if self._stop.is_set():
+            if self._stop.wait(self._pause):
                 break
             key, size = f"w{number}/{rng.randrange(40)}", rng.choice(SIZES) + turn % 7
             try:
@@ -72,6 +75,11 @@ class Load:
         for thread in self._threads:
             thread.join()
 
+    def wait_for_writes(self, count: int) -> None:
+        """Waits until this many more writes have ended, successfully or not."""
+        wanted = len(self.statuses) + count
+        block_until(lambda: len(self.statuses) >= wanted)
+
     def wait_for_shards(self) -> None:
         self.node.wait_for_shards(*(f"/{self.bucket}/{key}" for key in self.acknowledged))
 
@@ -93,7 +101,7 @@ def test_every_acknowledged_object_survives_kills_under_load(tmp_path):
     with running_node(tmp_path) as node:
         for round_number in range(4):
             with Load(node, bucket=f"round-{round_number}") as load:
-                time.sleep(0.3 + rng.random())
+                load.wait_for_writes(rng.randrange(10, 40))
                 node.kill()
             node.start()
             load.verify()
@@ -102,12 +110,10 @@ def test_every_acknowledged_object_survives_kills_under_load(tmp_path):
 def test_two_drives_vanish_under_load_and_nothing_is_lost(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
-            time.sleep(0.7)
+            load.wait_for_writes(8)
             for number in (2, 5):
                 lose_directory(node.drive(number))
-            time.sleep(1.0)
-        after = Load(node)
-        after.acknowledged = load.acknowledged
+            load.wait_for_writes(16)
         load.verify()
         client = load._client()
         for n, size in enumerate(SIZES):
@@ -119,7 +125,7 @@ def test_two_drives_vanish_under_load_and_nothing_is_lost(tmp_path):
 def test_a_restart_with_missing_drives_serves_and_says_what_to_do(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
-            time.sleep(0.7)
+            load.wait_for_writes(8)
         load.wait_for_shards()
         assert node.stop() == 0
         node.drive(3).rename(tmp_path / "away")
@@ -140,25 +146,28 @@ def test_a_restart_with_missing_drives_serves_and_says_what_to_do(tmp_path):
         assert status["tolerates"]["drives"] == 0
         assert node.stop() == 0
         (tmp_path / "away").rename(node.drive(3))
+        # Directories are recognised by their content. Without these two, too few would be left.
+        node.drive(1).rename(tmp_path / "swapped")
+        node.drive(2).rename(node.drive(1))
+        (tmp_path / "swapped").rename(node.drive(2))
         node.start()
         load.verify()
 
 
 def states(node):
-    status = json.loads(node.storectl("cluster", "status", "--json").stdout)
-    return sorted(drive["state"] for drive in status["drives"])
+    return sorted(drive.state for drive in send_request(node.state, GetClusterStatus()).drives)
 
 
 def test_a_drive_that_returns_is_used_again(tmp_path):
     with running_node(tmp_path) as node:
-        with Load(node) as load:
-            time.sleep(0.5)
+        with Load(node, pause=0.4) as load:
+            load.wait_for_writes(8)
             node.drive(3).rename(tmp_path / "away")
             block_until(lambda: states(node) == ["active"] * 5 + ["missing"])
-            time.sleep(0.3)
+            load.wait_for_writes(8)
             (tmp_path / "away").rename(node.drive(3))
             block_until(lambda: states(node) == ["active"] * 6)
-            time.sleep(0.3)
+            load.wait_for_writes(8)
         load.verify()
         # Objects that were written meanwhile have one spare shard. The drive votes again, so a quorum remains without
         # two others.
@@ -173,7 +182,7 @@ def test_a_drive_that_returns_is_used_again(tmp_path):
 def test_a_start_with_too_few_drives_answers_503_and_recovers(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
-            time.sleep(0.5)
+            load.wait_for_writes(8)
         assert node.stop() == 0
         for number in (1, 2, 3, 4):
             node.drive(number).rename(tmp_path / f"away{number}")
@@ -208,7 +217,7 @@ def test_two_read_only_drives_do_not_affect_clients_and_recover(tmp_path):
 
     with running_node(tmp_path) as node, contextlib.ExitStack() as stack:
         with Load(node) as load:
-            time.sleep(0.5)
+            load.wait_for_writes(8)
         load.wait_for_shards()
         assert node.stop() == 0
         for number in (2, 5):
@@ -219,8 +228,8 @@ def test_two_read_only_drives_do_not_affect_clients_and_recover(tmp_path):
         load.verify()
         assert states(node) == ["active"] * 4 + ["wrong"] * 2
         assert "read-only" in node.storectl("cluster", "status").stdout.lower()
-        with Load(node, bucket="more") as more:
-            time.sleep(0.5)
+        with Load(node, bucket="more", pause=0.4) as more:
+            more.wait_for_writes(8)
             for number in (2, 5):
                 remount(number, "rw")
             block_until(lambda: states(node) == ["active"] * 6)
@@ -228,23 +237,11 @@ def test_two_read_only_drives_do_not_affect_clients_and_recover(tmp_path):
         node.kill()
 
 
-def test_swapped_directories_are_recognised(tmp_path):
-    with running_node(tmp_path) as node:
-        with Load(node) as load:
-            time.sleep(0.5)
-        assert node.stop() == 0
-        node.drive(1).rename(tmp_path / "x")
-        node.drive(2).rename(node.drive(1))
-        (tmp_path / "x").rename(node.drive(2))
-        node.start()
-        load.verify()
-
-
 def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
     rng = random.Random(3)
     with running_node(tmp_path, arguments=("--config", str(_no_cache(tmp_path)))) as node:
         with Load(node) as load:
-            time.sleep(1.0)
+            load.wait_for_writes(30)
         load.wait_for_shards()
         assert node.storectl("heal", "pause").returncode == 0  # keeps the missing shards visible
         assert node.stop() == 0
@@ -315,7 +312,7 @@ def test_full_drives_refuse_cleanly_and_deletes_free_space(tmp_path):
 
 
 def test_a_graceful_stop_finishes_requests_in_flight(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=2) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         assert client.ask("PUT", "/stop")[0] == 200
         body = body_of("large", 20_000_000)

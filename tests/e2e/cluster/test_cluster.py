@@ -12,7 +12,7 @@ from tests.support.e2e.retries import ask, body
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-SIZES = (0, 10, 5_000, 300_000, 9_000_000)
+SIZES = (0, 10, 5_000, 300_000)
 
 
 def keep_accounts_and_quotas(cluster, clients):
@@ -57,6 +57,7 @@ def test_every_node_serves_every_object_even_when_one_is_down(tmp_path, monkeypa
         ]
         assert ask(clients[0], "PUT", "/shared")[0] == 200
         names = [f"/shared/{number}/{size}" for number in range(3) for size in SIZES]
+        names.append("/shared/0/9000000")
         for name in names:
             _, _, number, size = name.split("/")
             assert ask(clients[int(number)], "PUT", name, body(int(size)))[0] == 200

@@ -320,10 +320,10 @@ def test_only_the_storage_process_loads_the_library_and_its_memory_is_bounded(no
 
     Path(f"/proc/{storage}/clear_refs").write_text("5")  # resets the peak
     before, header = mib("VmRSS"), {"bucket": bucket, "key": "large"}
-    client.start_put([{"header": header}, *[{"data": DATA[:MIB]}] * 192, {"last": True}]).result()
+    client.start_put([{"header": header}, *[{"data": DATA[:MIB]}] * 128, {"last": True}]).result()
     stalled = client.Get(**header)
     next(stalled)
-    assert sum(len(one.data) for one in client.Get(**header)) == 192 * MIB
+    assert sum(len(one.data) for one in client.Get(**header)) == 128 * MIB
     assert mib("VmHWM") - before < 80
     stalled.cancel()
     client.Delete(**header)

@@ -20,8 +20,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 @contextlib.contextmanager
-def grown_cluster(root, *, drives, erasure):
-    """A store of one node with an object in it, which two others with two drives each have joined."""
+def grown_cluster(root, *, drives, erasure, joining=2):
+    """A store of one node with an object in it, which others with as many drives have joined."""
     port = free_port()
     arguments = (f"--peer-listen=127.0.0.1:{port}", f"--erasure={erasure}")
     with running_node(root / "node0", drives=drives, arguments=arguments) as first:
@@ -30,9 +30,9 @@ def grown_cluster(root, *, drives, erasure):
             with contextlib.closing(cluster.client(0)) as client:
                 assert ask(client, "PUT", "/old")[0] == 200
                 assert ask(client, "PUT", "/old/key", body(300_000))[0] == 200
-            token = cluster.token(0, "--uses", "2")
-            for number in (1, 2):
-                cluster.join(root / f"node{number}", 2, token)
+            token = cluster.token(0, "--uses", str(joining))
+            for number in range(1, joining + 1):
+                cluster.join(root / f"node{number}", drives, token)
             cluster.wait_connected()
             yield cluster
         finally:
@@ -41,9 +41,9 @@ def grown_cluster(root, *, drives, erasure):
                     node.kill()
 
 
-def cluster_with_unused_nodes(root):
+def cluster_with_unused_nodes(root, joining=2):
     """Its layout does not change by itself, because a store without parity uses new drives only when it is told to."""
-    return grown_cluster(root, drives=1, erasure="1+0")
+    return grown_cluster(root, drives=1, erasure="1+0", joining=joining)
 
 
 def test_two_nodes_that_join_a_store_of_one_take_their_share_of_an_old_bucket(tmp_path):
@@ -76,9 +76,9 @@ def use_new_nodes(cluster):
     assert f"node {away['name']}" in away["reason"]
 
 
-def test_a_node_in_maintenance_serves_but_is_not_ready(tmp_path):
+def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
     with cluster_with_unused_nodes(tmp_path) as cluster:
-        second = cluster.nodes[1]
+        first, second, third = cluster.nodes
         said(second, "node", "maintenance", "on")
         assert not is_ready(second)
         with contextlib.closing(cluster.client(1)) as client:
@@ -87,10 +87,6 @@ def test_a_node_in_maintenance_serves_but_is_not_ready(tmp_path):
         assert is_ready(second)
         assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
 
-
-def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
-    with cluster_with_unused_nodes(tmp_path) as cluster:
-        first, second, third = cluster.nodes
         own, other, guest = map(id_of, cluster.nodes)
         assert refused(first, "node", "remove", "7")[0] == exits.NOT_FOUND
         assert refused(first, "node", "remove", "x")[0] == exits.NOT_FOUND
@@ -122,7 +118,7 @@ def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
 
 
 def test_waiting_for_the_retirement_of_a_node_ends_when_it_is_cancelled(tmp_path):
-    with cluster_with_unused_nodes(tmp_path) as cluster:
+    with cluster_with_unused_nodes(tmp_path, joining=1) as cluster:
         first, output = cluster.nodes[0], tmp_path / "output"
         said(first, "heal", "pause")
         retire = "node", "retire", str(id_of(first))

@@ -38,7 +38,7 @@ def allowing(resource):
 
 
 root = admin_as(root_key, root_secret)
-assert json.loads(root.info())["backend"]["onlineDisks"] == 6
+assert json.loads(root.info())["backend"]["onlineDisks"] == 2
 root.user_add("app", "first-secret")
 root.policy_add("data", policy=allowing("data/*"))
 assert not can_write("app", "first-secret")

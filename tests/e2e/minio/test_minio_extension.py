@@ -22,8 +22,8 @@ ROOT = {"MINIO_ROOT_USER": "the-root", "MINIO_ROOT_PASSWORD": "the-root-password
 @pytest.fixture
 def node(tmp_path):
     settings = {**NO_RESERVE, **ROOT, "STORECTL_S3_REGION": "eu-west-1"}
-    process = NodeProcess(tmp_path, 6, *ROOT.values(), settings=settings, gives_keys=False)
-    for number in range(1, 7):
+    process = NodeProcess(tmp_path, 2, *ROOT.values(), settings=settings, gives_keys=False)
+    for number in (1, 2):
         process.drive(number).mkdir()
     yield process
     if process.process is not None:

@@ -40,7 +40,7 @@ def status_of(node: NodeProcess):
 
 
 def test_unmounted_drives_do_not_become_a_new_store(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=2) as node:
         ask(node, "PUT", "/kept")
         ask(node, "PUT", "/kept/key", b"value")
         node.stop()
@@ -48,9 +48,9 @@ def test_unmounted_drives_do_not_become_a_new_store(tmp_path):
         unmount(node)
         log = refused(node)
         assert str(node.drive(1)) in log
-        assert str(node.drive(6)) in log
+        assert str(node.drive(2)) in log
         assert "--bootstrap 1" in log
-        assert not any(any(node.drive(number).iterdir()) for number in range(1, 7))
+        assert not any(any(node.drive(number).iterdir()) for number in (1, 2))
         assert {
             path: path.read_bytes() for path in node.state.rglob("*") if path.is_file()
         } == secrets
@@ -67,7 +67,7 @@ def test_an_unmounted_single_drive_does_not_become_a_new_store(tmp_path):
 
 
 def test_a_new_store_is_formed_on_request_and_the_former_one_stays_intact(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=2) as node:
         ask(node, "PUT", "/kept")
         ask(node, "PUT", "/kept/key", b"value")
         node.stop()
@@ -102,7 +102,7 @@ def test_a_surplus_directory_is_reported_and_not_touched(tmp_path):
 
 @pytest.mark.parametrize("what", ["of another cluster", "a copy"])
 def test_one_wrong_directory_is_left_alone_and_the_others_serve(tmp_path, what):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=4) as node:
         ask(node, "PUT", "/kept")
         ask(node, "PUT", "/kept/key", b"x" * 100_000)
         node.stop()
@@ -110,9 +110,9 @@ def test_one_wrong_directory_is_left_alone_and_the_others_serve(tmp_path, what):
         if what == "a copy":
             shutil.copytree(node.drive(2), node.drive(1))
         else:
-            with running_node(tmp_path / "other") as other:
+            with running_node(tmp_path / "other", drives=1) as other:
                 other.stop()
-                other.drive(3).rename(node.drive(1))
+                other.drive(1).rename(node.drive(1))
         before = {p: p.stat().st_mtime_ns for p in (node.drive(1), *node.drive(1).rglob("*"))}
         node.start()
         assert ask(node, "GET", "/kept/key") == (200, b"x" * 100_000)
@@ -120,7 +120,7 @@ def test_one_wrong_directory_is_left_alone_and_the_others_serve(tmp_path, what):
         states = {drive["path"]: drive["state"] for drive in status_of(node)["drives"]}
         assert states.pop(str(node.drive(1))) == "wrong"
         assert set(states.values()) == {"active"}
-        assert len(states) == 5
+        assert len(states) == 3
         node.wait_logged(str(node.drive(1)))
         node.stop()
         assert {

@@ -53,9 +53,9 @@ def test_the_example_works_in_every_process_beside_a_consumer_that_fails(tmp_pat
     install(site, "storectl_notice", MODULE, tomllib.loads(PROJECT)["project"]["entry-points"])
     install(site, "others", OTHERS, {"storectl.extensions": OTHER_POINTS})
     configuration.write_text(CONFIGURATION.replace('["notice"]', '["notice", "watcher"]'))
-    wrapper = ("env", f"PYTHONPATH={site}")
+    settings = {"PYTHONPATH": str(site)}
     arguments = ("--config", str(configuration), "--workers=2")
-    with running_node(tmp_path, drives=1, arguments=arguments, wrapper=wrapper) as node:
+    with running_node(tmp_path, drives=1, arguments=arguments, settings=settings) as node:
         node.wait_logged("Counted buckets=0")
         clients = [Client(node.endpoint, node.access_key, node.secret_key) for _ in range(8)]
         assert clients[0].ask("GET", "/bucket", query="notice=")[0] == 404
@@ -66,7 +66,7 @@ def test_the_example_works_in_every_process_beside_a_consumer_that_fails(tmp_pat
             client.close()
         node.wait_logged("cannot consume Notice")
         command = [sys.executable, "-m", "storectl", "count-buckets", "--state", node.state]
-        assert json.loads(subprocess.check_output([*wrapper, *command])) == 1
+        assert json.loads(subprocess.check_output(["env", f"PYTHONPATH={site}", *command])) == 1
 
 
 @pytest.mark.parametrize(

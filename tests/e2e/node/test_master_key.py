@@ -37,7 +37,7 @@ def until_it_serves(node: NodeProcess, keys) -> None:
 @pytest.fixture
 def node(tmp_path):
     """A store with an object and a user, whose node has generated its root key pair itself."""
-    started = NodeProcess(tmp_path, 6, "", "", gives_keys=False)
+    started = NodeProcess(tmp_path, 3, "", "", gives_keys=False)
     started.start()
     try:
         assert ask(started, root(started), "PUT", "/kept")[0] == 200
@@ -67,24 +67,18 @@ def test_a_lost_state_directory_heals_from_the_drives(node, tmp_path):
     assert ask(node, keys, "GET", "/kept/key") == (200, BODY)
 
 
-def test_a_new_drive_gets_its_share_of_the_key_without_a_restart(node):
-    node.drive(7).mkdir()
-    done(node, "drive", "add", str(node.drive(7)), "--yes")
-    block_until((node.drive(7) / "key-share").exists)
-
-
 def test_the_shares_follow_the_code_without_a_restart_and_a_retired_drive_keeps_none(node):
     def thresholds():
-        files = (node.drive(number) / "key-share" for number in range(1, 8))
+        files = (node.drive(number) / "key-share" for number in range(1, 5))
         return [json.loads(file.read_text())["threshold"] for file in files if file.exists()]
 
-    done(node, "layout", "code", "5+1", "--yes", "--force")
-    block_until(lambda: thresholds() == [5] * 6)
-    node.drive(7).mkdir()
-    done(node, "drive", "add", str(node.drive(7)), "--yes")
-    block_until(lambda: thresholds() == [5] * 7)
-    done(node, "drive", "retire", str(node.drive(7)), "--yes")
-    assert thresholds() == [5] * 6
+    done(node, "layout", "code", "3+0", "--yes", "--force")
+    block_until(lambda: thresholds() == [3] * 3)
+    node.drive(4).mkdir()
+    done(node, "drive", "add", str(node.drive(4)), "--yes")
+    block_until(lambda: thresholds() == [3] * 4)
+    done(node, "drive", "retire", str(node.drive(4)), "--yes")
+    assert thresholds() == [3] * 3
 
 
 def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):

@@ -28,7 +28,7 @@ def test_an_empty_store_takes_little_space(tmp_path):
 
 
 def test_a_restart_finds_the_existing_data(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=1) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/kept")
         client.ask("PUT", "/kept/key", b"value")
@@ -45,7 +45,7 @@ def test_a_restart_finds_the_existing_data(tmp_path):
 
 
 def test_another_key_pair_is_refused(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=1) as node:
         assert node.stop() == 0
         node.secret_key = "another-secret-key"
         status, log = refused(node)
@@ -72,8 +72,8 @@ def test_too_few_directories_for_the_code_are_refused(tmp_path):
 
 
 def test_a_second_process_on_the_same_drives_is_refused(tmp_path):
-    with running_node(tmp_path) as node:
-        other = NodeProcess(tmp_path, 6, node.access_key, node.secret_key)
+    with running_node(tmp_path, drives=1) as node:
+        other = NodeProcess(tmp_path, 1, node.access_key, node.secret_key)
         other.starts = 7
         other.start(wait=False)
         assert other.process.wait(timeout=120) == exits.CONFIG
@@ -100,19 +100,19 @@ def test_a_state_directory_on_a_drive_is_refused(tmp_path):
 
 
 def test_an_interrupted_start_is_finished_by_the_next(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=3) as node:
         assert node.stop() == 0
-    # As if the power had gone when two of six drives were formatted.
+    # As if the power had gone when one of three drives was formatted.
 
     from cluster.engine.local.file_ops import FileOps
     from cluster.engine.local.format import inspect_directory, write_format
 
-    for number in range(1, 7):
+    for number in (1, 2, 3):
         root = node.drive(number)
         form = replace(inspect_directory(root).format, forming=True)
         shutil.rmtree(root)
         root.mkdir()
-        if number < 3:
+        if number == 1:
             write_format(root, form, FileOps())
     shutil.rmtree(node.state)
     node.start()
@@ -147,23 +147,23 @@ def rights_of_others(node):
     paths = [
         node.state,
         *node.state.iterdir(),
-        *(p for n in range(1, 7) for p in node.drive(n).iterdir()),
+        *(p for n in (1, 2) for p in node.drive(n).iterdir()),
     ]
     return {path.name: path.stat().st_mode & 0o077 for path in paths if path.stat().st_mode & 0o077}
 
 
 def test_only_the_owner_can_access_the_files_of_the_store(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=2) as node:
         assert rights_of_others(node) == {}
         assert node.stop() == 0
-        for path in [node.state, *(p for n in range(1, 7) for p in node.drive(n).iterdir())]:
+        for path in [node.state, *(p for n in (1, 2) for p in node.drive(n).iterdir())]:
             path.chmod(0o755)
         node.start()
         assert rights_of_others(node) == {}
 
 
 def test_secrets_are_private_and_in_no_log(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=1) as node:
         for name in ("root-credentials.json", "cluster.key"):
             assert (node.state / name).stat().st_mode & 0o077 == 0
         client = Client(node.endpoint, node.access_key, node.secret_key)

@@ -13,6 +13,7 @@ from cli import exits
 from storectl.testing import StoreError, running_store
 from tests.support.checkout import ROOT
 from tests.support.e2e.client import Client
+from tests.support.e2e.forking import run_forked
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
@@ -138,7 +139,7 @@ def test_a_store_in_memory_runs_until_it_is_stopped(tmp_path, stop):
 
 
 def test_a_store_in_memory_takes_no_drives(tmp_path):
-    command = [*STORECTL, "node", "start", "--memory", "--drives", str(tmp_path)]
-    told = subprocess.run(command, capture_output=True, text=True, check=False)
+    command = ["node", "start", "--memory", "--drives", str(tmp_path)]
+    told = run_forked(command, os.environ)
     assert told.returncode == exits.USAGE
     assert "--memory can only be combined with --listen" in told.stderr

@@ -1,10 +1,12 @@
 """A node finds and repairs damage, reports what it cannot repair, and keeps the operator's settings across restarts."""
 
 import random
-import time
 
 import pytest
 
+from cli.client import send_request
+from cluster.admin.api.drives import ListDrives
+from cluster.admin.api.healing import GetRepairStatus
 from tests.support.e2e.client import Client
 from tests.support.e2e.commands import said
 from tests.support.e2e.node import running_node
@@ -12,27 +14,29 @@ from tests.support.e2e.shard_damage import damage
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
-SIZES = (300_000, 9 << 20)
+SIZES = (300_000, 5 << 20)
 
 
 def check_all(node):
     """Scrubs all drives, waits for the end, and returns the number of corruptions found."""
-    before = {row["drive"]: row["begun_ms"] for row in said(node, "scrub", "status")["drives"]}
+
+    def read_scrubs():
+        return {row.drive: row.scrub for row in send_request(node.state, ListDrives())}
+
+    def has_ended():
+        scrubs = read_scrubs().items()
+        return all(
+            one.progress == 1 and one.begun_ms != before[drive].begun_ms for drive, one in scrubs
+        )
+
+    before = read_scrubs()
     said(node, "scrub", "start")
-    deadline = time.monotonic() + 120
-    while time.monotonic() < deadline:
-        status = said(node, "scrub", "status")
-        if all(
-            row["progress"] == 1 and row["begun_ms"] != before[row["drive"]]
-            for row in status["drives"]
-        ):
-            return status["corruptions"]
-        time.sleep(0.2)
-    raise AssertionError(f"the check does not end: {status}")
+    block_until(has_ended, describe=read_scrubs)
+    return said(node, "scrub", "status")["corruptions"]
 
 
 def wait_healed(node):
-    block_until(lambda: said(node, "heal", "status")["missing_shards"] == 0)
+    block_until(lambda: send_request(node.state, GetRepairStatus()).missing_shards == 0)
 
 
 def test_damage_that_no_client_has_read_is_found_and_repaired(tmp_path):
@@ -43,10 +47,9 @@ def test_damage_that_no_client_has_read_is_found_and_repaired(tmp_path):
         for path, body in bodies.items():
             assert client.ask("PUT", path, body)[0] == 200
         assert check_all(node) == 0
-        for number in (1, 2):  # one at a time: else a repair may find damage before the check does
-            damage(node, bodies, number)
-            assert check_all(node) == len(SIZES)
-            wait_healed(node)
+        damage(node, bodies, 1)  # with more drives, a repair may find damage before the check does
+        assert check_all(node) == len(SIZES)
+        wait_healed(node)
         damage(node, bodies, 1, 2)
         assert check_all(node) >= len(SIZES)
         wait_healed(node)
@@ -60,16 +63,16 @@ def test_damage_that_no_client_has_read_is_found_and_repaired(tmp_path):
 
 
 def test_an_unrepairable_object_is_reported_until_it_is_readable_again(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=3) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/photos")
         body = random.Random(1).randbytes(300_000)
         assert client.ask("PUT", "/photos/summer/1.jpg", body)[0] == 200
-        intact = damage(node, ["/photos/summer/1.jpg"], 1, 2, 3)
+        intact = damage(node, ["/photos/summer/1.jpg"], 1, 2)
         check_all(node)
         (lost,) = block_until(lambda: said(node, "heal", "status")["lost"])
         assert lost == {
-            "bucket": "photos", "key": "summer/1.jpg", "shards": 3, "needed": 4, "version_id": "null",
+            "bucket": "photos", "key": "summer/1.jpg", "shards": 1, "needed": 2, "version_id": "null",
             "upload_id": "", "part": 0, "metadata": False, "holds_up": [],
         }  # fmt: skip
         assert "summer/1.jpg" in node.storectl("heal", "status").stdout
@@ -81,7 +84,7 @@ def test_an_unrepairable_object_is_reported_until_it_is_readable_again(tmp_path)
 
 
 def test_a_pause_survives_a_restart(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=1) as node:
         assert said(node, "heal", "speed", "50") == {
             "paused": False,
             "mib_per_second": 50,

@@ -37,7 +37,7 @@ def test_an_object_that_cannot_be_read_to_its_end_costs_one_connection(tmp_path)
 
 
 def test_a_client_that_is_killed_while_it_uploads_is_not_logged_as_a_bug(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=3) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/bucket")
         body = os.urandom(16 << 20)
@@ -56,17 +56,15 @@ def test_a_client_that_is_killed_while_it_uploads_is_not_logged_as_a_bug(tmp_pat
 
 
 def test_a_refusal_reaches_a_client_that_sends_everything_first(tmp_path):
-    with running_node(tmp_path) as node:
+    with running_node(tmp_path, drives=1) as node:
         stranger = Client(node.endpoint, node.access_key, "not the secret")
         assert stranger.ask("PUT", "/bucket/key", bytes(50 << 20))[0] == 403
         stranger.close()
 
 
 def test_idle_clients_cannot_use_up_the_file_descriptors_that_drives_need(tmp_path):
-    with running_node(tmp_path) as node, ExitStack() as idle:
-        assert node.stop() == 0
-        node.wrapper = ("sh", "-c", 'ulimit -n 256 && exec "$0" "$@"')
-        node.start()
+    wrapper = ("sh", "-c", 'ulimit -n 256 && exec "$0" "$@"')
+    with running_node(tmp_path, wrapper=wrapper) as node, ExitStack() as idle:
         host = urllib.parse.urlsplit(node.endpoint)
         for _ in range(300):
             idle.enter_context(socket.create_connection((host.hostname, host.port), timeout=120))

@@ -228,7 +228,7 @@ def quota_row(node, bucket):
     return next(row for row in rows if row["bucket"] == bucket)
 
 
-def test_a_region_of_its_own_is_found_by_clients_that_look_elsewhere(tmp_path):
+def test_clients_configured_for_another_region_find_the_region_of_the_store(tmp_path):
     settings = {"STORECTL_S3_REGION": "eu-west-1", "STORECTL_S3_SIGNATURE_V2": "false"}
     with running_node(tmp_path, drives=1, settings=settings) as node:
         asks = client(node, node.access_key, node.secret_key)  # for us-east-1
@@ -281,7 +281,7 @@ def test_commands_list_identities_and_explain_errors(node, root, tmp_path):
     assert "cid" not in done(node, "key", "list")
 
 
-def test_it_outlives_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path):
+def test_identities_survive_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         with_root = client(node, node.access_key, node.secret_key)
         with_root.create_bucket(Bucket="own")
@@ -301,7 +301,7 @@ def test_it_outlives_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path)
 
 
 @pytest.mark.parametrize(("seconds", "answer"), [(3600, "NoSuchBucket"), (1, "ServiceUnavailable")])
-def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(
+def test_when_too_few_drives_answer_cached_credentials_are_used_and_changes_fail(
     tmp_path, seconds, answer
 ):
     """The outage is surely shorter or surely longer than the setting. tests/sim/test_revocation.py checks the bound."""

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.e2e
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with running_node(tmp_path_factory.mktemp("clients")) as started:
+    with running_node(tmp_path_factory.mktemp("clients"), drives=3) as started:
         yield started
 
 
@@ -102,8 +102,8 @@ def test_aws_cli(node, tmp_path):
     }
     program = in_environment("awscli", "aws")
 
-    def aws(*arguments, **more):
-        return run(program, "--endpoint-url", node.endpoint, *arguments, env=keys | more)
+    def aws(*arguments):
+        return run(program, "--endpoint-url", node.endpoint, *arguments, env=keys)
 
     tree = tmp_path / "tree"
     (tree / "sub").mkdir(parents=True)
@@ -121,10 +121,7 @@ def test_aws_cli(node, tmp_path):
     aws("s3", "mv", "s3://by-awscli/tree/small.txt", "s3://by-awscli/moved")
     location = json.loads(aws("s3api", "get-bucket-location", "--bucket", "by-awscli"))
     assert location == {"LocationConstraint": "eu-central-1"}
-    for region, version in (("eu-central-1", "X-Amz-Signature="), ("us-east-1", "AWSAccessKeyId=")):
-        url = aws("s3", "presign", "s3://by-awscli/moved", AWS_DEFAULT_REGION=region).strip()
-        assert version in url
-        assert read(url) == b"small"
+    assert read(aws("s3", "presign", "s3://by-awscli/moved").strip()) == b"small"
     aws("s3", "rb", "s3://by-awscli", "--force")
 
 

@@ -27,13 +27,13 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def test_a_copy_of_a_running_node_is_refused_and_both_say_so(tmp_path):
-    with running_cluster(tmp_path) as cluster:
+    with running_cluster(tmp_path, drives=1, erasure="2+1") as cluster:
         fill(cluster)
         first, original, _ = cluster.nodes
         keys = original.access_key, original.secret_key
-        copy = Place().node(tmp_path / "copy", 2, keys, free_port())
+        copy = Place().node(tmp_path / "copy", 1, keys, free_port())
         assert original.stop() == 0
-        for name in ("drive1", "drive2", "state"):
+        for name in ("drive1", "state"):
             shutil.copytree(original.root / name, copy.root / name, dirs_exist_ok=True)
         original.start()
         cluster.wait_connected()

@@ -26,7 +26,7 @@ LARGE = random.Random(1).randbytes(9_000_000)
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     with running_node(
-        tmp_path_factory.mktemp("node"), arguments=("--admin-listen=127.0.0.1:0",)
+        tmp_path_factory.mktemp("node"), drives=1, arguments=("--admin-listen=127.0.0.1:0",)
     ) as node:
         send_s3(node.state, "PUT", "files")
         yield node
