@@ -85,7 +85,9 @@ class DeclarationApplier:
                 delay, last_reason = _FIRST_DELAY_SECONDS, ""
                 await self._is_due.wait()
                 continue
-            if reason != last_reason and (status not in _TRANSIENT_STATUSES or delay > 2):
+            # The delays so far add up to about `delay`. The other nodes may still be starting.
+            is_lasting = status not in _TRANSIENT_STATUSES or 2 * delay > _FIRST_SECONDS
+            if reason != last_reason and is_lasting:
                 self._emit(DeclarationRefused(self._name, reason))
                 self._is_settled.set()
                 last_reason = reason
