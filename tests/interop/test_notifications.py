@@ -56,7 +56,7 @@ def test_every_acknowledged_write_is_announced_whichever_node_is_killed(tmp_path
             writer.start()
             aws(cluster.nodes[number - 1], "s3", "cp", "--recursive", files, f"s3://data/{number}/")
             writer.join()
-            assert victim.process is None
+            block_until(lambda victim=victim: victim.process is None)  # the hook has reaped it
             written.update(f"{number}/{file.name}" for file in files.iterdir())
             block_until(lambda: written <= set(hook.keys()))
             hook.answer = lambda _: 200
