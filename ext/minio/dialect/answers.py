@@ -26,9 +26,18 @@ from s3.request import Context, S3Request, find_bucket
 _DEFAULT_CHECKSUM = rb"<ChecksumCRC64NVME>.*</ChecksumType>"
 
 
+def _find_built_in(name: str) -> S3Operation[Any]:
+    return next(one for one in S3_OPERATIONS if one.name == name)
+
+
 def with_handler(name: str, run: Callable[..., Awaitable[Response]]) -> S3Operation[Any]:
+    """Returns a built-in operation with another handler for all stores."""
+    return attrs.evolve(_find_built_in(name), run=run)
+
+
+def with_dialect_handler(name: str, run: Callable[..., Awaitable[Response]]) -> S3Operation[Any]:
     """Returns a built-in operation with another handler for the stores that use the dialect."""
-    built_in = next(one for one in S3_OPERATIONS if one.name == name)
+    built_in = _find_built_in(name)
 
     def choose(context: Context, *arguments: Any) -> Awaitable[Response]:
         return (built_in.run if context.dialect is None else run)(context, *arguments)
@@ -109,12 +118,12 @@ def _without(pattern: bytes, request: S3Request, response: Response) -> Response
 
 
 MINIO_ANSWERS = (
-    with_handler("AbortMultipartUpload", _abort_upload),
-    with_handler("CompleteMultipartUpload", _complete_upload),
-    with_handler("CopyObject", _copy_object),
-    with_handler("CreateBucket", _create_bucket),
-    with_handler("GetBucketEncryption", _get_encryption),
-    with_handler("GetBucketPolicyStatus", _get_policy_status),
-    with_handler("GetObjectAttributes", _get_attributes),
-    with_handler("PutBucketTagging", _put_tagging),
+    with_dialect_handler("AbortMultipartUpload", _abort_upload),
+    with_dialect_handler("CompleteMultipartUpload", _complete_upload),
+    with_dialect_handler("CopyObject", _copy_object),
+    with_dialect_handler("CreateBucket", _create_bucket),
+    with_dialect_handler("GetBucketEncryption", _get_encryption),
+    with_dialect_handler("GetBucketPolicyStatus", _get_policy_status),
+    with_dialect_handler("GetObjectAttributes", _get_attributes),
+    with_dialect_handler("PutBucketTagging", _put_tagging),
 )

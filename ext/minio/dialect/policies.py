@@ -9,7 +9,7 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from ext.minio.dialect.answers import is_from_storectl, with_handler
+from ext.minio.dialect.answers import is_from_storectl, with_dialect_handler
 from ext.minio.translation import as_sorted_list, with_implied_actions
 from s3.buckets.settings import settings_of
 from s3.ops.bucket_policy import (
@@ -181,6 +181,6 @@ def _encode(document: _Json) -> str:
 
 
 MINIO_BUCKET_POLICIES = (
-    with_handler("GetBucketPolicy", _get_policy),
-    with_handler("PutBucketPolicy", _put_policy),
+    with_dialect_handler("GetBucketPolicy", _get_policy),
+    with_dialect_handler("PutBucketPolicy", _put_policy),
 )
