@@ -102,8 +102,6 @@ class Staging:
         self._active = self._written = self._durable = 0  # bitmaps of positions
         self._usable = 0  # positions that another attempt may use
         self._full = target.full  # positions that are out of space
-        # So many drives are full that the body would get fewer parity shards than the set's code has.
-        self._is_too_full = False
         self._first_at = 0.0  # when the first shard was durable
         self._changed = Waiter()
         self._is_over: Callable[[], bool] | None = None  # what the caller waits for
@@ -133,12 +131,16 @@ class Staging:
         return replace(self._target, avoid=lost | self._full, full=self._full)
 
     @property
+    def _is_too_full(self) -> bool:
+        """Whether so many drives are full that the body would get fewer parity shards than the set's code has."""
+        return self._header.k + self._full.bit_count() > self._target.code.k
+
+    @property
     def _can_succeed(self) -> bool:
         return self._needed <= len(self._shards) and not self._is_too_full
 
     def _note_full(self, position: int) -> None:
         self._full |= 1 << position
-        self._is_too_full = self._header.k + self._full.bit_count() > self._target.code.k
         self._context.full_drives.note_refusal(self._target.drives[position], self._size_hint)
 
     def _is_spread(self) -> bool:
