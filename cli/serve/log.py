@@ -53,7 +53,7 @@ _WARNINGS = frozenset({
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",
     "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted", "DiskErrorCounted",
-    "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged", "MinioImportFinding",
+    "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged", "MinioImportFinding", "RegistrationLate",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

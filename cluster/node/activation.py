@@ -22,6 +22,12 @@ _PEERS_SECONDS = 3.0  # how long to wait for peers before the first attempt
 _REGISTER_SECONDS, _REGISTER_POLL_SECONDS = 10.0, 0.01
 
 
+class RegistrationLate(msgspec.Struct, frozen=True):
+    """Event: the node reports readiness although the layout still lacks its address or its drives. It keeps trying."""
+
+    waited_seconds: float
+
+
 class Activation(msgspec.Struct, frozen=True):
     """The last step of startup. It needs a quorum of drives, and is retried until there is one."""
 
@@ -99,7 +105,7 @@ class Activation(msgspec.Struct, frozen=True):
         """
         node, core = self.node, self.node.core
         node.is_registering = True
-        with trio.move_on_after(_REGISTER_SECONDS):
+        with trio.move_on_after(_REGISTER_SECONDS) as limit:
             while not (
                 self._is_registered or node.describe_absence() or core.describe_lost_quorum()
             ):
@@ -107,6 +113,8 @@ class Activation(msgspec.Struct, frozen=True):
                 if not core.layout.drives and not core.layout_drives.find_down():
                     core.rebalancer.wake()
                 await trio.sleep(_REGISTER_POLL_SECONDS)
+        if limit.cancelled_caught:
+            self.runtime.emit(RegistrationLate(_REGISTER_SECONDS))
         node.is_registering = False
 
     @property

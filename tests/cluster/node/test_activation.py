@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from cluster.node.activation import RegistrationLate
 from cluster.topology.agreement import LayoutAgreement
 from tests.support.node.joined_nodes import start
 
@@ -26,3 +27,4 @@ async def test_a_node_becomes_ready_even_if_the_layout_cannot_be_changed(tmp_pat
     async with start(tmp_path, "first") as node:
         assert not node.layout.drives
         assert await node.ready() == (True, "ready")
+        assert RegistrationLate(0.05) in node.core.runtime.events
