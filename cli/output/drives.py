@@ -9,6 +9,7 @@ from cluster.admin.api.nodes import NodeRetirement
 
 def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None:
     """Prints the output of `drive list`. The summary in `cluster status` shows free space instead of sizes."""
+    rows = sorted(rows, key=lambda row: row.node_name)
     columns: dict[str, list[object]] = {"drive": [short_id(row.drive) for row in rows]}
     has_nodes = len({row.node for row in rows}) > 1
     if has_nodes:

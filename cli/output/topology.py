@@ -25,7 +25,7 @@ def print_nodes(rows: list[NodeInfo]) -> None:
             *([row.zone or "-"] if has_zones else []),
             row.address or "-",
         )
-        for row in rows
+        for row in sorted(rows, key=lambda row: row.name)
     ]
     domains = ["machine"] * has_machines + ["zone"] * has_zones
     table(

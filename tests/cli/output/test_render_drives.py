@@ -25,6 +25,11 @@ def test_the_list_of_drives_fits_80_columns(monkeypatch, is_summary):
     assert lines[1].endswith("drive3")
 
 
+def test_drives_are_grouped_by_node(monkeypatch):
+    lines = on_terminal(monkeypatch, lambda: output.print_drives([OTHER, ROW, OTHER]))
+    assert [line.split()[1] for line in lines[1:]] == ["storage-12", "storage-5", "storage-5"]
+
+
 @pytest.mark.parametrize(
     ("changes", "says", "units"),
     [
