@@ -67,7 +67,7 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
         effect = (
             f"{directories} {'directory' if directories == 1 else 'directories'}, but not of {lost}"
         )
-    return f"{cause}, so the store survives the loss of {effect}. Give each drive a disk of its own"
+    return f"{cause}, so at best the store survives the loss of {effect}. Give each drive a disk of its own"
 
 
 def warn_of_index_disks(layout: Layout, drives: Sequence[DriveStatus]) -> str:

@@ -77,24 +77,24 @@ def _check_sets(layout: Layout) -> None:
     count, sets = len(layout.partitions), layout.by_set
     _check(1 <= count <= MAX_PARTITIONS, f"{count} partitions")
     in_order = tuple(one for partitions in sets.values() for one in partitions)
-    _check(in_order == layout.partitions, "the partitions of a set are out of order")
+    _check(in_order == layout.partitions, "the partitions are out of order")
     before = -1
-    for index, (set_id, partitions) in enumerate(sets.items()):
+    for set_id, partitions in sets.items():
         first, code = partitions[0], partitions[0].code or Code(layout.k, layout.m)
         is_next = before < set_id <= max(before, layout.last_removed_set or -1) + 1
-        _check(is_next and not set_id >> SET_BITS, f"set {set_id} is out of order at index {index}")
+        _check(is_next and not set_id >> SET_BITS, f"partition {first.id} is out of order")
         before = set_id
-        _check(code.k >= 1 and 0 <= code.m <= code.k, f"set {set_id}: no code {code}")
+        _check(code.k >= 1 and 0 <= code.m <= code.k, f"partition {first.id}: no code {code}")
         _check(
             first.bits == len(partitions).bit_length() - 1 and len(partitions).bit_count() == 1,
-            f"set {set_id} has {len(partitions)} partitions of {first.bits} bits",
+            f"partition {first.id} is one of {len(partitions)} with {first.bits} bits",
         )
         for number, one in enumerate(partitions):
             is_alike = (one.index, one.bits, one.code) == (number, first.bits, first.code)
-            _check(is_alike, f"set {set_id}: partition {number} does not fit the others")
+            _check(is_alike, f"partition {one.id} does not fit the others")
             count = len(one.positions)
             fits = count == code.n if layout.code_change is None else one.width >= code.n
-            _check(fits, f"set {set_id} has {count} positions, not {code.n}")
+            _check(fits, f"partition {one.id} has {count} positions, not {code.n}")
     has_additions = bool(layout.masks or layout.drives) or any(p.is_handing_over for p in in_order)
     has_additions |= layout.code_change is not None
     _check(layout.feature_level >= SECOND_LEVEL or not has_additions, "it needs feature level 2")
@@ -152,7 +152,7 @@ def _find_fault(position: Position, epoch: int) -> str:
 def _check_pools(layout: Layout) -> None:
     if layout.pools:
         pooled = sorted(set_id for pool in layout.pools for set_id in pool.sets)
-        _check(pooled == list(layout.by_set), "not every set is in one pool")
+        _check(pooled == list(layout.by_set), "not every partition is in one pool")
         names = [pool.name for pool in layout.pools]
         _check(len(set(names)) == len(names), "two pools have the same name")
         _check(all(len(name) <= _MAX_TEXT for name in names), "the name of a pool")
@@ -166,17 +166,20 @@ def _check_system(layout: Layout) -> None:
         _check(bool(is_allowed), f"{len(layout.system)} system drives")
     else:
         _check(
-            layout.find_partition(layout.system_set) is not None, f"system set {layout.system_set}"
+            layout.find_partition(layout.system_set) is not None,
+            f"system partition {layout.system_set}",
         )
-        _check(not layout.system, "the system set is both a set and a list of drives")
+        _check(not layout.system, "it has both a system partition and system drives")
     for refs in (layout.system, layout.system_next, layout.system_previous):
         drives = {ref.drive for ref in refs}
-        _check(len(drives) == len(refs), "a drive appears twice in the system set")
+        _check(len(drives) == len(refs), "a drive appears twice among the system drives")
         _check(all(len(drive) == DRIVE_ID_BYTES for drive in drives), "the id of a system drive")
     following, leaving = layout.system_next, layout.system_previous
     changing = bool(following or leaving)
-    _check(not (following and leaving), "two changes of the system set at once")
-    _check(not following or len(following) in system_sizes(layout), "the next system set's size")
-    _check(not leaving or layout.system_set == SYSTEM, "the system set that was left")
-    _check(changing == (layout.system_since > 0), "the beginning of the system set's change")
-    _check(layout.system_since <= layout.epoch, f"system set since epoch {layout.system_since}")
+    _check(not (following and leaving), "two changes of the system drives at once")
+    _check(
+        not following or len(following) in system_sizes(layout), "the number of next system drives"
+    )
+    _check(not leaving or layout.system_set == SYSTEM, "the previous system drives")
+    _check(changing == (layout.system_since > 0), "the beginning of the system drives' change")
+    _check(layout.system_since <= layout.epoch, f"system drives since epoch {layout.system_since}")

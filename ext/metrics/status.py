@@ -308,7 +308,7 @@ _NODES = GaugeMeter("cluster_nodes", "The members of the cluster that are `up` o
 _DRIVES = GaugeMeter("cluster_drives", "The drives in use that are `up` or `down`.", "state")
 _DRIVE_STATE = GaugeMeter(
     "drive_state",
-    "Always 1. The labels give a drive's state, and its erasure set if it has one.",
+    "Always 1. The labels give a drive's state. `set` is empty unless the drive is in use.",
     *_DRIVE,
     "state",
     "set",

@@ -125,11 +125,11 @@ TWICE = replace(
         ({"pools": (Pool("a", (0,)), Pool("a", (1,)))}, "the same name"),
         ({"system": ()}, "system drives"),
         ({"system": LAYOUT.system[:2]}, "system drives"),
-        ({"system": LAYOUT.system[:1] * 3}, "twice in the system set"),
+        ({"system": LAYOUT.system[:1] * 3}, "twice among the system drives"),
         ({"system_set": 0}, "both"),
-        ({"system_set": 2, "system": ()}, "system set 2"),
+        ({"system_set": 2, "system": ()}, "system partition 2"),
         ({"system_next": LAYOUT.system[:1]}, "beginning"),
-        ({"system_next": LAYOUT.system[:2], "system_since": 1}, "size"),
+        ({"system_next": LAYOUT.system[:2], "system_since": 1}, "number of next"),
         (
             {"system_next": LAYOUT.system[:1], "system_previous": LAYOUT.system, "system_since": 1},
             "at once",
@@ -141,7 +141,7 @@ TWICE = replace(
                 "system_previous": LAYOUT.system,
                 "system_since": 1,
             },
-            "was left",
+            "previous system drives",
         ),
     ],
 )

@@ -36,8 +36,8 @@ def test_the_log_and_the_metrics_say_that_a_store_has_no_parity(tmp_path):
 
 def test_six_directories_on_one_disk_do_not_tolerate_its_loss(tmp_path):
     warning = (
-        "all 6 drives are directories on one disk, so the store survives the loss of 2 directories, but not of that "
-        "disk"
+        "all 6 drives are directories on one disk, so at best the store survives the loss of 2 directories, but not "
+        "of that disk"
     )
     with running_node(tmp_path, drives=6) as node:
         node.wait_logged(f'LowRedundancy warning="{warning}')
