@@ -20,7 +20,8 @@ def node_move_state(*, new: Path, state: Path | None) -> None:
     """Move the state directory of a stopped node to NEW.
 
     The state directory holds the node's keys. NEW should be on a disk without drives, such as the system disk, and in a
-    container on a volume. Afterwards the node starts only with --state NEW. If the command is interrupted, run it again.
+    container on a volume. Afterwards the node starts only with --state NEW. If the command is interrupted, run it
+    again.
     """
     refuse_remote("it moves the files of a stopped node")
     if state is None:

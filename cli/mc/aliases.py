@@ -1,4 +1,4 @@
-"""Finds the server behind an alias: in MC_HOST_NAME, in the configuration file of MinIO's client, or in this container."""
+"""Finds the server behind an alias: in MC_HOST_NAME, in the configuration of MinIO's client, or in this container."""
 
 import json
 import os

@@ -72,7 +72,10 @@ class McClient:
         self, route: str, body: object = b"", *, encrypts: bool = False, decrypts: bool = False,
         accept: str = "", **query: str,
     ) -> Any:  # fmt: skip
-        """Calls MinIO's admin API, as in "PUT add-user", with bytes or JSON. Returns the JSON of the answer, or None."""
+        """Calls MinIO's admin API, as in "PUT add-user", with bytes or JSON.
+
+        Returns the JSON of the answer, or None.
+        """
         (method, name), secret = route.split(), self._remote.secret_key
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         if encrypts:

@@ -59,7 +59,10 @@ class LocalLocation:
         return _describe_file(path, path.name) if path.exists() and not path.is_dir() else None
 
     def entries(self, *, is_recursive: bool) -> Iterator[McEntry]:
-        """Yields what begins with this path, with names from its last slash on. Links to directories are not entered."""
+        """Yields what begins with this path, with names from its last slash on.
+
+        Links to directories are not entered.
+        """
         directory, start = os.path.split(self.text)
         for path in sorted(Path(directory).iterdir()):
             if not path.name.startswith(start):

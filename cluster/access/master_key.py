@@ -149,8 +149,8 @@ class MasterKeyKeeper:
                 else ""
             )
             raise KeyServerError(
-                f"a key server has the master key, but {self.server_problem}.{outdated} If the server is lost for good, "
-                f"restore the backup: storectl cluster restore FILE --state {self._directory.path}"
+                f"a key server has the master key, but {self.server_problem}.{outdated} If the server is lost "
+                f"for good, restore the backup: storectl cluster restore FILE --state {self._directory.path}"
             )
         if is_outdated:
             raise RetiredKeyError(

@@ -21,7 +21,10 @@ _NO_PARITY = (
     "this store has no parity, so the loss of any drive loses data. To protect it, add drives and run "
     "`storectl layout code`"
 )
-_NO_PARITY_YET = "until the change of the code has ended, some objects have no parity, and the loss of a drive loses data"
+_NO_PARITY_YET = (
+    "until the change of the code has ended, some objects have no parity, and the loss of a drive loses "
+    "data"
+)
 
 
 class LowRedundancy(msgspec.Struct, frozen=True):
@@ -80,8 +83,8 @@ def warn_of_index_disks(layout: Layout, drives: Sequence[DriveStatus]) -> str:
         one.index.directory for one in drives if one.index and disks[one.drive] == fullest
     )
     return (
-        f"the store does not survive the loss of one disk with indexes: that of {directory} is needed by {count} of its "
-        "drives. Unless that is a mirror, use `storectl drive move-index`"
+        f"the store does not survive the loss of one disk with indexes: that of {directory} is needed by "
+        f"{count} of its drives. Unless that is a mirror, use `storectl drive move-index`"
     )
 
 

@@ -40,8 +40,8 @@ def describe_sharing(state: object, node_name: str, drive: object) -> str:
 def advise_move(state: object) -> str:
     """Returns the sentence, without its period, that gives the command for moving a state directory."""
     return (
-        f"Stop the node, and run `storectl node move-state NEW --state {shlex.quote(str(state))}` there, where NEW is a "
-        "directory on a disk without drives"
+        f"Stop the node, and run `storectl node move-state NEW --state {shlex.quote(str(state))}` there, where "
+        "NEW is a directory on a disk without drives"
     )
 
 

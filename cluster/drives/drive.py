@@ -200,7 +200,10 @@ class LocalShard(Protocol):
         ...
 
     def locate(self) -> int:
-        """Returns a number by which the files of a drive sort as they lie on its disk. It must run in a worker thread."""
+        """Returns a number by which the files of a drive sort as they lie on its disk.
+
+        It must run in a worker thread.
+        """
         ...
 
     def read_uncached(

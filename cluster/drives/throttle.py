@@ -256,7 +256,7 @@ class Throttle:
                 await trio.sleep(delay)
 
     async def wait_for_budget(self, moved: float = 0.0) -> None:
-        """Charges bytes to the speed limit, and waits until that has covered earlier work, and no pause is in effect."""
+        """Charges bytes to the speed limit, and waits until it has covered earlier work and any pause is over."""
         await self.switch.wait_running()
         if wait := self._charge(moved, trio.current_time()):
             await self.switch.sleep(wait)

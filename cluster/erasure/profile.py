@@ -72,7 +72,10 @@ def require_drives(drives: int, profile: Profile) -> None:
 
 
 def choose_code(code: str | None, drives: int) -> str:
-    """Returns the code of a new store on one node: `code`, or else the default. Raises ConfigError if it does not fit."""
+    """Returns the code of a new store on one node: `code`, or else the default.
+
+    Raises ConfigError if it does not fit.
+    """
     profile = default_profile(drives) if code is None else parse_profile(code)
     require_drives(drives, profile)
     return str(profile)

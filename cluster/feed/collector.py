@@ -1,9 +1,9 @@
 """Decides when a node moves the changes of a set from their records to their queues.
 
-A partition's leader is the node of its first voting drive. That drive reports each state with changes when it learns that
-the state is chosen, so the leader neither polls nor reads. A change can escape this, for example if a LEARN is lost or
-the leader dies. Each node therefore also takes up the changes that have stayed in the outbox of one of its own drives
-for too long. A chosen change is on a majority of the drives, so some node always does.
+A partition's leader is the node of its first voting drive. That drive reports each state with changes when it learns
+that the state is chosen, so the leader neither polls nor reads. A change can escape this, for example if a LEARN is
+lost or the leader dies. Each node therefore also takes up the changes that have stayed in the outbox of one of its own
+drives for too long. A chosen change is on a majority of the drives, so some node always does.
 """
 
 import math

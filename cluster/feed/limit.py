@@ -32,7 +32,8 @@ _RETRY_SECONDS = 10.0
 _REMEMBERED_QUEUES = 1000
 _OVERFLOWED = CounterMeter(
     "feed_overflowed_changes_total",
-    "The changes that this node has removed from queues at their limit. Notifications are lost, replication catches up.",
+    "The changes that this node has removed from queues at their limit. Notifications are lost, replication "
+    "catches up.",
     "consumer",
 )
 

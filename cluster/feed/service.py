@@ -72,9 +72,9 @@ class ChangeFeed(SubscriberQueues):
     async def serve(self, prefix: str, deliver: Deliver) -> None:
         """Delivers the changes of the subscribers whose names start with `prefix`, until cancelled.
 
-        Every node must call it, because each delivers only the queues of partitions that it leads. `deliver` is called concurrently
-        for different subscribers and sets, and is cancelled if the node ceases to lead them. If it raises an
-        unexpected error, that is logged and treated like SubscriberUnavailableError.
+        Every node must call it, because each delivers only the queues of partitions that it leads. `deliver` is called
+        concurrently for different subscribers and sets, and is cancelled if the node ceases to lead them. If it raises
+        an unexpected error, that is logged and treated like SubscriberUnavailableError.
         """
         async with trio.open_nursery() as nursery:
             serving = _Serving(FeedConsumer(prefix, deliver), nursery)

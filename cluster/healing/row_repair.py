@@ -136,7 +136,10 @@ class Copier(msgspec.Struct, frozen=True):
         return bool(copies) and all(one.ballot is None for one in copies)
 
     async def is_body_lost(self, row: RowKey, body: BodyRef) -> bool:
-        """Returns whether every drive of a row answers that it lacks a body row of the chosen state. Raises ClusterError."""
+        """Returns whether every drive of a row answers that it lacks a body row of the chosen state.
+
+        Raises ClusterError.
+        """
         ref = healing_ref(row, self.set_id)
         members = self.registers.members_for(ref)
         request = ReadBody(row=row, body=body.id, epoch=members.epoch)

@@ -25,7 +25,7 @@ class HealingSettings:
         grow_after_seconds: How long the drives must stay the same before data or the system set is spread further.
         rebuild_drive_seconds: How long a drive must be out of service before it is rebuilt on the others.
         rebuild_node_seconds: The same for the drives of a node that does not respond.
-        narrow_after_seconds: How long partitions keep their positions at least, for uploads that began with a wider code.
+        narrow_after_seconds: How long partitions keep their positions at least, for uploads begun with a wider code.
         layout_seconds: The interval at which the layout and the background settings are polled.
         catch_up_seconds: The interval between rounds that copy missed rows to this node's drives.
         cleanup_seconds: The interval between passes of the anti-entropy scan.

@@ -6,10 +6,10 @@ rows, and N in the second, so the read quorums of each epoch intersect the accep
 of a position is the same change, with an N that differs from O in one drive. So is a resize, in which one of
 them is a prefix of the other.
 
-After a forced recovery, a partition may have only c < n drives, of which f are refilling. An accept then needs min(c, Qw)
-drives, so a chosen value is missing from fewer than Qr of the drives that are not refilling. A read needs min(c, Qr +
-f), which is either all drives or includes Qr that are not refilling. With c = n and f = 0, these are the usual quorums
-(ADR 21).
+After a forced recovery, a partition may have only c < n drives, of which f are refilling. An accept then needs min(c,
+Qw) drives, so a chosen value is missing from fewer than Qr of the drives that are not refilling. A read needs min(c, Qr
++ f), which is either all drives or includes Qr that are not refilling. With c = n and f = 0, these are the usual
+quorums (ADR 21).
 """
 
 from collections.abc import Collection, Iterable, Sequence

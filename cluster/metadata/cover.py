@@ -24,7 +24,10 @@ AskCover = Callable[[int, float], Request]
 
 @attrs.frozen(slots=False)
 class Cover:
-    """The drives of some partitions of one set, under one layout. Each drive appears once; bitmaps refer to `drives`."""
+    """The drives of some partitions of one set, under one layout.
+
+    Each drive appears once; bitmaps refer to `drives`.
+    """
 
     set_id: int
     masks: Mapping[int, int]  # those of the layout

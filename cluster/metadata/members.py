@@ -19,7 +19,10 @@ _UNABLE = frozenset(DriveState) - VOTING
 
 @attrs.frozen
 class Members:
-    """The drives of a partition, as in `Voters.refs`. All of them accept states; the electorate says which ones vote."""
+    """The drives of a partition, as in `Voters.refs`.
+
+    All of them accept states; the electorate says which ones vote.
+    """
 
     epoch: int
     drives: Sequence[Drive]

@@ -98,8 +98,8 @@ class QuorumQuery:
         `shards` is the number of drives whose shards a small body needs. That many are asked, but those beyond the
         quorum are awaited only if the replies carry shards.
 
-        While `first_reply` shows that lookups queue at the disks, keys are spread over all drives that are equally near,
-        no drive is asked in case it is needed, and the hedge is later. One slow drive does not affect that time.
+        While `first_reply` shows that lookups queue at the disks, keys are spread over all drives that are equally
+        near, no drive is asked in case it is needed, and the hedge is later. One slow drive does not affect that time.
         """
         self._request, self._beside = request, beside or request
         self.members = members

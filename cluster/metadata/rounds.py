@@ -4,8 +4,8 @@ Each quorum operation is a Round. Every reply calls `on_reply`, and the waiting 
 reports enough replies. Rounds use no nursery or cancel scope, because at thousands of operations per second those would
 cost more than the operation itself.
 
-A round outlasts its deadline while it can still succeed with drives that are in service, because only a drive's own node
-can tell a slow disk from a hung one (ADR 86).
+A round outlasts its deadline while it can still succeed with drives that are in service, because only a drive's own
+node can tell a slow disk from a hung one (ADR 86).
 """
 
 import math

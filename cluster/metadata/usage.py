@@ -27,8 +27,8 @@ async def read_usage(
 ) -> list[Counts]:
     """Returns the usage of buckets, each given with its placement sets, in the same order.
 
-    The sets are asked concurrently, in one or two rounds for each 2,000 buckets, however many objects they have. Writes in
-    flight may or may not be included. Raises UnavailableError.
+    The sets are asked concurrently, in one or two rounds for each 2,000 buckets, however many objects they have. Writes
+    in flight may or may not be included. Raises UnavailableError.
     """
     by_set: defaultdict[int, list[BucketId]] = defaultdict(list)
     for bucket, placement_sets in buckets.items():

@@ -71,8 +71,8 @@ class NodeDrives:
         disks = {one.disk for one in indexes if one is not None}
         if disks and await self._runtime.offload(partial(self._slots.files.disk_id, path)) in disks:
             raise ConfigError(
-                f"{path} is on a disk with the indexes of other drives, so they would all fail together: choose another "
-                "disk, or pass --force"
+                f"{path} is on a disk with the indexes of other drives, so they would all fail together: choose "
+                "another disk, or pass --force"
             )
 
     async def measure(self, path: Path) -> int:

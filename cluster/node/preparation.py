@@ -210,7 +210,10 @@ def _check_may_form(
             "--bootstrap. A node that has the cluster secret needs only an empty state directory"
         )
     elif bootstrap:
-        remedy = "--bootstrap created that store and will not replace it: for a new store, pass a new directory to --state"
+        remedy = (
+            "--bootstrap created that store and will not replace it: for a new store, pass a new directory to "
+            "--state"
+        )
     else:
         remedy = (
             "To create a new store in these directories, run: storectl node start --bootstrap 1"

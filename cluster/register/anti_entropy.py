@@ -351,7 +351,10 @@ class MissingShard(NamedTuple):
 
 
 class MissingShardPage(Wire, frozen=True, tag=20):
-    """The reply to ListMissingShards and ListShards. `next` is where the next page starts, or None after the last page."""
+    """The reply to ListMissingShards and ListShards.
+
+    `next` is where the next page starts, or None after the last page.
+    """
 
     repairs: Sequence[MissingShard]
     next: WireDataId | None

@@ -141,7 +141,10 @@ class OpenOperations:
                 self._remove(number).reply(Failed(reason))
 
     def forget(self, before: float) -> None:
-        """Expires the operations submitted before the given time. Only shards get a reply, since rounds have a timer."""
+        """Expires the operations submitted before the given time.
+
+        Only shards get a reply, since rounds have a timer.
+        """
         while self._open:
             number = next(iter(self._open))
             if self._open[number].since >= before:

@@ -42,7 +42,10 @@ from cluster.state.secrets import identify_key
 from cluster.transport.tls.identity import Authority, fingerprint, make_authority
 
 MIN_PASSPHRASE = 12  # characters
-RESTORE_NEWEST = "With the node stopped, restore the newest backup into an empty state directory (`storectl cluster restore`)"
+RESTORE_NEWEST = (
+    "With the node stopped, restore the newest backup into an empty state directory (`storectl cluster "
+    "restore`)"
+)
 _AUTHORITY_LINE = b"authority:"
 _KIND = "storectl cluster backup, version 1"
 _KIND_OF_A_ROTATION = "storectl cluster backup, version 2"

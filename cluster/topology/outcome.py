@@ -21,7 +21,7 @@ def plan_final_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> Sequence[
 
 
 def expect_layout(layout: Layout, spaces: Sequence[KeySpace]) -> Layout:
-    """Returns the layout once the partitions are as in `spaces`, and the system set is on the drives that it will get."""
+    """Returns the layout once the partitions are as in `spaces`, and the system set is on its future drives."""
     expected = replace(
         layout, partitions=as_planned(layout, spaces), code_change=None, system_set=SYSTEM,
         system=layout.system_next or layout.system_drives, system_next=(), system_previous=(),

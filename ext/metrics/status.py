@@ -315,7 +315,8 @@ _DRIVE_STATE = GaugeMeter(
 )
 _DRIVE_ERRORS = CounterMeter(
     "drive_errors_total",
-    "The `read`, `write` and `checksum` errors of a drive's disk. A damaged place counts once. Restarts keep the counts.",
+    "The `read`, `write` and `checksum` errors of a drive's disk. A damaged place counts once. Restarts keep "
+    "the counts.",
     *_DRIVE,
     "kind",
 )

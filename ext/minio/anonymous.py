@@ -49,7 +49,7 @@ def with_anonymous_mode(policy: _Json, bucket: str, prefix: str, mode: str) -> _
 
 
 def find_anonymous_mode(policy: _Json, bucket: str, prefix: str) -> str:
-    """Returns the mode that was set for a prefix or the whole bucket, or "custom" if the policy has only other rules."""
+    """Returns the mode of a prefix or of the whole bucket, or "custom" if the policy has only other rules."""
     grants = _split(policy)[0]
     for mode in ("public", "download", "upload"):
         if any(_grants_of(bucket, one, mode) <= grants for one in (prefix, "")):

@@ -35,7 +35,10 @@ def validate_limit_policy(document: str, actions: Collection[str] | None) -> Non
 
 
 def validate_session_policy(document: str) -> None:
-    """Checks a session policy of STS. The S3 port does not know the admin actions, so no Deny may depend on their names."""
+    """Checks a session policy of STS.
+
+    The S3 port does not know the admin actions, so no Deny may depend on their names.
+    """
     validate_limit_policy(document, ())
     named = [
         (statement.allow, one.text)

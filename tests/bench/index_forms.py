@@ -45,7 +45,8 @@ def measure(db: apsw.Connection, form: str, rows: int) -> Iterator[tuple[str, fl
     with db:
         db.executemany(_INSERT, map(key_of, range(rows)))
     levels = db.execute(
-        "SELECT name, sum(pgsize) FROM dbstat WHERE pagetype='internal' GROUP BY name, length(path) ORDER BY length(path)"
+        "SELECT name, sum(pgsize) FROM dbstat WHERE pagetype='internal' GROUP BY name, length(path) ORDER BY "
+        "length(path)"
     ).fetchall()
     inner, lowest = sum(size for _, size in levels), sum(dict(levels).values())
     yield "inner pages, bytes for each row", inner / rows

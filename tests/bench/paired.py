@@ -65,9 +65,10 @@ class Pair:
 def legend(pairs: int, others: float) -> str:
     """Returns the legend of the table. `others` is the fraction of CPU time that other programs used."""
     return (
-        f"Medians of {pairs} pairs. Ratio: here ÷ base, with the least and the most of all pairs. A difference is one that all pairs show; "
-        f"where there is none, one ratio in {2 ** (pairs - 1)} looks like it by chance. Other programs had {others:.0%} of the processors' "
-        "time: the less, the narrower the spread."
+        f"Medians of {pairs} pairs. Ratio: here ÷ base, with the least and the most of all pairs. A difference "
+        "is one that all pairs show; "
+        f"where there is none, one ratio in {2 ** (pairs - 1)} looks like it by chance. Other programs had "
+        f"{others:.0%} of the processors' time: the less, the narrower the spread."
     )
 
 

@@ -66,7 +66,10 @@ SETTINGS = CoreSettings(
 
 
 class ReshapingWorld:
-    """The nodes, their drives and the stored objects. It has what tests.support.sim.cluster.Process needs of a world."""
+    """The nodes, their drives and the stored objects.
+
+    It has what tests.support.sim.cluster.Process needs of a world.
+    """
 
     settings = SETTINGS
 

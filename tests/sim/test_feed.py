@@ -44,7 +44,10 @@ class QuietFeed(WithFeed, QuietChanges):
 
 @asynccontextmanager
 async def subscribed(rng, trace):
-    """Yields a quiet world, its clients, the store of a node that does not lead, and a bucket. Checks the feed in the end."""
+    """Yields a quiet world, its clients, the store of a node that does not lead, and a bucket.
+
+    Checks the feed in the end.
+    """
     async with quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=QuietFeed) as (
         world,
         _,

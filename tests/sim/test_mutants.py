@@ -1,4 +1,7 @@
-"""The mutants that only `make sim` runs still fit the code. Linters see neither their text nor the names they replace."""
+"""The mutants that only `make sim` runs still fit the code.
+
+Linters see neither their text nor the names they replace.
+"""
 
 import ast
 import importlib

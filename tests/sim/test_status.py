@@ -132,7 +132,10 @@ async def test_a_status_names_the_drives_that_have_missed_writes(world, core):
 
 
 async def write_and_watch(world, core, seconds):
-    """Writes for some time. Returns whether the drives had a backlog, and what the status made of it, twice a second."""
+    """Writes for some time.
+
+    Returns whether the drives had a backlog, and what the status made of it, twice a second.
+    """
     recent, seen = RecentWrites(core), []
     bucket = await core.store.get_bucket("sim")
 

@@ -1,8 +1,8 @@
 """Removes MinIO's files after a verification. Everything here blocks.
 
 A plan in the first volume records that the verification has passed, because it cannot be repeated on a part of the
-files. MinIO's own directory goes last, so that until then a start of MinIO is noticed, and voids the plan. Plain files can be
-added without MinIO, so they are verified each time.
+files. MinIO's own directory goes last, so that until then a start of MinIO is noticed, and voids the plan. Plain files
+can be added without MinIO, so they are verified each time.
 """
 
 import os

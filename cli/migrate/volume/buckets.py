@@ -23,7 +23,10 @@ _RECORD = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
 _FIELD = msgspec.msgpack.Decoder(bytes | None)
 _QUOTA = msgspec.json.Decoder(MinioQuota)
 _VERSIONED = Element("VersioningConfiguration", children=[Element("Status", "Enabled")])
-_NO_SETTINGS = "The settings of this bucket cannot be read, so set them again. It gets versioning, in case it has versions."
+_NO_SETTINGS = (
+    "The settings of this bucket cannot be read, so set them again. It gets versioning, in case it has "
+    "versions."
+)
 _NO_VERSIONING = (
     "The bucket has no versioning, so this old version or delete marker is left out. To keep it, enable versioning "
     "in MinIO."

@@ -18,7 +18,10 @@ GAP_TOO_LARGE = (
     f"This key has too many versions or too much metadata to be read here. {THROUGH_MINIO}"
 )
 GAP_METADATA = "The metadata of this object is damaged. Restore the object from a backup."
-GAP_DATA = "The data of this version is damaged or missing. Add any drives that were left out, or restore it from a backup."
+GAP_DATA = (
+    "The data of this version is damaged or missing. Add any drives that were left out, or restore it from a "
+    "backup."
+)
 GAP_ETAG = (
     "The shards of this version are intact, but do not yield its ETag, so nothing confirms that they belong together. "
     f"That is normal after `minio --no-compat`. {THROUGH_MINIO}"

@@ -296,7 +296,7 @@ class Index(SqlIndex[apsw.Connection]):
 
 
 def _check_key(row: RowKey, flags: int) -> None:
-    """Raises apsw.CorruptError if a corrupt row has zeros from within its key on, since they pass the page's checksum."""
+    """Raises apsw.CorruptError if a corrupt row has zeros from within its key on, which pass the page's checksum."""
     if (
         len(row) > _LOCAL_KEY_BYTES and row.endswith(b"\0") and flags <= 1
     ):  # a 1 is stored before the key

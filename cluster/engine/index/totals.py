@@ -1,7 +1,8 @@
 """The totals of an index: the usage of each bucket (see cluster.register.counts), and the length of the repair queue.
 
 Triggers on the tables `head` and `heal` maintain them, so no write can change a row without changing the total. A
-bucket has a total for each tag of its rows. Its key is the bucket's id, followed by the tag in decimal unless that is 0.
+bucket has a total for each tag of its rows. Its key is the bucket's id, followed by the tag in decimal unless that is
+0.
 """
 
 from collections.abc import Sequence

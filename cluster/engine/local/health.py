@@ -116,7 +116,10 @@ class DriveHealth:
         """
         reason = ""
         if index is not None:
-            reason = f"{index}, which holds the index of {self._root}, is full: delete objects, or use `storectl drive move-index`"
+            reason = (
+                f"{index}, which holds the index of {self._root}, is full: delete objects, or use `storectl "
+                "drive move-index`"
+            )
         elif state is DriveState.OUT_OF_SPACE:
             reason = f"{self._root} is nearly out of space even for metadata: delete objects or add drives"
         elif state in FULL:

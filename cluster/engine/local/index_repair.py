@@ -109,7 +109,7 @@ class IndexRepair:
             self.losses = losses
 
     def attempt(self, work: Callable[[], _T], probe: Callable[[PageAccess], object]) -> _T:
-        """Returns `work()`. If that meets a damaged page, it is repeated after a cut of the page at which `probe` fails.
+        """Returns `work()`. If that meets a damaged page, it is repeated after cutting the page where `probe` fails.
 
         Raises:
             DamagedIndexError: The loss cannot be bounded. The message says which page it is, and why.

@@ -1,6 +1,7 @@
 """The file that holds the id of a drive from its first commit on. The functions block, and raise OSError.
 
-Without it, a drive whose index has been deleted would look like a new one, and would vote as if it had promised nothing.
+Without it, a drive whose index has been deleted would look like a new one, and would vote as if it had promised
+nothing.
 """
 
 import os

@@ -14,7 +14,10 @@ FLAGS_COLLECTED = 1024  # this many pending flags trigger a write
 
 
 class ChosenFlags:
-    """The flags that are not yet in a batch. Call `write_soon` periodically, and `write` before reading stored flags."""
+    """The flags that are not yet in a batch.
+
+    Call `write_soon` periodically, and `write` before reading stored flags.
+    """
 
     def __init__(self, commits: GroupCommit) -> None:
         self._commits = commits

@@ -46,7 +46,7 @@ class ClusterGrowth:
         self._settings = settings
 
     async def run(self) -> None:
-        """Runs until cancelled. Acts only once the members and their drives stop changing, since nodes often join together.
+        """Runs until cancelled. Acts only once members and drives stop changing, since nodes often join together.
 
         A forced system set tolerates no failure at all, so it is replaced at once.
         """

@@ -84,7 +84,7 @@ def plan_rebuilds(
 def find_movable(
     layout: Layout, states: Mapping[DriveId, DriveState]
 ) -> dict[PositionRef, DriveRef]:
-    """Returns the positions, with their learners, whose handover could begin as far as the layout and the states tell."""
+    """Returns the positions, with their learners, whose handover the layout and the states allow to begin."""
     busy = {p.receiver for _, p in list_moving(layout) if not p.is_settled}
     usable, found = {one.drive for one in usable_drives(layout)}, dict[PositionRef, DriveRef]()
     free = {drive for drive in usable - busy if states[drive] is DriveState.ACTIVE}
@@ -154,7 +154,7 @@ def _begin_for(learner: DriveRef) -> PositionStep:
 def plan_system_change(
     layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
 ) -> Callable[[Layout], Layout] | None:
-    """Returns the change that takes the system registers off drives that are leaving, or unties them from a partition."""
+    """Returns the change that takes the system registers off leaving drives, or unties them from a partition."""
     if any(ref.drive in dead for ref in layout.system_next):
         return cancel_system_change  # it would wait for that drive
     if layout.system_next or layout.system_previous:

@@ -238,7 +238,7 @@ class Rebalancer:
     async def _judge_absences(
         self, layout: Layout, absences: Mapping[DriveId, float], down: Collection[DriveId]
     ) -> None:
-        """Takes back the failed drives that respond, and marks overdue ones as failed if the others can replace them."""
+        """Takes back the failed drives that respond, and marks overdue ones as failed if others can replace them."""
         given_up = layout.given_up
         failed = (
             one.drive

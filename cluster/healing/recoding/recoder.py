@@ -46,7 +46,10 @@ _REPORTED_KEPT = 1000
 
 
 class RecodingFailed(msgspec.Struct, frozen=True):
-    """The event that a body cannot be recoded, because it is unreadable or a new shard does not fit. It will be retried."""
+    """The event that a body cannot be recoded, because it is unreadable or a new shard does not fit.
+
+    It will be retried.
+    """
 
     owner: RowKey
     reason: str

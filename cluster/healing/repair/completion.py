@@ -306,7 +306,7 @@ class Completion:
         return True
 
     async def _is_lost_for_good(self, partition: PartitionId, repair: MissingShard) -> bool:
-        """Returns whether a forced recovery has left a body with too few shards. Raises ClusterError if a drive is down.
+        """Returns whether a forced recovery left a body with too few shards. Raises ClusterError if a drive is down.
 
         Drives that it has given up never return. Such a body must not keep the position incomplete, because object lock
         may prevent its deletion. A body is never considered lost if it was written after the recovery, or if the shards

@@ -217,7 +217,7 @@ async def _read_digests(context: StoreContext, body: _Body, piece: Piece) -> byt
 async def _copy_from_former(
     context: StoreContext, piece: Piece, lost: Sequence[_LostShard], digests: bytes | None
 ) -> _Rebuilt | None:
-    """Reads the blocks from the previous drives of their positions, or returns None if one of these cannot supply them."""
+    """Reads the blocks from the previous drives of their positions, or returns None if one cannot supply them."""
     formers = [one.drive.former for one in lost if isinstance(one.drive, SucceedingDrive)]
     if len(formers) < len(lost) or any(former.state not in ANSWERING for former in formers):
         return None

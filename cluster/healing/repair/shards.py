@@ -1,9 +1,9 @@
 """Repairs shards that a drive missed while it was away, that a PUT skipped, or that a read or a scrub found corrupt.
 
 Each drive has a durable repair queue of the bodies whose shard it lacks or cannot read (I17). A node reads the queues
-of its own drives, and asks the other drives of their partitions which of these bodies they lack as well. The node with the
-lowest affected position rebuilds all missing shards of a body from one read of k shards. Bodies with the fewest intact
-shards are repaired first.
+of its own drives, and asks the other drives of their partitions which of these bodies they lack as well. The node with
+the lowest affected position rebuilds all missing shards of a body from one read of k shards. Bodies with the fewest
+intact shards are repaired first.
 
 A repair never changes a record. It only restores shards where the record says they are.
 """

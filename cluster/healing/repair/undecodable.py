@@ -114,7 +114,7 @@ class Survey:
     async def _count_shards(
         self, parts: Sequence[tuple[RowKey, Part]], assumed: Collection[int] = ()
     ) -> Counter[DataId]:
-        """Counts for each part, given with its owner, the positions at which a survivor has its shard or in `assumed`."""
+        """Counts for each part and owner the positions that are in `assumed`, or whose shard a survivor has."""
         counts, size = Counter[DataId](), self._settings.rows
         by_partition: dict[PartitionId, set[DataId]] = {}
         for owner, part in parts:
@@ -195,7 +195,7 @@ class Survey:
     async def _parts_of(
         self, set_id: int, row: SyncRow, version: Version
     ) -> Sequence[tuple[RowKey, Part]] | None:
-        """Returns the parts with a version's shards and their owners, or None if a part list or a shared body is lost."""
+        """Returns the parts with a version's shards and their owners, or None if a part list or shared body is lost."""
         parts = version.parts
         if version.body is not None and version.body.count:
             data = await self._read_body(set_id, row, version.body)

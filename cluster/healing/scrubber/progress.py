@@ -84,7 +84,10 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         return is_next_phase or is_marked or self.done >= self.total
 
     def note_work(self, seconds: float) -> None:
-        """Records working time. Only the rate of shards is extrapolated, because rows are much slower for their size."""
+        """Records working time.
+
+        Only the rate of shards is extrapolated, because rows are much slower for their size.
+        """
         self.worked_seconds += seconds
         if self.cursor[0] == ROWS:
             self.before_shards = self.worked_seconds, self.done

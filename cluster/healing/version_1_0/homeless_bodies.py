@@ -1,8 +1,8 @@
 """Decides whether old bodies are garbage if their drive cannot tell the set of their key (I7).
 
 A drive with several sets knows the set of a shard only from the key's row or from a reference check. The shard of an
-upload that was never committed may have neither. Its register cannot simply be read and fenced in each set, because that
-would store a row in the wrong ones (see `is_in_set`). There are two cases instead:
+upload that was never committed may have neither. Its register cannot simply be read and fenced in each set, because
+that would store a row in the wrong ones (see `is_in_set`). There are two cases instead:
 
 - One set has the key. That is its home, and the body is decided like any other.
 - No drive has the key. Every drive of its partition, in every set, then promises a fresh ballot. No state exists that a

@@ -1,7 +1,8 @@
 """Recognizes a certificate authority (CA) that was restored from an outdated backup (ADR 81). Pure.
 
 A CA that differs from the one in the layout need not be outdated. It may also be that of a rotation that has not pinned
-it yet, or of `storectl cluster new-authority`. So a node refuses only a CA that is certainly wrong, and warns of others.
+it yet, or of `storectl cluster new-authority`. So a node refuses only a CA that is certainly wrong, and warns of
+others.
 """
 
 from cluster.access.rotation import RotationRecord

@@ -167,7 +167,10 @@ class StoredObject:
         return pieces, {part.data_id: body_ref(body) for body, part in shared.items()}
 
     async def _reopen(self, tried: set[DataId], stop: int, start: int) -> Reader | None:
-        """Opens the bytes where they are now: in a recoded body, or on a tier. `tried` has the places that were used."""
+        """Opens the bytes where they are now: in a recoded body, or on a tier.
+
+        `tried` has the places that were used.
+        """
         context, current = self._context, await self._require_current()
         if not current.is_cold:
             with suppress(UnavailableError):

@@ -81,7 +81,7 @@ class TargetChoice:
         return target
 
     def _plan(self) -> Target | None:
-        """Returns how the partition would store the body, or None if it cannot or would only repeat a failed attempt."""
+        """Returns how the partition would store the body, or None if it cannot or would repeat a failed attempt."""
         partition = self._partition
         drives, code = self._drives, self._code
         full_drives, failed = self._context.full_drives, self._failed

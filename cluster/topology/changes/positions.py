@@ -248,8 +248,8 @@ def activated(layout: Layout, target: PositionRef, evidence: Evidence) -> Positi
     hold = sum(evidence.holds(drive, old.vote_since) for drive in voted)
     if hold < quorum.accept:
         raise NotAdoptedError(
-            f"{hold} of the drives that voted in partition {target.partition} before epoch {old.vote_since} hold it, and "
-            f"{quorum.accept} must: {STALL_REMEDY}"
+            f"{hold} of the drives that voted in partition {target.partition} before epoch {old.vote_since} "
+            f"hold it, and {quorum.accept} must: {STALL_REMEDY}"
         )
     return replace(old, voting=True, vote_since=layout.epoch + 1, floor_ms=0)
 

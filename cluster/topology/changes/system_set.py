@@ -135,7 +135,8 @@ def cancel_system_change(layout: Layout) -> Layout:
     """Returns to the old drives. This is allowed only in epoch e+1, while every accept still needs them."""
     if not layout.system_next:
         raise WrongStepError(
-            "no move of the configuration can be cancelled now: once reads use the new drives, finish it and change back"
+            "no move of the configuration can be cancelled now: once reads use the new drives, finish it and "
+            "change back"
         )
     return replace(layout, epoch=layout.epoch + 1, system_next=(), system_since=0)
 

@@ -52,8 +52,8 @@ def _require_whole_set(layout: Layout, target: PositionRef) -> None:
     for number, position in enumerate(partition.positions):
         if number != target.position and not (position.voting and position.data_complete):
             raise ChangeInFlightError(
-                f"{PositionRef(target.partition, number)} is {'partial' if position.voting else 'rebuilding'}: wait until "
-                "the set is complete"
+                f"{PositionRef(target.partition, number)} is {'partial' if position.voting else 'rebuilding'}: "
+                "wait until the set is complete"
             )
     others, needed = len(partition.positions) - 1, Quorum(partition.readers).accept
     require_voters(others, needed, "copy the objects to another store instead")

@@ -1,8 +1,8 @@
 """Gives the bucket policy of an application the meaning that it has on MinIO, where it binds only unsigned requests.
 
 The stored policy says so by a condition, and is thus enforced alike by all nodes, with or without the extension. Unlike
-the translation of a migration, this one can be undone for GetBucketPolicy. Clients compare what they read with what they
-wrote, and `mc anonymous set none` removes only the statements that it recognizes.
+the translation of a migration, this one can be undone for GetBucketPolicy. Clients compare what they read with what
+they wrote, and `mc anonymous set none` removes only the statements that it recognizes.
 """
 
 import json

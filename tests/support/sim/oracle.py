@@ -76,7 +76,8 @@ class Oracle:
             set()
         )  # buckets whose deletion was sent to a drive, which may drop the fence between checks
         self._ballots = {}  # drive: {row: ballot} at the last check
-        # (drive, row): the partition, and the ids of its drives in the epoch in which the drive was told to purge the row
+        # (drive, row): the partition, and the ids of its drives in the epoch in which the drive was told to purge the
+        # row
         self._purges = {}
         self._stays = {}  # drive: the epoch in which it last began to join the system set
 

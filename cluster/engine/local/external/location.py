@@ -1,7 +1,7 @@
 """Finds the index of a drive, and makes sure that it is this drive's own. Everything here blocks.
 
-If the index is external, meta.db in the drive is a symbolic link to it. Each move gives the index a directory with a new
-name, so a leftover of an earlier move is never taken for it.
+If the index is external, meta.db in the drive is a symbolic link to it. Each move gives the index a directory with a
+new name, so a leftover of an earlier move is never taken for it.
 """
 
 from collections.abc import Sequence

@@ -188,7 +188,10 @@ class ReferenceChecks:
             self._homeless[data_id] = owner
 
     def take_homeless(self) -> dict[DataId, RowKey]:
-        """Removes and returns some old bodies whose set is unknown. The next scrub finds those that are not collected."""
+        """Removes and returns some old bodies whose set is unknown.
+
+        The next scrub finds those that are not collected.
+        """
         page = list(islice(self._homeless, CHECKS_AT_A_TIME))
         return {data_id: self._homeless.pop(data_id) for data_id in page}
 
@@ -314,7 +317,7 @@ def _read_outgoing(after: DataId, index: IndexReads) -> Sequence[bytes]:
 def _find_unreferenced(
     after: DataId, last: DataId, holdings: Holdings, index: IndexReads
 ) -> Mapping[DataId, tuple[RowKey, int | None]]:
-    """Returns the bodies that have no check and that no chosen local row references, with their owners and known sets."""
+    """Returns the bodies without a check that no chosen local row references, with their owners and known sets."""
     found = index.unchecked_bodies(after, last)
     referred = set[DataId]()
     for row, head in index.heads(list(set(found.values()))).items():

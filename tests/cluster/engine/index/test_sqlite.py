@@ -181,7 +181,8 @@ def test_a_row_with_the_content_of_another_is_detected(index, tmp_path):
     index.apply(heads(head(b"a"), head(b"b", state=b"other")))
     index.apply(Batch(bodies={1: b"one", 2: b"two"}))
     index._db.execute(
-        "UPDATE head SET state=(SELECT state FROM head WHERE row=?1), crc=(SELECT crc FROM head WHERE row=?1) WHERE row=?2",
+        "UPDATE head SET state=(SELECT state FROM head WHERE row=?1), crc=(SELECT crc FROM head WHERE row=?1) "
+        "WHERE row=?2",
         (object_row(BUCKET, b"b"), object_row(BUCKET, b"a")),
     )
     index._db.execute("UPDATE body SET data=x'00' WHERE id=2")
