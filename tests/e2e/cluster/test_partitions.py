@@ -11,7 +11,7 @@ from tests.support.e2e.cluster import running_cluster
 from tests.support.e2e.lan import NoNamespacesError, Wire, open_lan
 from tests.support.waiting import block_until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.interop
 # two seconds to detect the loss of the others, plus a margin for a busy machine
 REFUSED_SECONDS = 25.0
 SERVED_AGAIN_SECONDS = 120.0
@@ -37,7 +37,6 @@ def check_refusal(cluster, node, method):
         assert time.monotonic() - begun < REFUSED_SECONDS
 
 
-@pytest.mark.long
 def test_acknowledged_writes_survive_every_network_fault(lan, tmp_path):
     with running_cluster(tmp_path, place_of=lan.place) as cluster:
         with RecordedLoad(cluster) as load:

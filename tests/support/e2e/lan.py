@@ -2,6 +2,9 @@
 
 The test can delay packets, lose some, or drop all that go from one node to another. Kernels often lack `tc netem`, so a
 thread of the test forwards the packets between one TUN device for each node, and one for the clients.
+
+The clients' device is in the machine's own namespace, and a browser aborts its requests when a device appears or
+vanishes there. Tests that use this module therefore belong to `make interop`, which runs one test at a time.
 """
 
 import contextlib
