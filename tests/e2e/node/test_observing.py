@@ -235,8 +235,6 @@ def test_no_secret_is_in_a_bundle_or_an_audit_log(cluster, collector, tmp_path):
 def test_doctor_learns_of_a_backup_on_another_node_and_of_a_dead_node(
     cluster, tmp_path, monkeypatch
 ):
-    """It stops a node, so it is the last test of the cluster."""
-
     def findings(check):
         found = json.loads(cluster.nodes[0].storectl("doctor", "--json").stdout)["findings"]
         return [(one["severity"], one["node_name"]) for one in found if one["check"] == check]
@@ -250,6 +248,8 @@ def test_doctor_learns_of_a_backup_on_another_node_and_of_a_dead_node(
     audited(cluster.nodes[2], key="last")
     assert findings("nodes") == [("error", "node2")]
     assert send_request(cluster.nodes[0].state, GetFeed()).unreachable == ["node2"]
+    cluster.nodes[2].start()  # for the other tests
+    cluster.wait_connected()
 
 
 def test_a_reload_changes_the_log_level_and_starts_the_audit_log_in_all_processes(tmp_path):
