@@ -203,9 +203,8 @@ def _warn_of_failing_disks(core: Core, drives: Sequence[DriveStatus]) -> Iterato
         )
         yield (
             f"the disk of drive {name} ({where}) of node {names[ref.node if ref else core.me]} has had "
-            f"{errors.recent:,} "
-            f"errors in {RECENT_DAYS} days. Replace the disk: {command}. If you have removed another cause, such as a "
-            f"bad cable, run `storectl drive clear-errors {name}`"
+            f"{errors.recent:,} errors in {RECENT_DAYS} days. Replace the disk: {command}. If you have removed "
+            f"another cause, such as a bad cable, run `storectl drive clear-errors {name}`"
         )
 
 

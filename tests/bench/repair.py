@@ -108,8 +108,8 @@ def _change_code(loaded, code):
 
     is_over()
     forget_pages(loaded.directory)
-    told = node.storectl("layout", "code", code, "--yes", "--no-wait")
-    assert told.returncode == 0, told.stderr
+    reported = node.storectl("layout", "code", code, "--yes", "--no-wait")
+    assert reported.returncode == 0, reported.stderr
     cpu = cpu_seconds(node.process.pid)
     seconds = _time_until(is_over)
     return seconds, cpu_seconds(node.process.pid) - cpu, max(counts) - min(counts)
@@ -127,8 +127,10 @@ def _replace(loaded, old, new):
     new.mkdir()
     forget_pages(loaded.directory)
     node.storectl("cluster", "status")  # finds that the drive has gone
-    told = node.storectl("drive", "replace", str(old), str(new), "--force", "--yes", "--no-wait")
-    assert told.returncode == 0, told.stderr
+    reported = node.storectl(
+        "drive", "replace", str(old), str(new), "--force", "--yes", "--no-wait"
+    )
+    assert reported.returncode == 0, reported.stderr
     cpu = cpu_seconds(node.process.pid)
     seconds = _time_until(
         lambda: all(drive.is_complete for drive in send_request(node.state, ListDrives()))

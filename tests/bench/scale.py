@@ -191,10 +191,10 @@ class LargeStore:
         drive.mkdir()
         node.status()  # finds that the drive has gone
         with self._measuring("replace", "replacing a drive, for each row", self._count(2)[0]):
-            told = node.storectl(
+            reported = node.storectl(
                 "drive", "replace", str(drive), str(drive), "--force", "--yes", "--no-wait"
             )
-            assert told.returncode == 0, told.stderr
+            assert reported.returncode == 0, reported.stderr
             self._wait_for(lambda drives: all(one.is_complete for one in drives))
         assert self._count(1) == self._count(2), "the new drive differs from the others"
         for number in (0, 1, self._objects - SHARDED_EVERY, self._objects - 1):

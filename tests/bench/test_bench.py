@@ -98,14 +98,14 @@ def test_bytes_written_are_those_of_the_device_and_not_of_a_partition():
 
 
 @pytest.mark.parametrize(
-    ("arguments", "says"),
+    ("arguments", "message"),
     [(["--quick", "smal"], "unknown: smal"), (["--base=no-such", "small"], "no commit 'no-such'")],
 )
-def test_an_unknown_case_or_commit_is_refused(capsys, arguments, says):
+def test_an_unknown_case_or_commit_is_refused(capsys, arguments, message):
     with pytest.raises(SystemExit) as ended:
         main(arguments)
     assert ended.value.code == 2
-    assert says in capsys.readouterr().err
+    assert message in capsys.readouterr().err
 
 
 def test_without_free_space_a_case_says_so_and_leaves_nothing(tmp_path):
@@ -181,9 +181,9 @@ def test_the_comparison_with_minio_shows_wins_and_losses():
 def test_a_failed_run_is_reported_and_gives_no_ratio():
     good = of_pair((1, 1), (1, 1))
     failed = {"middle": Row(row="middle", case="middle", error="EOFError: gone")}
-    *_, line, _, told = summary([good, Pair(failed, good.here)], {}, {}).splitlines()
+    *_, line, _, reported = summary([good, Pair(failed, good.here)], {}, {}).splitlines()
     assert line.startswith("| PUT | 1 | 1 | 1.00 |")
-    assert told == "middle failed on base: EOFError: gone"
+    assert reported == "middle failed on base: EOFError: gone"
     assert "PUT" not in summary([Pair(failed, good.here)], {}, {})
 
 

@@ -7,10 +7,10 @@ import sys
 def modules_with(module: str, then: str = "pass") -> set[str]:
     """Returns the names of the modules that are loaded when a new process imports this one."""
     script = f"import sys, {module}; {then}; print(*sys.modules)"
-    told = subprocess.run(
+    reported = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )
-    return set(told.stdout.split())
+    return set(reported.stdout.split())
 
 
 def test_a_command_does_not_wait_until_a_node_is_loaded():

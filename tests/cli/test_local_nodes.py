@@ -119,5 +119,5 @@ def test_offline_commands_and_last_resorts_need_the_name_of_the_node(start):
 )
 def test_a_change_says_once_which_node_was_found(start, tmp_path, command, notices):
     start("a")
-    said = CliRunner().invoke(main, command).stderr
-    assert said.count(f"This concerns the store of the node at {tmp_path}/a.") == notices
+    output = CliRunner().invoke(main, command).stderr
+    assert output.count(f"This concerns the store of the node at {tmp_path}/a.") == notices

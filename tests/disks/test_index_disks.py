@@ -17,7 +17,7 @@ from tests.support.disks.disk import KIB, MIB
 from tests.support.disks.model import DefectKind
 from tests.support.disks.store import Shape, running_store
 from tests.support.e2e.client import client_of
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.waiting import block_until
 
 SIZES = 100, 30 * KIB, 600 * KIB  # inline, with shards in the index, and with files
@@ -156,7 +156,7 @@ def test_copies_are_forked_and_salvaged_with_copies_of_their_indexes(tmp_path):
         state = [f"--state={copy}/state"]
         assert "--index-directories" in node.storectl(*fork, target=state).stderr
         store.start()
-        said(node, "salvage", drives, indexes, f"--to={tmp_path}/salvaged")
+        json_output(node, "salvage", drives, indexes, f"--to={tmp_path}/salvaged")
         forked = node.storectl(*fork, indexes, target=state)
         assert forked.returncode == 0, forked.stderr
         assert (copy / "drive1/meta.db").resolve().is_relative_to(copy)

@@ -42,13 +42,13 @@ class Terminal:
         print(f'{command}\necho "exit status $?."', file=self._shell.stdin, flush=True)
 
         def find_end():
-            said = self._output.read_bytes()[start:].decode()
-            return re.fullmatch(r"(.*)exit status (\d+)\.\n", said, re.DOTALL)
+            printed = self._output.read_bytes()[start:].decode()
+            return re.fullmatch(r"(.*)exit status (\d+)\.\n", printed, re.DOTALL)
 
         block_until(find_end, SECONDS)
-        said, status = find_end().groups()
-        assert may_fail or status == "0", f"{command}\n{said}"
-        return said
+        printed, status = find_end().groups()
+        assert may_fail or status == "0", f"{command}\n{printed}"
+        return printed
 
     def status(self):
         return json.loads(self.run("storectl cluster status --json", may_fail=True))
@@ -125,7 +125,7 @@ def test_the_growth_tutorial_works(clone):
     page = move(move((ROOT / "docs/tutorial-growth.md").read_text(), "900", s3), "400", s3 + 3)
     sections = [re.findall(r"^    \$ (.*)$", one, re.MULTILINE) for one in page.split("\n## ")]
     setup, first, *steps, cleanup = sections
-    load, said = Load(f"http://127.0.0.1:{s3}"), ""
+    load, printed = Load(f"http://127.0.0.1:{s3}"), ""
     with (
         closing(Terminal(clone, settings(STORECTL_NODE_WORKERS="1"))) as terminal,
         ThreadPoolExecutor() as pool,
@@ -137,16 +137,16 @@ def test_the_growth_tutorial_works(clone):
             for commands, promised in zip(steps, (1, 2, 2, 1), strict=True):
                 if commands[0] == "stop a":  # the only node restarts
                     with load.running:
-                        said += terminal.run(commands.pop(0)) + terminal.run(commands.pop(0))
+                        printed += terminal.run(commands.pop(0)) + terminal.run(commands.pop(0))
                 elif "STORECTL_STATE" in commands[0]:
                     load.endpoint = f"http://127.0.0.1:{s3 + 1}"
-                said += "".join(map(terminal.run, commands))
+                printed += "".join(map(terminal.run, commands))
                 assert not client.done(), client.result()
                 check_promise(terminal, load, promised)
         finally:
             load.is_over = True
         client.result()
-        assert "`storectl layout code 2+1`" in " ".join(said.split())
-        assert "the object is intact" in said
+        assert "`storectl layout code 2+1`" in " ".join(printed.split())
+        assert "the object is intact" in printed
         for command in cleanup:
             terminal.run(command)

@@ -33,18 +33,18 @@ CLUSTER_BEGINS = TUTORIAL.index("make cluster")
 @contextlib.contextmanager
 def started(command: str, clone: Path, environment: Mapping[str, str]) -> Iterator[Path]:
     """Runs a command that continues until Ctrl-C, and yields its output file once the startup messages are complete."""
-    said = clone / "said"
-    with said.open("wb") as output:
+    printed = clone / "output"
+    with printed.open("wb") as output:
         process = subprocess.Popen(
             ["bash", "-c", command], cwd=clone, env=environment, stdout=output, stderr=output, start_new_session=True,
         )  # fmt: skip
     try:
         deadline = time.monotonic() + SECONDS
-        while "Ctrl-C stops" not in said.read_text():
-            assert process.poll() is None, said.read_text()
-            assert time.monotonic() < deadline, said.read_text()
+        while "Ctrl-C stops" not in printed.read_text():
+            assert process.poll() is None, printed.read_text()
+            assert time.monotonic() < deadline, printed.read_text()
             time.sleep(0.1)
-        yield said
+        yield printed
     finally:
         os.killpg(process.pid, signal.SIGINT)  # as Ctrl-C does
         process.wait(timeout=120)
@@ -54,17 +54,17 @@ def started(command: str, clone: Path, environment: Mapping[str, str]) -> Iterat
 def shell(script: str, clone: Path, environment: Mapping[str, str]) -> str:
     """Returns the output of the commands, and stops their background processes."""
     ending = "set -euo pipefail; trap 'kill $(jobs -p) && wait || true' EXIT\n"
-    told = subprocess.run(
+    reported = subprocess.run(
         ["bash", "-c", ending + script], cwd=clone, env=environment, timeout=SECONDS,
         capture_output=True, text=True, check=False,
     )  # fmt: skip
-    assert told.returncode == 0, told.stdout + told.stderr
-    return told.stdout
+    assert reported.returncode == 0, reported.stdout + reported.stderr
+    return reported.stdout
 
 
-def sign_in_as_printed(said: str) -> None:
-    url = re.findall(r"console +(http://\S+)", said)[-1]
-    user, password = re.search(r"sign in as (\S+) with the password (\S+)", said).groups()
+def sign_in_as_printed(printed: str) -> None:
+    url = re.findall(r"console +(http://\S+)", printed)[-1]
+    user, password = re.search(r"sign in as (\S+) with the password (\S+)", printed).groups()
     form = {"user": user, "password": password}
     response = httpx2.post(
         f"{url}/api/v1/session", json=form, headers=CONSOLE, timeout=SECONDS, trust_env=False
@@ -85,8 +85,8 @@ def test_the_readme_says_how_to_run_the_tests():
 def test_the_single_node_tutorial_works(clone):
     start, *others = TUTORIAL[:CLUSTER_BEGINS]
     environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")
-    with started(start, clone, environment) as said:
-        sign_in_as_printed(said.read_text())
+    with started(start, clone, environment) as printed:
+        sign_in_as_printed(printed.read_text())
         output = shell("\n".join(others), clone, environment)
         assert (
             "writes: yes; can tolerate the loss of 2 more directories, but not of a shared disk"
@@ -103,15 +103,15 @@ def test_the_cluster_tutorial_works(clone):
     peers = s3 + 3
     environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(peers))
     script = move(move("\n".join(others), "900", s3), "400", peers)
-    with started(start, clone, environment) as said:
-        sign_in_as_printed(said.read_text())
+    with started(start, clone, environment) as printed:
+        sign_in_as_printed(printed.read_text())
         pids = {path: path.read_text() for path in clone.glob("storectl-cluster/node*/pid")}
         second = shell(f"! {start} 2>&1", clone, environment)
         assert "already running (node1, node2, node3)" in second
         assert {path: path.read_text() for path in pids} == pids
-        told = shell(script, clone, environment)
-        assert told.endswith("node 2 has not seen this\n")
-        assert "node 2 was killed" in said.read_text()
+        reported = shell(script, clone, environment)
+        assert reported.endswith("node 2 has not seen this\n")
+        assert "node 2 was killed" in printed.read_text()
     with started(start, clone, environment):  # reuses the existing data
         again = f". storectl-cluster/env\naws --endpoint-url http://127.0.0.1:{s3 + 1} s3 cp s3://story/news -"
         assert shell(again, clone, environment) == "node 2 has not seen this\n"
@@ -122,11 +122,11 @@ def test_a_port_in_use_stops_the_whole_cluster_and_is_reported(clone):
     s3 = free_port(6)
     environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(s3 + 3))
     with socket.create_server(("127.0.0.1", s3 + 1)):
-        told = subprocess.run(
+        reported = subprocess.run(
             ["make", "cluster"], cwd=clone, env=environment, timeout=SECONDS, capture_output=True, text=True, check=False,
         )  # fmt: skip
-    assert told.returncode != 0
-    assert "node 2 did not start" in told.stderr
-    assert f"cannot listen at 127.0.0.1, port {s3 + 1}" in told.stderr
-    assert "STORECTL_FIRST_PORT=" in told.stderr
+    assert reported.returncode != 0
+    assert "node 2 did not start" in reported.stderr
+    assert f"cannot listen at 127.0.0.1, port {s3 + 1}" in reported.stderr
+    assert "STORECTL_FIRST_PORT=" in reported.stderr
     assert not list(clone.glob("storectl-cluster/**/endpoint.json")), "a node still runs"

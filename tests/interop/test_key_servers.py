@@ -19,7 +19,7 @@ from cluster.access.key_server import KeyServerError
 from ext.loading import load_extensions
 from tests.support.checkout import ROOT
 from tests.support.e2e.cluster import free_port, is_ready, running_cluster
-from tests.support.e2e.commands import done, said
+from tests.support.e2e.commands import json_output, text_output
 from tests.support.e2e.node import running_node
 from tests.support.rotation.encrypted_store import fill, salvage
 from tests.support.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
@@ -156,14 +156,14 @@ def test_transit_wraps_with_each_way_to_sign_in(vault, method):
 
 def test_transit_says_why_it_fails_and_verifies_the_server(vault):
     wrong = {"token_file": vault.write("wrong", "a-wrong-token")}
-    for settings, says in (
+    for settings, message in (
         (wrong, "403.*permission denied"),
         ({"token_file": vault.write("lines", "a-wrong\ntoken")}, "not valid in a header"),
         (vault.token() | {"key": "another"}, "403"),
         (vault.token() | {"ca_file": ""}, "CERTIFICATE_VERIFY_FAILED"),
         ({"token_file": "/missing"}, "cannot be read"),
     ):
-        with pytest.raises(KeyServerError, match=says) as caught:
+        with pytest.raises(KeyServerError, match=message) as caught:
             trio.run(connect(transit=vault.settings | settings).wrap, bytes(32))
         assert "a-wrong" not in str(caught.value)
 
@@ -178,8 +178,8 @@ def test_three_nodes_move_to_vault_and_back_under_load(vault, tmp_path):
             node.start(wait=False)
         cluster.wait_connected()
         with EncryptedLoad(cluster.nodes, fill(one)) as load:
-            load.go_on()
-            done(
+            load.wait_for_progress()
+            text_output(
                 one,
                 "cluster",
                 "rotate",
@@ -188,7 +188,7 @@ def test_three_nodes_move_to_vault_and_back_under_load(vault, tmp_path):
                 "--yes",
                 f"--backup={tmp_path}/1",
             )
-            assert said(two, "cluster", "secrets")["secrets"][0]["is_on_key_server"]
+            assert json_output(two, "cluster", "secrets")["secrets"][0]["is_on_key_server"]
             assert list(tmp_path.glob("*/state/cluster.key*")) == []
             vault.process.send_signal(signal.SIGSTOP)
             try:
@@ -196,13 +196,13 @@ def test_three_nodes_move_to_vault_and_back_under_load(vault, tmp_path):
                 three.kill()
                 three.start()
                 three.wait_logged("the key server")
-                load.go_on()
+                load.wait_for_progress()
                 assert not is_ready(three)
             finally:
                 vault.process.send_signal(signal.SIGCONT)
             cluster.wait_connected()
             load.nodes.append(three)
-            done(
+            text_output(
                 two,
                 "cluster",
                 "rotate",
@@ -211,7 +211,7 @@ def test_three_nodes_move_to_vault_and_back_under_load(vault, tmp_path):
                 "--yes",
                 f"--backup={tmp_path}/2",
             )
-            load.go_on()
+            load.wait_for_progress()
         assert len(list(tmp_path.glob("*/state/cluster.key*"))) == 3
         load.check(three)
 
@@ -239,7 +239,7 @@ def test_a_node_keeps_its_key_in_kms(tmp_path, monkeypatch):
         with running_node(tmp_path, drives=2, arguments=(option, "--workers=2")) as node:
             keys = fill(node)
             assert ask(node, keys, "PUT", f"/{BUCKET}/old", b"old", headers=SSE_KMS)[0] == 200
-            done(
+            text_output(
                 node,
                 "cluster",
                 "rotate",
@@ -248,9 +248,11 @@ def test_a_node_keeps_its_key_in_kms(tmp_path, monkeypatch):
                 "--yes",
                 f"--backup={tmp_path}/1",
             )
-            done(node, "cluster", "backup", str(backup))
+            text_output(node, "cluster", "backup", str(backup))
             node.stop()
-            refusal = done(node, "cluster", "backup", f"{tmp_path}/2", status=exits.UNREACHABLE)
+            refusal = text_output(
+                node, "cluster", "backup", f"{tmp_path}/2", status=exits.UNREACHABLE
+            )
             assert "only a running node" in refusal
             assert salvage([node], tmp_path / "stolen", "--state", str(node.state)) == {}
             shutil.rmtree(node.state)
@@ -262,6 +264,6 @@ def test_a_node_keeps_its_key_in_kms(tmp_path, monkeypatch):
             node.stop()
             node.start()
             assert "cannot be reached" in " ".join(node.status()["warnings"])
-            done(node, "cluster", "restore", str(backup))
+            text_output(node, "cluster", "restore", str(backup))
             block_until(lambda: is_ready(node))
             assert ask(node, keys, "GET", f"/{BUCKET}/old")[2] == b"old"

@@ -19,7 +19,7 @@ from cli.client import send_request
 from cluster.admin.api.nodes import ListNodes
 from cluster.admin.api.status import GetClusterStatus, InspectObject
 from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.lan import Lan, NoNamespacesError, Wire, open_lan
 from tests.support.e2e.node import NO_RESERVE, lose_directory
 from tests.support.waiting import block_until
@@ -156,7 +156,7 @@ class Racks:
 
     def count_shards(self):
         """Returns how many shards of an object each rack holds on average."""
-        (only,), shards = said(self.operator, "layout", "show")["sets"], Counter()
+        (only,), shards = json_output(self.operator, "layout", "show")["sets"], Counter()
         for at in only["positions"]:
             shards[int(at["node_name"].removeprefix("store")) // PER_RACK] += at["share"]
         return shards
@@ -187,9 +187,9 @@ def fail_and_return(racks, rack):
     status = racks.wait_for_status(lambda status: status.tolerates.read_drives == 1)
     assert {node.machine for node in status.nodes if not node.is_up} == {f"rack{rack}"}
     assert [one.voting for one in status.sets] == [(NODES - PER_RACK) * DRIVES]
-    told = racks.operator.storectl("cluster", "status")
-    text = " ".join(told.stdout.split() + told.stderr.split())
-    assert told.returncode == exits.OK, text
+    reported = racks.operator.storectl("cluster", "status")
+    text = " ".join(reported.stdout.split() + reported.stderr.split())
+    assert reported.returncode == exits.OK, text
     assert (
         "reads: yes; can tolerate the loss of 1 more directory, but not of a shared disk writes: yes"
         in text
@@ -211,9 +211,9 @@ def lose_and_replace(racks, rack, root):
     for number in range(NODES, WITH_SPARE_RACK):
         cluster.join(root / f"node{number}", DRIVES, token, NODES - 1)
     cluster.wait_ready(*range(NODES, WITH_SPARE_RACK))
-    block_until(lambda: len(said(operator, "drive", "list")) == WITH_SPARE_RACK * DRIVES)
+    block_until(lambda: len(json_output(operator, "drive", "list")) == WITH_SPARE_RACK * DRIVES)
 
-    said(operator, "node", "retire", name, "--yes", "--no-wait")
+    json_output(operator, "node", "retire", name, "--yes", "--no-wait")
     for round_ in itertools.count():  # clients go on while the layout changes
         racks.ask(round_, "PUT", "/racks/busy", body_of("busy", 20_000 + round_))
         racks.sizes["busy"] = 20_000 + round_
@@ -224,7 +224,7 @@ def lose_and_replace(racks, rack, root):
     racks.write("rebuild")
     retired = operator.storectl("node", "retire", name, "--yes", timeout=HEALING_SECONDS)
     assert retired.returncode == exits.OK, retired.stderr
-    said(operator, "node", "remove", name, "--yes")
+    json_output(operator, "node", "remove", name, "--yes")
     racks.wait_for_full_redundancy()
     status = racks.status()
     assert len(status.nodes) == NODES
@@ -237,8 +237,8 @@ def test_racks_fail_return_and_are_replaced(racks, tmp_path):
     racks.ask(0, "PUT", "/racks")
     racks.write("healthy")
     racks.wait_for_full_redundancy()
-    told = " ".join(racks.operator.storectl("cluster", "status").stdout.split())
-    assert "4 more directories or 1 machine, but not of a shared disk" in told
+    reported = " ".join(racks.operator.storectl("cluster", "status").stdout.split())
+    assert "4 more directories or 1 machine, but not of a shared disk" in reported
 
     fail_and_return(racks, 0)  # it has the first node, which normally leads background work
     lose_and_replace(racks, 1, tmp_path)

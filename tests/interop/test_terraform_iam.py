@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.interop.installed import PROGRAMS
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.real_clients import run
 from tests.support.identity.clients import aws_client, client_of, code
 from tests.support.identity.iam_node import running_iam_node
@@ -34,7 +34,7 @@ def test_terraform_creates_changes_and_destroys_identities_without_drift(tmp_pat
                 str(PROGRAMS / "bin" / "tofu"), f"-chdir={tmp_path}", *arguments, env=environment
             )
 
-        before = done(node, "export")
+        before = text_output(node, "export")
         tofu("init", f"-plugin-dir={PROGRAMS / 'plugins'}")
         for team, other in (("blue", "green"), ("green", "blue")):
             tofu("apply", "-auto-approve", f"-var=team={team}")
@@ -53,5 +53,5 @@ def test_terraform_creates_changes_and_destroys_identities_without_drift(tmp_pat
             auditor.list_objects_v2(Bucket="reports")
             auditor.get_object(Bucket="reports", Key=f"{team}/1")
         tofu("destroy", "-auto-approve", "-var=team=green")
-        assert done(node, "export") == before
+        assert text_output(node, "export") == before
         assert " bug " not in node.log.read_text()

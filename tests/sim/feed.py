@@ -278,9 +278,12 @@ class WithFeed:
         clients = self.clients
         await self.drain()
         for bucket in clients.buckets.values():
-            stored, told = await persist(partial(list_all, store, bucket)), clients.replay(bucket)
-            if stored != told:
-                different = sorted(map(str, stored.items() ^ told.items()))
+            stored, reported = (
+                await persist(partial(list_all, store, bucket)),
+                clients.replay(bucket),
+            )
+            if stored != reported:
+                different = sorted(map(str, stored.items() ^ reported.items()))
                 raise ViolationError(f"I22: the feed does not reproduce the bucket: {different}")
         clients.check_deliveries()
         clients.check_marks()

@@ -137,12 +137,12 @@ class AccessWorld(ClusterWorld):
                 return "unavailable"
             return "in" if holder is not None else "out"
 
-        said = await self.until_dead(node, work)
-        if said in {None, "unavailable"}:
-            self.unavailable += said is not None
+        output = await self.until_dead(node, work)
+        if output in {None, "unavailable"}:
+            self.unavailable += output is not None
             return None
-        self.lookups.append(Lookup(node, start, trio.current_time(), said == "out"))
-        return said == "in"
+        self.lookups.append(Lookup(node, start, trio.current_time(), output == "out"))
+        return output == "in"
 
     async def reshape(self):
         """Keeps moving the system set, which stores the keys, until cancelled."""

@@ -38,8 +38,8 @@ def violation_of(error):
     return str(error) if isinstance(error, ViolationError) else None
 
 
-def find_violation(scenario, seeds, said):
-    """Raises AssertionError unless a seed causes a violation whose message contains `said`.
+def find_violation(scenario, seeds, output):
+    """Raises AssertionError unless a seed causes a violation whose message contains `output`.
 
     Exceptions other than violations propagate.
     """
@@ -50,6 +50,6 @@ def find_violation(scenario, seeds, said):
             found = violation_of(error)
             if found is None:
                 raise
-            if said in found:
+            if output in found:
                 return
-    raise AssertionError(f"the checkers did not notice {said}")
+    raise AssertionError(f"the checkers did not notice {output}")

@@ -341,7 +341,7 @@ MUTANTS = {
 
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_safeguard_holds_and_its_mutant_is_caught(name):
-    scenario, said, mutant = MUTANTS[name]
+    scenario, output, mutant = MUTANTS[name]
     simulate(scenario, seed=1)
     with mutant():
-        find_violation(scenario, [1], said)
+        find_violation(scenario, [1], output)

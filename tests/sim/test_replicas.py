@@ -65,9 +65,9 @@ def test_a_history_that_arrives_in_any_order_fills_registers_of_bounded_size():
 @pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_missing_safeguard_is_noticed(name):
-    function, old, new, said = MUTANTS[name]
+    function, old, new, output = MUTANTS[name]
     with edited(function, old, new):
-        find_violation(scenario, range(40), said)
+        find_violation(scenario, range(40), output)
 
 
 def test_the_mutants_still_apply_to_the_code():

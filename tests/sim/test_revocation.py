@@ -123,22 +123,22 @@ async def test_a_node_that_is_cut_off_can_change_nothing(world, key):
 
 @pytest.mark.long  # a search through random runs
 def test_the_runs_meet_every_answer():
-    said, outcomes = Counter(), set()
+    output, outcomes = Counter(), set()
 
     async def watched(rng, trace):
         world = await revocations(rng, trace)
         outcomes.update(change.outcome for change in world.changes)
-        said["out"] += sum(lookup.disabled for lookup in world.lookups)
-        said["in"] += sum(not lookup.disabled for lookup in world.lookups)
-        said["unavailable"] += world.unavailable
-        said["moves"] += world.moves
+        output["out"] += sum(lookup.disabled for lookup in world.lookups)
+        output["in"] += sum(not lookup.disabled for lookup in world.lookups)
+        output["unavailable"] += world.unavailable
+        output["moves"] += world.moves
 
     for seed in range(WATCHED):
         simulate(watched, seed=seed)
-        answers = min(said[answer] for answer in ("in", "out", "unavailable"))
-        if answers > 10 and said["moves"] > 2 and outcomes >= {"ok", "failed"}:
+        answers = min(output[answer] for answer in ("in", "out", "unavailable"))
+        if answers > 10 and output["moves"] > 2 and outcomes >= {"ok", "failed"}:
             return
-    raise AssertionError(f"the runs met {said} and {outcomes}")
+    raise AssertionError(f"the runs met {output} and {outcomes}")
 
 
 @pytest.mark.long

@@ -336,9 +336,9 @@ MUTANTS = {
 @pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_missing_safeguard_is_noticed(name):
-    run, said, edit = MUTANTS[name]
+    run, output, edit = MUTANTS[name]
     with edited(*edit):
-        find_violation(run, [1], said)
+        find_violation(run, [1], output)
 
 
 def test_the_mutants_still_apply_to_the_code():

@@ -206,7 +206,7 @@ RULES = {
 
 @pytest.mark.parametrize("rule", RULES)
 def test_the_rule_holds_and_its_mutant_is_caught(rule):
-    scenario, mutant, said = RULES[rule]
+    scenario, mutant, output = RULES[rule]
     simulate(scenario, seed=0)
     with mutant():
-        find_violation(scenario, [0], said)
+        find_violation(scenario, [0], output)

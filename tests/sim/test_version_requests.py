@@ -67,9 +67,9 @@ def test_every_kind_of_operation_succeeds():
 @pytest.mark.long
 @pytest.mark.parametrize("name", BUGS)
 def test_a_planted_bug_is_found(name):
-    function, right, wrong, said = BUGS[name]
+    function, right, wrong, output = BUGS[name]
     with edited(function, right, wrong):
-        find_violation(scenario, range(2000), said)
+        find_violation(scenario, range(2000), output)
 
 
 def test_the_mutants_still_apply_to_the_code():

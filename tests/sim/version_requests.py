@@ -35,8 +35,8 @@ async def send(store, request):
     try:
         answer = await Client(store)(method, path, query, body=body, headers=headers)
     except S3Error as error:
-        told = {name.decode().lower(): value.decode() for name, value in error.headers}
-        return HttpReply(error.status, f"{error.code}: {error.message}".encode(), told)
+        reported = {name.decode().lower(): value.decode() for name, value in error.headers}
+        return HttpReply(error.status, f"{error.code}: {error.message}".encode(), reported)
     except ClusterError:
         return HttpReply()  # the body was truncated
     length = len(answer.body) if answer.length is None else answer.length

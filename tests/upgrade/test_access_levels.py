@@ -13,7 +13,7 @@ from cluster.admin.api.details import EntityDetails, UpdateDetails
 from cluster.admin.api.inline_policies import SetInlinePolicy
 from cluster.admin.api.providers import ProviderSettings, SetProvider
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.identity.clients import allowing, aws_client, policy_of, trusting
 from tests.support.upgrade.frozen_stores import running_frozen_store
 from tests.support.upgrade.sample_store import ROOT_KEYS, connect_s3
@@ -53,7 +53,7 @@ def test_the_additions_are_refused_until_the_level_rises(tmp_path, monkeypatch):
         assert changed["PolicyVersion"]["VersionId"] == "v1"
         sts.assume_role(RoleArn=ARN, RoleSessionName="placeholder")
 
-        done(node, "cluster", "upgrade", "--yes")
+        text_output(node, "cluster", "upgrade", "--yes")
         for request in OF_LEVEL_2:
             send_request(node.state, request)
 
@@ -64,7 +64,7 @@ def test_an_upgraded_store_gets_minios_leniencies_only_on_request(
 ):
     monkeypatch.setenv("STORECTL_NODE_EXTENSIONS", "minio")
     with running_frozen_store(tmp_path, SECOND_LEVEL) as node:
-        done(node, "cluster", "upgrade", "--yes")
+        text_output(node, "cluster", "upgrade", "--yes")
         node.stop()
         if is_requested:
             (tmp_path / "node.toml").write_text("ext.minio.lenient = true")

@@ -9,7 +9,7 @@ from cli import exits
 from cluster.layout.levels import SUPPORTED_LEVEL
 from tests.support.checkout import ROOT
 from tests.support.e2e.cluster import Place, running_cluster
-from tests.support.e2e.commands import holds_shards, said
+from tests.support.e2e.commands import holds_shards, json_output
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.e2e.moves import (
     begin_retirement,
@@ -40,21 +40,21 @@ def release(tmp_path_factory, level):
 
 def install(cluster, ledger, node, source=None):
     """Follows docs/how-to/upgrade.md, to install `source` or else this checkout."""
-    said(node, "node", "maintenance", "on", "--wait")
+    json_output(node, "node", "maintenance", "on", "--wait")
     ledger.use([one for one in cluster.nodes if one is not node])
     assert node.stop() == exits.OK
     node.source = source
     node.start()
     cluster.wait_ready()
     ledger.use(cluster.nodes)
-    ledger.go_on()
+    ledger.wait_for_progress()
 
 
 def add_a_set(cluster):
     for node in cluster.nodes:
         node.drive(2).mkdir()
         run(node, "drive", "add", str(node.drive(2)), "--yes", "--force")
-    block_until(lambda: len(said(cluster.nodes[0], "layout", "show")["sets"]) == 2)
+    block_until(lambda: len(json_output(cluster.nodes[0], "layout", "show")["sets"]) == 2)
 
 
 @pytest.mark.parametrize("level", [1])
@@ -94,14 +94,14 @@ def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, r
             # Three drives are left for both sets.
             (name,) = begin_retirement(second, first)
             for node in second, third:
-                said(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
+                json_output(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
             finish_retirement(second, name)
             wait_settled(second, 3)
             wait_until(second, lambda: not holds_shards(first))
             ledger.use(nodes[1:])
             remove(second, name)
             first.kill()
-            ledger.go_on()
+            ledger.wait_for_progress()
         assert not ledger.failures
 
         ledger.check_quota()
@@ -128,7 +128,7 @@ def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release, leve
                 ledger.check()
             assert first.status()["feature_level"] == level
             assert f"level {SUPPORTED_LEVEL}" in run(first, "cluster", "upgrade", "--yes")
-            ledger.go_on()
+            ledger.wait_for_progress()
         assert not ledger.failures
 
         ledger.check_quota()
@@ -151,7 +151,7 @@ def test_a_node_that_is_lost_during_the_upgrade_can_be_replaced(tmp_path, releas
         filled_ledger(cluster.nodes) as ledger,
     ):
         first, second, lost = cluster.nodes
-        (name,) = (row["name"] for row in said(lost, "node", "list") if row["is_asked"])
+        (name,) = (row["name"] for row in json_output(lost, "node", "list") if row["is_asked"])
         with ledger.working():
             for node in first, second:
                 install(cluster, ledger, node)

@@ -11,7 +11,7 @@ from cli.client import exchange
 from cluster.layout.levels import SUPPORTED_LEVEL
 from storectl import __version__
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.steady_load import Load
 from tests.support.tier.processes import ask, list_keys, run
 from tests.support.waiting import block_until
@@ -42,7 +42,7 @@ class MixedLoad(Load):
 
 
 def written_by(node, key):
-    return said(node, "object", "inspect", "data", str(key))["version"]["written_by"]
+    return json_output(node, "object", "inspect", "data", str(key))["version"]["written_by"]
 
 
 def test_a_rolling_upgrade_and_downgrade_fail_no_request(tmp_path):
@@ -53,13 +53,13 @@ def test_a_rolling_upgrade_and_downgrade_fail_no_request(tmp_path):
         load = MixedLoad(cluster)
         running = pool.submit(load.run)
 
-        def go_on():
+        def wait_for_progress():
             goal = load.written + 5
             block_until(lambda: load.written > goal or running.done())
             assert not running.done(), running.result()
 
         def stop(number):
-            said(cluster.nodes[number], "node", "maintenance", "on", "--wait")
+            json_output(cluster.nodes[number], "node", "maintenance", "on", "--wait")
             load.avoid(number)
             assert cluster.nodes[number].stop() == exits.OK
 
@@ -68,7 +68,7 @@ def test_a_rolling_upgrade_and_downgrade_fail_no_request(tmp_path):
             cluster.nodes[number].start()
             cluster.wait_ready()
             load.avoid(None)
-            go_on()
+            wait_for_progress()
 
         def install(source, *numbers):
             for number in numbers:
@@ -76,7 +76,7 @@ def test_a_rolling_upgrade_and_downgrade_fail_no_request(tmp_path):
                 start(number, source)
 
         def list_versions():
-            return sorted(node["version"] for node in said(first, "node", "list"))
+            return sorted(node["version"] for node in json_output(first, "node", "list"))
 
         try:
             install(newer, 0, 1)
@@ -99,7 +99,7 @@ def test_a_rolling_upgrade_and_downgrade_fail_no_request(tmp_path):
             shutil.copytree(last.root, tmp_path / "snapshot")
             start(2, newer)
             run(first, "cluster", "upgrade", "--yes")
-            go_on()
+            wait_for_progress()
             assert {written_by(node, load.written - 1) for node in cluster.nodes} == {NEXT_VERSION}
 
             stop(1)
@@ -113,7 +113,7 @@ def test_a_rolling_upgrade_and_downgrade_fail_no_request(tmp_path):
             (tmp_path / "snapshot").rename(last.root)
             last.source = None
             start_refused(last)
-            go_on()
+            wait_for_progress()
         finally:
             load.is_over.set()
         running.result()

@@ -16,7 +16,7 @@ from cli.chaos.run import Fault, Verdict
 OLD, NEW = (1, 100), (2, 200)
 
 
-def told(*outcomes):
+def records_after(*outcomes):
     """The records after these writes, with a GET's answer that matches each allowed content."""
     records = Records()
     for content, is_acknowledged, was_repeated in outcomes:
@@ -42,25 +42,25 @@ def bodies(*contents):
 def test_only_acknowledged_or_possibly_applied_writes_are_accepted(outcomes, right, wrong):
     for contents, is_right in ((right, True), (wrong, False)):
         for content, body in zip(contents, bodies(*contents), strict=True):
-            records = told(*outcomes)
+            records = records_after(*outcomes)
             records.check_body("k", body)
             assert (not records.wrong) is is_right
-            records = told(*outcomes)
+            records = records_after(*outcomes)
             records.check_listing({} if content is None else {"k": content[1]})
             assert (not records.wrong) is is_right
 
 
 @given(st.binary(max_size=300))
 def test_different_bytes_are_reported_as_wrong(body):
-    records = told((OLD, True, False))
+    records = records_after((OLD, True, False))
     records.check_body("k", body)
     assert records.wrong == {"k": Wrong("k", f"{len(body)} wrong bytes")}
 
 
 def test_a_key_of_unknown_state_is_not_written_again():
-    assert told((OLD, True, False)).may_write("k")
-    assert not told((OLD, False, False)).may_write("k")
-    assert not told((OLD, True, True)).may_write("k")
+    assert records_after((OLD, True, False)).may_write("k")
+    assert not records_after((OLD, False, False)).may_write("k")
+    assert not records_after((OLD, True, True)).may_write("k")
 
 
 def test_the_verdict_names_what_is_lost(capsys):

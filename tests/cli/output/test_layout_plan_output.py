@@ -11,6 +11,6 @@ def test_a_plan_warns_if_a_drive_cannot_hold_its_share(capsys, stored, warns):
     outlook = Outlook(usable_bytes=400, tolerates_drives=2, tolerates_machines=0)
     drive = PlannedDrive(None, "store2", capacity=100, stored_bytes=stored, full_bytes=100)
     print_layout_plan(LayoutPlan(outlook, outlook, [drive], moved_bytes=stored, buy_next=None))
-    said = capsys.readouterr().out
-    assert ("would not fit" in said) == warns
-    assert "zone" not in said
+    output = capsys.readouterr().out
+    assert ("would not fit" in output) == warns
+    assert "zone" not in output

@@ -31,7 +31,7 @@ def test_drives_are_grouped_by_node(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("changes", "says", "units"),
+    ("changes", "message", "units"),
     [
         ({}, "copying object metadata", None),
         ({"votes": True, "missing_shards": None}, "looking for missing shards", None),
@@ -40,27 +40,27 @@ def test_drives_are_grouped_by_node(monkeypatch):
         ({"state": "missing", "reason": "mount it"}, "waiting, because the new drive is missing: mount it", None),
     ],
 )  # fmt: skip
-def test_a_rebuild_shows_its_progress(changes, says, units):
-    assert output.describe_rebuild(replace(ROW, **changes)) == (says, units)
+def test_a_rebuild_shows_its_progress(changes, message, units):
+    assert output.describe_rebuild(replace(ROW, **changes)) == (message, units)
 
 
 @pytest.mark.parametrize(
-    ("now", "then", "says"),
+    ("now", "then", "message"),
     [
         (1, 2, "the affected data can lose 1 more drive; afterwards 2"),
         (0, 1, "can lose no other drive; afterwards 1"),
         (-1, 1, "cannot be written until the new drive votes"),
     ],
 )
-def test_the_fault_tolerance_during_a_replacement_is_shown(capsys, now, then, says):
+def test_the_fault_tolerance_during_a_replacement_is_shown(capsys, now, then, message):
     plan = ReplacementPlan(
         old=ROW, new=None, directory="/mnt/new", node=5, node_name="storage-5", renews_index=False,
         tolerates_drives=now, tolerates_drives_then=then,
     )  # fmt: skip
     output.print_replacement_plans(ReplacementPlans([plan], []), may_lose_data=False)
-    said = capsys.readouterr().out
-    assert says in said
-    assert "/mnt/new of node storage-5" in said
+    printed = capsys.readouterr().out
+    assert message in printed
+    assert "/mnt/new of node storage-5" in printed
 
 
 def test_the_fault_tolerance_during_a_node_retirement_is_shown(capsys):

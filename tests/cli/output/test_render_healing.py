@@ -14,7 +14,7 @@ FIRST = ScrubProgress(begun_ms=1000, progress=0.25, corruptions=0)
 
 
 @pytest.mark.parametrize(
-    ("other", "says"),
+    ("other", "message"),
     [
         (FINISHED, "all data was scrubbed within the last 9 seconds"),
         (FIRST, "the first scrub is at 25%"),
@@ -22,14 +22,14 @@ FIRST = ScrubProgress(begun_ms=1000, progress=0.25, corruptions=0)
     ],
 )
 def test_a_drive_that_does_not_answer_is_not_mistaken_for_one_that_was_never_scrubbed(
-    capsys, other, says
+    capsys, other, message
 ):
     scrubs = [FINISHED, other]
     summary = summarize_scrubs([replace(ROW, scrub=scrub) for scrub in scrubs], 10_000)
     rows = [DriveScrub(ROW.drive, 1, "one", ROW.path, **asdict(scrub)) for scrub in scrubs]
     report = ScrubReport(**asdict(summary), paused=False, mib_per_second=None, drives=rows)
     output.print_scrubs(report)
-    assert says in capsys.readouterr().out
+    assert message in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

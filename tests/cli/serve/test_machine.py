@@ -17,9 +17,9 @@ async def test_a_hung_node_can_report_what_its_tasks_wait_for():
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait_for_godot)
         await trio.testing.wait_all_tasks_blocked()
-        told = await trio.to_thread.run_sync(waiting_tasks, root)
+        reported = await trio.to_thread.run_sync(waiting_tasks, root)
         nursery.cancel_scope.cancel()
-    assert any("wait_for_godot" in line and "sleep_forever" in line for line in told)
+    assert any("wait_for_godot" in line and "sleep_forever" in line for line in reported)
 
 
 def test_random_bytes_are_never_handed_out_twice():

@@ -289,18 +289,18 @@ async def test_the_secret_is_stored_encrypted(world, make):
 async def test_peers_are_notified_of_a_change_and_a_silent_one_delays_it_by_at_most_the_lease(
     world, make
 ):
-    told = []
+    reported = []
 
     async def notify(names):
-        told.extend(names)
+        reported.extend(names)
         await trio.sleep_forever()
 
     node = make(notify)
     began = trio.current_time()
     await node.directory.add_user("ann")
-    assert told == [b"access/user/ann"]
+    assert reported == [b"access/user/ann"]
     assert trio.current_time() - began < 2.1
-    assert await notify_no_peers(told) is None
+    assert await notify_no_peers(reported) is None
 
 
 @over_drives()

@@ -183,19 +183,19 @@ async def test_a_call_under_another_method_does_nothing():
 
 
 @pytest.mark.parametrize(
-    ("error", "says"),
+    ("error", "message"),
     [
         (QuorumError(2, 1), "1 of 2 needed drives answered; nothing was changed"),
         (OutcomeUnknownError("it may have"), "it may have"),
     ],
 )
-async def test_without_a_quorum_a_change_is_503_with_its_reason(error, says):
+async def test_without_a_quorum_a_change_is_503_with_its_reason(error, message):
     async def remove(key):
         raise error
 
     away = SimpleNamespace(access_keys=SimpleNamespace(remove=remove))
     status, content = await call(away, "POST", "/key/remove", b'{"key": "SK"}')
-    assert (status, content["error"]) == (503, says)
+    assert (status, content["error"]) == (503, message)
 
 
 async def test_a_bug_is_answered_and_logged_but_a_cancelled_command_is_not():

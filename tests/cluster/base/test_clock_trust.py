@@ -38,7 +38,7 @@ def test_clock_jumps_are_detected(steps, jumped_ms):
 
 
 @pytest.mark.parametrize(
-    ("clock", "others", "says"),
+    ("clock", "others", "message"),
     [
         (RIGHT, [], ""),
         (RIGHT, [RIGHT, AHEAD], ""),
@@ -49,10 +49,10 @@ def test_clock_jumps_are_detected(steps, jumped_ms):
         (CORRECTED, [], "has jumped back by 2 hours"),
     ],
 )
-def test_clock_problems_are_reported(clock, others, says):
+def test_clock_problems_are_reported(clock, others, message):
     problem = describe_problem(clock, [clock, *others])
-    assert says in problem
-    assert bool(problem) is bool(says)
+    assert message in problem
+    assert bool(problem) is bool(message)
 
 
 @pytest.mark.parametrize(

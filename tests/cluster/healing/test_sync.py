@@ -41,7 +41,7 @@ async def replace_last(w, adopted=(0, 1, 2)):
     return new, SyncProgress(since=layout.epoch)
 
 
-async def go_on(w, progress):
+async def promote(w, progress):
     """Makes the new drive a voter."""
     evidence = Evidence(
         epochs={drive.drive_id: w.layout.epoch for drive in w.drives},
@@ -60,7 +60,7 @@ async def test_a_new_drive_has_every_row_and_may_vote(autojump_clock):
         assert isinstance(await w.held(3), NotVoting)
         await sync(w.copier, new, w.drives[:3], progress, pages=PAGES)
         assert progress.synced == {drive.drive_id for drive in w.drives[:3]}
-        await go_on(w, progress)
+        await promote(w, progress)
         assert new.state is DriveState.ACTIVE
         for number in range(8):
             assert await w.held(3, b"%d" % number) == await w.held(0, b"%d" % number)
@@ -109,7 +109,7 @@ async def test_sync_takes_the_highest_ballot_even_if_it_is_not_known_to_be_chose
         await w.ask(2, accept)
         new, progress = await replace_last(w)
         await sync(w.copier, new, w.drives[:3], progress, pages=PAGES)
-        await go_on(w, progress)
+        await promote(w, progress)
         # A state that the drive has only copied does not count as accepted (I11).
         held = Register(ballot=ballot, state=state, chosen=False, is_below_floor=True)
         assert await w.held(3) == Value(held)
@@ -143,7 +143,7 @@ async def test_a_sync_page_has_the_floor_and_the_fences(autojump_clock):
         new, progress = await replace_last(w)
         await sync(w.copier, new, w.drives[:3], progress, pages=PAGES)
         new.crash()
-        await go_on(w, progress)
+        await promote(w, progress)
         assert await w.held(3) == StaleBucket(5)
         # The sources' ceilings are a floor, too: one of them is above those of the collector.
         ceiling = max(drive.disk.index.control().ceiling_ms for drive in w.drives[:3])
@@ -162,7 +162,7 @@ async def test_a_row_that_is_corrupt_at_a_source_is_repaired_and_not_left_out(au
         new, progress = await replace_last(w)
         await sync(w.copier, new, w.drives[:3], progress, pages=PAGES)
         assert len(progress.synced) == 3
-        await go_on(w, progress)
+        await promote(w, progress)
         assert isinstance(await w.held(1), Value)
         assert list((await w.held(3)).bodies.values()) == [b"data"]
 
@@ -247,7 +247,7 @@ async def test_bodies_that_do_not_fit_a_page_are_fetched_one_by_one(autojump_clo
         new, progress = await replace_last(w)
         await sync(w.copier, new, w.drives[:3], progress, pages=PAGES)
         assert len(progress.synced) == 3
-        await go_on(w, progress)
+        await promote(w, progress)
         for body, data in bodies.items():
             assert await w.ask(
                 3, ReadBody(row=w.ref().row, body=body, epoch=w.layout.epoch)
@@ -262,7 +262,7 @@ async def test_sync_does_not_overwrite_a_state_that_the_drive_accepted_itself(au
         done = await w.put()
         await trio.sleep(1)
         await sync(w.copier, new, w.drives[:3], progress, pages=PAGES)
-        await go_on(w, progress)
+        await promote(w, progress)
         assert (await w.held(3)).register.ballot == done.ballot
 
 

@@ -337,19 +337,19 @@ async def test_one_of_many_concurrent_deletions_of_a_bucket_succeeds(tmp_path: P
         elsewhere = buckets.Buckets(local.registers, local.runtime, store.context.layout)
         for number in range(8):
             bucket = await store.create_bucket(f"bucket-{number}", "me", b"")
-            told: list[bool] = []
+            reported: list[bool] = []
 
             async def delete(node: Any, bucket: Bucket = bucket) -> None:
                 try:
                     await node(bucket)
-                    told.append(True)  # noqa: B023 - the nursery ends within the loop
+                    reported.append(True)  # noqa: B023 - the nursery ends within the loop
                 except NotFoundError:
-                    told.append(False)  # noqa: B023
+                    reported.append(False)  # noqa: B023
 
             async with trio.open_nursery() as nursery:
                 for node in (store.delete_bucket, elsewhere.delete, store.delete_bucket):
                     nursery.start_soon(delete, node)
-            assert sorted(told) == [False, False, True]
+            assert sorted(reported) == [False, False, True]
 
 
 async def test_a_deletion_that_a_reader_refuses_is_reported_as_refused(

@@ -35,22 +35,22 @@ def test_values_out_of_bounds_are_refused(names):
         rpc.REQUESTS.decode(msgspec.msgpack.encode([header, [9, names]]))
 
 
-async def note(told, names):
-    told.extend(names)
+async def note(reported, names):
+    reported.extend(names)
 
 
 @between_two_nodes()
 async def test_a_notified_peer_invalidates_its_cache(pair):
-    told = []
-    pair.server.invalidate = partial(note, told)
+    reported = []
+    pair.server.invalidate = partial(note, reported)
     await notify_peers(lambda: [pair.node])([b"access/user/ann"])
-    assert told == [b"access/user/ann"]
+    assert reported == [b"access/user/ann"]
 
 
 @between_two_nodes()
 async def test_a_refusing_or_absent_peer_causes_no_error(pair):
-    told = []
-    pair.server.invalidate = partial(note, told)
+    reported = []
+    pair.server.invalidate = partial(note, reported)
     pair.peer.members.discard(HERE)
     with pytest.raises(RefusedError):
         await pair.node.invalidate_documents([b"n"])
@@ -60,4 +60,4 @@ async def test_a_refusing_or_absent_peer_causes_no_error(pair):
     began = trio.current_time()
     await notify_peers(lambda: [pair.node])([b"n"])
     assert trio.current_time() == began
-    assert told == []
+    assert reported == []

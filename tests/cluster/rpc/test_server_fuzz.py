@@ -29,7 +29,7 @@ def numbers(rng):
     )
 
 
-def bend(value, rng):
+def perturb(value, rng):
     """A value of the same type, often at a bound."""
     if isinstance(value, bool) or value is None:
         return value
@@ -44,7 +44,7 @@ def bend(value, rng):
     if isinstance(value, list) and value:
         changed = list(value)
         index = rng.randrange(len(changed))
-        changed[index] = bend(changed[index], rng)
+        changed[index] = perturb(changed[index], rng)
         return changed
     return value
 
@@ -57,7 +57,7 @@ async def call_at_random(network, drive, number, rng, heard):
     whole = msgspec.msgpack.decode(rpc.REQUESTS.encode(rpc.RequestMessage(header, word)))
     tag = whole[1][0]
     for _ in range(rng.randint(0, 2)):
-        whole[1] = [tag, *bend(whole[1], rng)[1:]]
+        whole[1] = [tag, *perturb(whole[1], rng)[1:]]
     call = Call(await network.transport(NodeId(1)).open_stream(NodeId(2)))
     try:
         await call.send(

@@ -109,7 +109,7 @@ async def test_an_operation_that_fails_or_is_cancelled_does_not_affect_its_rpc(p
 @between_two_nodes(links=LinkSettings(window=STREAM_WINDOW))
 async def test_a_slow_drive_slows_its_writer_down(pair):
     """The writer is ahead of the drive by the stream's window at most."""
-    written, go_on = [], trio.Event()
+    written, resume = [], trio.Event()
     open_stage = pair.bare[0].open_stage
 
     def slow(*args):
@@ -118,7 +118,7 @@ async def test_a_slow_drive_slows_its_writer_down(pair):
 
         async def waiting(blocks):
             written.append(sum(map(len, blocks)))
-            await go_on.wait()
+            await resume.wait()
             await write(blocks)
 
         inner.write = waiting
@@ -140,7 +140,7 @@ async def test_a_slow_drive_slows_its_writer_down(pair):
     await trio.sleep(10)
     assert len(written) == 1
     assert sent - written[0] <= STREAM_WINDOW
-    go_on.set()
+    resume.set()
     await trio.sleep(10)
     assert sum(written) == sent == 64 * 65536
     got = await pair.drives[0].read_blocks(header(), 0, [65536] * 64)
@@ -152,7 +152,7 @@ async def test_an_aborted_stage_leaves_nothing_on_either_side(pair):
     aborted = []
     open_stage = pair.bare[0].open_stage
 
-    def noting(*args):
+    def recording(*args):
         inner = open_stage(*args)
         abort = inner.abort
 
@@ -163,7 +163,7 @@ async def test_an_aborted_stage_leaves_nothing_on_either_side(pair):
         inner.abort = noted
         return inner
 
-    pair.bare[0].open_stage = noting
+    pair.bare[0].open_stage = recording
     for end in ("abort", "cancel", "cut"):
         writing = pair.drives[0].open_stage(header(), 0)
         with trio.move_on_after(0.3):

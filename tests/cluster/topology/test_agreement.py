@@ -86,8 +86,8 @@ async def test_a_change_is_chosen_then_durable_then_in_force(autojump_clock):
         assert await three.propose(third_table, lambda layout: add_node(layout, FIFTH))
         assert three.current.epoch == 3
         # Every node reports the same history.
-        told = [(change.epoch, change.text) for change in three.current.history]
-        assert told == [(2, "node 4 joined"), (3, "node 5 joined")]
+        reported = [(change.epoch, change.text) for change in three.current.history]
+        assert reported == [(2, "node 4 joined"), (3, "node 5 joined")]
 
 
 async def test_two_changes_at_once_never_get_the_same_epoch(autojump_clock):

@@ -76,7 +76,7 @@ def test_with_a_node_of_the_first_version_only_n_drives_are_used():
 
 
 @pytest.mark.parametrize(
-    ("counts", "code", "says"),
+    ("counts", "code", "message"),
     [
         ((3, 3), "4+2", "spread the drives evenly over 3 machines, or take 3.3"),
         ((2, 2, 2), "5+1", "over 6 machines, or take 4.2 or 3.3 or 3.2"),
@@ -85,8 +85,8 @@ def test_with_a_node_of_the_first_version_only_n_drives_are_used():
         ((2, 2), "4+2", "at least 6 drives, not 4: give more drives, or take 2.2"),
     ],
 )
-def test_a_code_that_does_not_fit_is_refused_with_alternatives(counts, code, says):
-    with pytest.raises(ConfigError, match=says):
+def test_a_code_that_does_not_fit_is_refused_with_alternatives(counts, code, message):
+    with pytest.raises(ConfigError, match=message):
         formed(counts, code)
 
 

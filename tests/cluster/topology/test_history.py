@@ -22,7 +22,7 @@ SYSTEM = begin_system_change(LAYOUT, 3)
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "says"),
+    ("old", "new", "message"),
     [
         (LAYOUT, JOINED, "node 9 joined"),
         (JOINED, remove_node(JOINED, NodeId(9)), "node 9 was removed"),
@@ -38,8 +38,8 @@ SYSTEM = begin_system_change(LAYOUT, 3)
         (LAYOUT, replace(SYSTEM, nodes=JOINED.nodes), "node 9 joined; the system set begins to move to 3 drives"),
     ],
 )  # fmt: skip
-def test_each_change_has_a_description(old, new, says):
-    assert describe_change(old, new) == says
+def test_each_change_has_a_description(old, new, message):
+    assert describe_change(old, new) == message
 
 
 def test_the_layout_keeps_only_its_latest_changes():

@@ -8,7 +8,7 @@ from tests.support.topology.layouts import make_layout
 
 
 @pytest.mark.parametrize(
-    ("shape", "stopping", "down", "full", "says"),
+    ("shape", "stopping", "down", "full", "message"),
     [
         ((3, 2, 4, 2), [1], [], [], ""),
         ((3, 2, 4, 2), [1], [2], [], "set 0 would have too few drives for reads and writes"),
@@ -20,21 +20,21 @@ from tests.support.topology.layouts import make_layout
         ((6, 1, 4, 2), [1, 3], [2], [], "set 0 would have too few drives for reads and writes"),
     ],
 )
-def test_the_impact_of_stopping_nodes_is_reported(shape, stopping, down, full, says):
+def test_the_impact_of_stopping_nodes_is_reported(shape, stopping, down, full, message):
     layout = make_layout(*shape)
     drives = (drives_on(layout, nodes) for nodes in (stopping, down, full))
-    assert describe_shortfall(layout, *drives) == says
+    assert describe_shortfall(layout, *drives) == message
 
 
 def test_free_space_elsewhere_does_not_help_the_keys_of_a_full_partition():
     layout = make_layout(6, 1, 2, 1, sets=2)
-    says = describe_shortfall(layout, drives_on(layout, [1]), full=drives_on(layout, [2]))
-    assert says == "too few of the other drives have free space for writes"
+    message = describe_shortfall(layout, drives_on(layout, [1]), full=drives_on(layout, [2]))
+    assert message == "too few of the other drives have free space for writes"
     assert not describe_shortfall(layout, drives_on(layout, [4]), full=drives_on(layout, [2]))
 
 
 @pytest.mark.parametrize(("sets", "name"), [(1, "the store"), (2, "a part of the store")])
 def test_no_set_is_named_at_feature_level_2(sets, name):
     layout = replace(make_layout(6, 1, 2, 1, sets=sets), feature_level=2)
-    says = describe_shortfall(layout, drives_on(layout, [1, 2]))
-    assert says == f"{name} would have too few drives for reads and writes"
+    message = describe_shortfall(layout, drives_on(layout, [1, 2]))
+    assert message == f"{name} would have too few drives for reads and writes"

@@ -101,7 +101,7 @@ class RecordedLoad:
         finally:
             client.close()
 
-    def go_on(self, answers: int) -> None:
+    def wait_for_progress(self, answers: int) -> None:
         """Waits until this many more requests have been served."""
         deadline = time.monotonic() + 120
         first = len(self.answers)

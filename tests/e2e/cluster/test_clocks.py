@@ -66,9 +66,9 @@ def test_a_cluster_that_was_formed_in_the_future_survives_the_correction(tmp_pat
         own = Clock(tmp_path / "own", 400 * DAY_MS)
         third.wrapper = own.wrapper
         third.start()
-        says = f"the clock of node {name} is 400 days ahead"
+        message = f"the clock of node {name} is 400 days ahead"
         for node in cluster.nodes:
-            block_until(lambda node=node: any(says in line for line in clock_warnings(node)))
+            block_until(lambda node=node: any(message in line for line in clock_warnings(node)))
         assert third.storectl("node", "accept-clock").returncode == exits.CONFIG
         third.wait_logged("CertificateRenewed")
         own.set(0)

@@ -23,14 +23,14 @@ def test_clients_see_no_error_and_no_old_data_whatever_happens_to_the_nodes(tmp_
     with running_cluster(tmp_path) as cluster:
         with RecordedLoad(cluster) as load:
             begun = time.monotonic()
-            load.go_on(60)
+            load.wait_for_progress(60)
 
             killed = time.monotonic()
             usual = load.median_seconds(begun, killed, without=0)
             cluster.nodes[0].kill()  # the one that formed the cluster
             time.sleep(NOTICED_SECONDS)
             noticed = time.monotonic()
-            load.go_on(100)
+            load.wait_for_progress(100)
             at_first = load.median_seconds(killed - 0.5, noticed, without=0)
             assert at_first < 3 * usual + NOTICED_SECONDS
             assert (
@@ -44,18 +44,18 @@ def test_clients_see_no_error_and_no_old_data_whatever_happens_to_the_nodes(tmp_
             stopped.send_signal(signal.SIGSTOP)
             time.sleep(4)
             stopped.send_signal(signal.SIGCONT)
-            load.go_on(60)
+            load.wait_for_progress(60)
 
             for number in range(3):
                 assert cluster.nodes[number].stop() == 0
                 restart(cluster, number)
-            load.go_on(60)
+            load.wait_for_progress(60)
             assert not load.errors
 
             for node in cluster.nodes:
                 node.kill()
             restart(cluster, 2, 0, 1)
-            load.go_on(60)
+            load.wait_for_progress(60)
         load.judge()
         for log in tmp_path.glob("node*/log-*.txt"):
             assert "Traceback" not in log.read_text(), log

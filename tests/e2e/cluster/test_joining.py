@@ -79,7 +79,7 @@ def test_the_first_node_says_how_the_others_join(first):
 
 
 @pytest.mark.parametrize(
-    ("peers", "says"),
+    ("peers", "message"),
     [
         ((), "--peer-listen HOST:PORT"),
         (("--peer-listen=here",), "node.peer_listen: 'here' is not HOST:PORT"),
@@ -88,13 +88,13 @@ def test_the_first_node_says_how_the_others_join(first):
         (("--peer-listen=127.0.0.1:{taken}",), "in use"),
     ],
 )  # fmt: skip
-def test_an_address_that_others_cannot_use_is_refused(tmp_path, first, token_file, peers, says):
+def test_an_address_that_others_cannot_use_is_refused(tmp_path, first, token_file, peers, message):
     ports = {"free": free_port(), "taken": first.cluster.peer_ports[0]}
     addresses = [argument.format(**ports) for argument in peers]
     node = make_node(tmp_path, first.seed, f"--token-file={token_file}", *addresses)
     status, log = refused(node)
     assert status == exits.CONFIG
-    assert says in log
+    assert message in log
     assert "Traceback" not in log
 
 
@@ -105,11 +105,11 @@ def test_an_unusable_token_is_refused(tmp_path, first, token_file):
     token_file.chmod(0o644)
     short = first.cluster.token(0, "--expires", "1s")
     time.sleep(1.1)
-    for text, says in (("password", "this is not a join token"), (short, "has expired")):
+    for text, message in (("password", "this is not a join token"), (short, "has expired")):
         token_file.write_text(text)
         status, log = refused(node)
         assert status == exits.CONFIG
-        assert says in log
+        assert message in log
         assert f"other users can read the secret in {token_file}" in log
     token_file.unlink()
     status, log = refused(node)

@@ -40,14 +40,14 @@ def check_refusal(cluster, node, method):
 def test_acknowledged_writes_survive_every_network_fault(lan, tmp_path):
     with running_cluster(tmp_path, place_of=lan.place) as cluster:
         with RecordedLoad(cluster) as load:
-            load.go_on(20)
+            load.wait_for_progress(20)
             lan.set_all(Wire(delay=0.005, loss=0.01))
-            load.go_on(40)
+            load.wait_for_progress(40)
             lan.set_all(Wire())
             lan.set(0, 1, SEVERED)  # drops the packets from node 0 to node 1 only
-            load.go_on(40)
+            load.wait_for_progress(40)
             lan.set_all(Wire())
-            load.go_on(20)
+            load.wait_for_progress(20)
             assert not load.errors
             # Data that was written meanwhile is stored on two nodes, and survives the loss of one only after its
             # repair.
@@ -57,7 +57,7 @@ def test_acknowledged_writes_survive_every_network_fault(lan, tmp_path):
             lan.cut_off(2)
             for method in ("PUT", "GET", "PUT"):
                 check_refusal(cluster, 2, method)
-            load.go_on(40)
+            load.wait_for_progress(40)
 
             lan.set_all(Wire())
             healed = time.monotonic()
@@ -67,7 +67,7 @@ def test_acknowledged_writes_survive_every_network_fault(lan, tmp_path):
             ):
                 assert time.monotonic() < healed + SERVED_AGAIN_SECONDS
                 time.sleep(0.1)
-            load.go_on(20)
+            load.wait_for_progress(20)
             assert {(tries[0].node, tries[0].status) for tries in load.errors} <= {(2, 503)}
         load.judge()
         for log in tmp_path.glob("node*/log-*.txt"):

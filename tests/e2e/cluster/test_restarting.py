@@ -9,7 +9,7 @@ import pytest
 
 from cli import exits
 from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
-from tests.support.e2e.commands import refused, said
+from tests.support.e2e.commands import json_output, refused
 from tests.support.e2e.steady_load import BODY, Load, ask
 from tests.support.waiting import block_until
 
@@ -24,7 +24,7 @@ def test_a_rolling_restart_fails_no_request(tmp_path):
         load = Load(cluster)
         running = pool.submit(load.run)
         try:
-            said(first, "node", "maintenance", "on", "--wait")
+            json_output(first, "node", "maintenance", "on", "--wait")
             load.avoid(0)
             assert [ask(cluster, 0, "GET", path)[0] for path in ("/-/ready", "/-/cluster")] == [503, 200]  # fmt: skip
             assert ask(cluster, 1, "GET", "/-/cluster", query="maintenance=true")[0] == 412
@@ -39,13 +39,13 @@ def test_a_rolling_restart_fails_no_request(tmp_path):
             assert "drive replace" not in warnings
             first.start()
 
-            said(second, "node", "maintenance", "on", "--wait")
+            json_output(second, "node", "maintenance", "on", "--wait")
             load.avoid(1)
             assert second.stop() == exits.OK
             for key in range(missed - 5, missed):
                 assert ask(cluster, 2, "GET", f"/data/{key}") == (200, BODY)
             second.start()
-            said(first, "node", "ok-to-stop", f"127.0.0.1:{cluster.peer_ports[2]}", "--wait")
+            json_output(first, "node", "ok-to-stop", f"127.0.0.1:{cluster.peer_ports[2]}", "--wait")
         finally:
             load.is_over.set()
         running.result()

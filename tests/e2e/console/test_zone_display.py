@@ -19,8 +19,8 @@ def in_own_zone(number):
 
 def wait_for_output(node, command, pattern):
     def check():
-        said = node.storectl(*command.split()).stdout
-        assert re.search(pattern, said), said
+        output = node.storectl(*command.split()).stdout
+        assert re.search(pattern, output), output
 
     eventually(check)
 

@@ -8,7 +8,7 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api import iam
 from tests.support.e2e.callers import CONSOLE, Signature, change, connect, signed_in, with_token
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.identity.clients import allowing, aws_client, code
 
 pytestmark = pytest.mark.e2e
@@ -22,27 +22,27 @@ def file_with(directory, text):
 
 
 def test_an_application_keeps_the_key_that_it_had_in_minio(node, tmp_path):
-    done(node, "user", "add", "minioadmin")
-    done(node, "group", "add", "writers", "--policy", "readwrite")
-    done(node, "group", "add-member", "writers", "minioadmin")
+    text_output(node, "user", "add", "minioadmin")
+    text_output(node, "group", "add", "writers", "--policy", "readwrite")
+    text_output(node, "group", "add-member", "writers", "minioadmin")
     secret = file_with(tmp_path, "an old secret/+")
     create = ("key", "create", "minioadmin", "--access-key", "minioadmin", "--secret-file", secret)
-    assert "old secret" not in done(node, *create)
+    assert "old secret" not in text_output(node, *create)
     s3 = aws_client("s3", node, "minioadmin", "an old secret/+")
     s3.put_object(Bucket="data", Key="shut/2")
 
     narrow = file_with(tmp_path, allowing("s3:*", "arn:aws:s3:::data/open/*"))
-    done(node, "key", "limit", "minioadmin", "--policy-file", narrow)
-    done(node, "key", "limit", "minioadmin", "--expires", "1h")
+    text_output(node, "key", "limit", "minioadmin", "--policy-file", narrow)
+    text_output(node, "key", "limit", "minioadmin", "--expires", "1h")
     s3.get_object(Bucket="data", Key="open/1")
     assert code(s3.get_object, Bucket="data", Key="shut/1") == "AccessDenied"
-    assert "minioadmin" in done(node, "group", "remove", "writers", status=exits.CONFIG)
-    assert "writers" in done(node, "group", "list")
-    done(node, "group", "remove-member", "writers", "minioadmin")
+    assert "minioadmin" in text_output(node, "group", "remove", "writers", status=exits.CONFIG)
+    assert "writers" in text_output(node, "group", "list")
+    text_output(node, "group", "remove-member", "writers", "minioadmin")
     assert code(s3.get_object, Bucket="data", Key="open/1") == "AccessDenied"
-    done(node, "key", "limit", "minioadmin", "--expires", "0s")
+    text_output(node, "key", "limit", "minioadmin", "--expires", "0s")
     assert code(s3.get_object, Bucket="data", Key="open/1") == "InvalidAccessKeyId"
-    assert "expired" in done(node, "key", "list")
+    assert "expired" in text_output(node, "key", "list")
     assert "old secret" not in node.log.read_text()
 
 
@@ -51,8 +51,10 @@ def test_a_user_manages_its_own_credentials_without_gaining_rights(node, tmp_pat
         send_request(node.state, iam.AddUser(name, ("readonly",)))
     of_bob = send_request(node.state, iam.CreateAccessKey("bob"))
     password = ("user", "password", "ann", "--password-file")
-    assert "8 to 256" in done(node, *password, file_with(tmp_path, "short"), status=exits.CONFIG)
-    done(node, *password, file_with(tmp_path, PASSWORD))
+    assert "8 to 256" in text_output(
+        node, *password, file_with(tmp_path, "short"), status=exits.CONFIG
+    )
+    text_output(node, *password, file_with(tmp_path, PASSWORD))
     ann = signed_in(node, user="ann", password=PASSWORD)
 
     pair = change(ann, "/own/key/create", policy=allowing(["s3:*", "admin:*"]))
@@ -77,7 +79,7 @@ def test_a_user_manages_its_own_credentials_without_gaining_rights(node, tmp_pat
     change(ann, "/own/password", **wrong | {"old_password": PASSWORD})
     assert ann.get("/caller").status_code == 401
     signed_in(node, user="ann", password="battery staple")
-    done(node, "user", "password", "ann", "--none")
+    text_output(node, "user", "password", "ann", "--none")
     form = {"user": "ann", "password": "battery staple"}
     assert connect(node, headers=CONSOLE).post("/session", json=form).status_code == 401
     assert not any(
@@ -87,8 +89,8 @@ def test_a_user_manages_its_own_credentials_without_gaining_rights(node, tmp_pat
 
 def test_a_token_has_its_scope_until_it_is_revoked(node):
     create = ("token", "create", "watcher", "--allow")
-    assert "names no action" in done(node, *create, "admin:Typo", status=exits.CONFIG)
-    secret = done(node, *create, "admin:ListTokens", "--allow", "admin:CreateToken").strip()
+    assert "names no action" in text_output(node, *create, "admin:Typo", status=exits.CONFIG)
+    secret = text_output(node, *create, "admin:ListTokens", "--allow", "admin:CreateToken").strip()
     watcher = with_token(node, secret)
     assert watcher.get("/users").status_code == 403
     (listed,) = (token for token in watcher.get("/tokens").json() if token["label"] == "watcher")
@@ -96,14 +98,14 @@ def test_a_token_has_its_scope_until_it_is_revoked(node):
     for more in ({}, {"user": "ann"}):
         request = {"label": "more", "actions": ["admin:*"]} | more
         assert watcher.post("/token/create", json=request).status_code in {400, 403}
-    done(node, "token", "revoke", listed["id"])
+    text_output(node, "token", "revoke", listed["id"])
     assert watcher.get("/tokens").status_code == 401
 
     send_request(node.state, iam.AddUser("eve", ("readwrite",)))
-    of_eve = json.loads(done(node, *create, "admin:*", "--user", "eve", "--json"))
+    of_eve = json.loads(text_output(node, *create, "admin:*", "--user", "eve", "--json"))
     assert with_token(node, of_eve["token"]).get("/users").status_code == 403
     send_request(node.state, iam.DisableUser("eve"))
-    assert "ended" in done(node, "token", "list")
+    assert "ended" in text_output(node, "token", "list")
 
 
 def test_a_request_that_is_held_open_past_a_revocation_changes_nothing(node):

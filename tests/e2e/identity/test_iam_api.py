@@ -14,7 +14,7 @@ from cluster.admin.api import buckets, iam as admin, roles
 from ext.iam.extension import IAM_ACTIONS
 from tests.support.checkout import ROOT
 from tests.support.e2e.callers import connect, signed_in
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.real_clients import in_environment, run
 from tests.support.identity.clients import (
     allowing,
@@ -226,7 +226,7 @@ def test_other_accounts_and_the_keys_of_other_users_are_out_of_reach(node, iam):
 
 def test_calls_and_assumed_roles_are_counted_and_audited_without_secrets(node, iam):
     token = json.loads(
-        done(node, "token", "create", "iam", "--allow", "admin:GetMetrics", "--json")
+        text_output(node, "token", "create", "iam", "--allow", "admin:GetMetrics", "--json")
     )
     arn = iam.create_role(RoleName="iam-audited", AssumeRolePolicyDocument=TRUST)["Role"]["Arn"]
     with Scraper(node, token["token"]).expecting(

@@ -10,7 +10,7 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api import iam, ldap
 from cluster.admin.api.ldap import GetLdap
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.short_start import running_in
 from tests.support.identity.clients import ROLE, allowing, aws_client, code, trusting
 from tests.support.identity.directory import ask_sts, assume, connected_node, may_write
@@ -39,26 +39,26 @@ def world(tmp_path):
 
 def test_the_commands_of_the_guide(world, tmp_path):
     node, slapd = world.node, world.slapd
-    assert "no LDAP directory" in done(node, "ldap", "sync", status=exits.CONFIG)
-    done(
+    assert "no LDAP directory" in text_output(node, "ldap", "sync", status=exits.CONFIG)
+    text_output(
         node,
         *("ldap", "set", "--url", slapd.tls_url, "--server-ca-file", str(slapd.root / "cert.pem")),
         *("--bind-dn", READER, "--bind-password-file", str(tmp_path / "password")),
         *("--user-base", PEOPLE, "--group-base", GROUPS),
     )
-    done(node, "ldap", "grant", group_dn("staff"), "readonly", "writeonly")
-    done(node, "ldap", "grant", group_dn("none"), "readonly", status=exits.NOT_FOUND)
-    assert "readonly, writeonly" in done(node, "ldap", "lookup", "ann")
-    assert "ldap:ann" in done(node, "ldap", "add-user", "ann")
-    key = json.loads(done(node, "key", "create", "ldap:ann", "--json")).values()
+    text_output(node, "ldap", "grant", group_dn("staff"), "readonly", "writeonly")
+    text_output(node, "ldap", "grant", group_dn("none"), "readonly", status=exits.NOT_FOUND)
+    assert "readonly, writeonly" in text_output(node, "ldap", "lookup", "ann")
+    assert "ldap:ann" in text_output(node, "ldap", "add-user", "ann")
+    key = json.loads(text_output(node, "key", "create", "ldap:ann", "--json")).values()
     assert may_write(node, key)
-    assert group_dn("staff") in done(node, "ldap", "show")
-    done(node, "ldap", "revoke", group_dn("STAFF"))
+    assert group_dn("staff") in text_output(node, "ldap", "show")
+    text_output(node, "ldap", "revoke", group_dn("STAFF"))
     assert not may_write(node, key)
-    assert "changed: 0" in done(node, "ldap", "sync")
-    assert "active" in done(node, "ldap", "users")
-    done(node, "ldap", "remove", "--force")
-    assert "no LDAP directory" in done(node, "ldap", "show")
+    assert "changed: 0" in text_output(node, "ldap", "sync")
+    assert "active" in text_output(node, "ldap", "users")
+    text_output(node, "ldap", "remove", "--force")
+    assert "no LDAP directory" in text_output(node, "ldap", "show")
 
 
 def test_a_declaration_is_applied_once_and_gives_a_namesake_nothing(world, tmp_path):
@@ -75,13 +75,13 @@ def test_a_declaration_is_applied_once_and_gives_a_namesake_nothing(world, tmp_p
 
     def apply(document, *options):
         file.write_text(yaml.safe_dump(document))
-        return done(node, "apply", str(file), "--yes", *options)
+        return text_output(node, "apply", str(file), "--yes", *options)
 
     apply({"ldap": directory})
     session, key = assume(node, "ann"), ("of-bob", READER_PASSWORD)
     unchanged = apply({"users": {}})
     assert apply({"ldap": directory, "users": {}}, "--prune") == unchanged
-    exported = yaml.safe_load(done(node, "export"))
+    exported = yaml.safe_load(text_output(node, "export"))
     assert ([*exported["ldap"]["users"]], exported.get("users") or {}) == ([bob], {})
     assert apply(exported, "--prune") == unchanged
     assert (may_write(node, session), may_write(node, key)) == (True, True)
@@ -112,8 +112,8 @@ def test_people_have_inline_policies_and_assume_roles_while_they_are_in_the_dire
     }
     roles = {"any": {"trust_policy": trust, "policies": ["readwrite"]}}
     file.write_text(json.dumps({"roles": roles, "ldap": {"users": users}}))
-    done(node, "apply", str(file))
-    assert yaml.safe_load(done(node, "export"))["ldap"]["users"] == users
+    text_output(node, "apply", str(file))
+    assert yaml.safe_load(text_output(node, "export"))["ldap"]["users"] == users
     assume(node, "eve")
 
     assert (
@@ -183,7 +183,7 @@ def test_the_variables_of_minio_connect_the_directory(world, tmp_path):
     for is_first in True, False:
         with running_in(data, line, environment) as node:
             if is_first:
-                done(node, "ldap", "grant", group_dn("staff"), "readwrite")
+                text_output(node, "ldap", "grant", group_dn("staff"), "readwrite")
             assume(node, "ann")
         assert node.output().count("MinioSettingUnused name=MINIO_") == 1
         assert "ALWAYS verified" in node.output()

@@ -12,7 +12,7 @@ from cluster.admin.api.base import AdminError
 from ext.identity.ldap.sync import KEPT_MS
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.identity.clients import allowing
 from tests.support.identity.directory import Connected, ask_sts, assume, connected_node, may_write
 from tests.support.identity.slapd import running_slapd
@@ -43,7 +43,7 @@ def test_the_other_nodes_go_on_synchronizing_after_a_rotation_and_the_loss_of_on
             "--passphrase-file",
             str(tmp_path / "passphrase"),
         )
-        done(first, "cluster", "rotate", "master-key", *backup, "--yes")
+        text_output(first, "cluster", "rotate", "master-key", *backup, "--yes")
         first.kill()
         session = assume(second, "ann")
         slapd.delete(dn)
@@ -67,7 +67,7 @@ def test_nothing_of_ldap_is_stored_before_the_upgrade(tmp_path):
         assert client.ask("PUT", "/new")[0] == 200
         assert b"cluster upgrade" in client.ask("PUT", "/new", for_bucket.encode(), "policy")[2]
         assert "no LDAP directory" in ask_sts(node, "ann")["Message"]
-        done(node, "cluster", "upgrade", "--yes")
+        text_output(node, "cluster", "upgrade", "--yes")
         assert world.connect() is None
         world.send(policy)
 
@@ -83,9 +83,9 @@ def test_a_user_is_removed_a_month_after_leaving_the_directory(tmp_path):
         states = world.sync()
         shift_clock(world.node.state, KEPT_MS + 60_000)
         assert world.sync() == states  # the clock is not trusted
-        done(world.node, "node", "accept-clock")
+        text_output(world.node, "node", "accept-clock")
         assert world.sync() == {"ldap:barred": "left", "ldap:resting": "disabled"}
-        keys = json.loads(done(world.node, "key", "list", "--json"))
+        keys = json.loads(text_output(world.node, "key", "list", "--json"))
         assert sorted(key["user"] for key in keys) == ["ldap:barred", "ldap:resting"]
 
 

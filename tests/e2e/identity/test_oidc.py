@@ -15,7 +15,7 @@ from cli.client import send_request
 from cluster.admin.api import iam
 from cluster.admin.api.providers import PolicyGrant, ProviderSettings, RemoveProvider, SetProvider
 from tests.support.e2e.callers import CONSOLE, as_root, connect
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.real_clients import in_environment, run
 from tests.support.identity.clients import ROLE, allowing, aws_client, client_of, code
 from tests.support.identity.provider import running_provider
@@ -31,7 +31,7 @@ def provider(node, tmp_path_factory):
         home = allowing("s3:*", "arn:aws:s3:::data/home/${jwt:email}/*")
         send_request(node.state, iam.SetPolicy("home", home))
         (directory / "secret").write_text("the client secret\n")
-        done(
+        text_output(
             node,
             *("oidc", "set", "corp", "--issuer", provider.issuer, "--policy-claim", "policy"),
             *("--client-id", "console", "--client-secret-file", str(directory / "secret")),
@@ -234,7 +234,7 @@ def test_a_sign_in_needs_its_own_state_nonce_and_verifier(node, provider):
     visitor, url = begin_sign_in(node)
     assert failure_of(visitor, provider.authorize(url, "stranger")) == "no-policy"
     node.wait_logged("grants no policy to 'stranger'")
-    assert "client secret" not in node.log.read_text() + done(node, "oidc", "list", "--json")
+    assert "client secret" not in node.log.read_text() + text_output(node, "oidc", "list", "--json")
 
 
 def test_a_browser_signs_in_through_a_provider_on_another_site(node, provider, console):

@@ -15,7 +15,7 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.inline_policies import RemoveInlinePolicy, SetInlinePolicy
 from cluster.admin.api.providers import ProviderSettings, RemoveProvider, SetProvider
 from tests.support.e2e.callers import Signature, connect, with_token
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.identity.clients import (
     allowing,
     aws_client,
@@ -82,8 +82,8 @@ def denying(action, resource="*"):
 def test_a_session_has_the_policies_of_the_role_and_not_of_its_caller(node, store, tmp_path):
     user, trust = store.user(allowing("s3:PutObject")), tmp_path / "trust"
     trust.write_text(policy_of(trusting(f"root:user/{user}")))
-    done(node, "role", "add", "reader", str(trust), "--max-session", "2h")
-    done(node, "role", "attach", "reader", "readonly")
+    text_output(node, "role", "add", "reader", str(trust), "--max-session", "2h")
+    text_output(node, "role", "attach", "reader", "readonly")
     answer = store.assume(user, "path/reader", "123456789012", DurationSeconds=7200)
     s3, sts = client_of(answer, node), client_of(answer, node, "sts")
     s3.get_object(**OBJECT)
@@ -96,8 +96,8 @@ def test_a_session_has_the_policies_of_the_role_and_not_of_its_caller(node, stor
         assert code(store.assume, user=user, role="reader", **invalid) == "ValidationError"
 
     trust.write_text(denying("s3:GetObject"))
-    done(node, "policy", "set", "never", str(trust), "--inline", "role", "reader")
-    assert "readonly, never (inline)" in done(node, "role", "list")
+    text_output(node, "policy", "set", "never", str(trust), "--inline", "role", "reader")
+    assert "readonly, never (inline)" in text_output(node, "role", "list")
     assert code(s3.get_object, **OBJECT) == "AccessDenied"
     store.send(RemoveInlinePolicy("role", "reader", "never"))
     s3.get_object(**OBJECT)

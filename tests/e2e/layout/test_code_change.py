@@ -9,7 +9,7 @@ import pytest
 from cli import exits
 from tests.support.certificates import make_files
 from tests.support.e2e.client import Client
-from tests.support.e2e.commands import refused, said
+from tests.support.e2e.commands import json_output, refused
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.e2e.node import running_node
 from tests.support.e2e.retries import body
@@ -62,7 +62,7 @@ def describe(node):
 
 
 def code_of(node, key):
-    return said(node, "object", "inspect", "kept", key)["parts"][0]["code"]
+    return json_output(node, "object", "inspect", "kept", key)["parts"][0]["code"]
 
 
 def refusal(node, *arguments):
@@ -87,13 +87,13 @@ def test_a_change_of_the_code_is_planned_paused_resumed_after_a_crash_and_unseen
         assert "needs 3 more drives" in refusal(node, "4+2")
         assert "has the code 3+0 already" in refusal(node, "3+0")
         assert "is not an erasure code" in refusal(node, "six")
-        plan = said(node, "layout", "code", "2+1", "--dry-run")
+        plan = json_output(node, "layout", "code", "2+1", "--dry-run")
         assert [plan[one]["tolerates_drives"] for one in ("before", "after")] == [0, 1]
         assert plan["rewritten_bytes"] >= len(OBJECTS) * 200_000
         assert node.status()["code_change"] is None
 
-        said(node, "heal", "pause")
-        said(node, "layout", "code", "2+1", "--yes", "--no-wait")
+        json_output(node, "heal", "pause")
+        json_output(node, "layout", "code", "2+1", "--yes", "--no-wait")
         block_until(lambda: node.status()["code"] == "2+1")
         status = node.status()
         assert status["code_change"]["progress"]["waits_because"] == "background work is paused"
@@ -101,7 +101,7 @@ def test_a_change_of_the_code_is_planned_paused_resumed_after_a_crash_and_unseen
         node.kill()
         node.start()  # with the code of its first start
         assert code_of(node, "plain") == "3+0"
-        said(node, "heal", "resume")
+        json_output(node, "heal", "resume")
         block_until(lambda: node.status()["code_change"] is None)
 
         assert {code_of(node, key) for key in OBJECTS} == {"2+1"}
@@ -125,7 +125,7 @@ def test_the_advice_does_not_count_a_new_drive_that_has_failed(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         for number in 2, 3:
             node.drive(number).mkdir()
-            said(node, "drive", "add", str(node.drive(number)), "--yes", "--force")
+            json_output(node, "drive", "add", str(node.drive(number)), "--yes", "--force")
         assert node.status()["code_advice"]["code"] == "2+1"
         node.drive(3).rename(tmp_path / "away")
         block_until(lambda: any(one["state"] == "missing" for one in node.status()["drives"]))
@@ -134,8 +134,8 @@ def test_the_advice_does_not_count_a_new_drive_that_has_failed(tmp_path):
 
 def test_the_advice_for_a_drive_that_blocks_a_change_is_not_to_wait_for_that_change(tmp_path):
     with running_node(tmp_path, drives=4, arguments=("--erasure=3+1",)) as node:
-        said(node, "heal", "pause")
-        said(node, "layout", "code", "2+1", "--yes", "--no-wait")
+        json_output(node, "heal", "pause")
+        json_output(node, "layout", "code", "2+1", "--yes", "--no-wait")
         retire = "drive", "retire", str(node.drive(4)), "--yes"
         assert "has ended" in refused(node, *retire)[1]
         node.drive(4).rename(tmp_path / "away")
@@ -150,7 +150,7 @@ def test_a_change_under_load_sends_no_event_and_keeps_listings_and_usage_exact(t
         filled_ledger([node]) as ledger,
     ):
         with ledger.working():
-            said(node, "layout", "code", "3+1", "--yes")
+            json_output(node, "layout", "code", "3+1", "--yes")
         assert not ledger.failures
         ledger.check()
         ledger.check_events()

@@ -10,7 +10,7 @@ from cli import exits
 from cluster.layout.members import REMOVED
 from cluster.state.config import Config
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port, is_ready
-from tests.support.e2e.commands import holds_shards, id_of, refused, said
+from tests.support.e2e.commands import holds_shards, id_of, json_output, refused
 from tests.support.e2e.forking import ForkedProcess
 from tests.support.e2e.node import running_node
 from tests.support.e2e.retries import ask, body
@@ -53,22 +53,22 @@ def test_two_nodes_that_join_a_store_of_one_take_their_share_of_an_old_bucket(tm
 
 def use_new_nodes(cluster):
     first, second, third = cluster.nodes
-    ids = [row["node"] for row in said(first, "node", "list")]
+    ids = [row["node"] for row in json_output(first, "node", "list")]
     for node in cluster.nodes:
-        assert [(row["node"], row["drives"]) for row in said(node, "node", "list")] == [(i, 2) for i in ids]  # fmt: skip
+        assert [(row["node"], row["drives"]) for row in json_output(node, "node", "list")] == [(i, 2) for i in ids]  # fmt: skip
     with contextlib.closing(cluster.client(1)) as client:
         for key in range(20):
             assert ask(client, "PUT", f"/old/{key}", body(300_000))[0] == 200
     block_until(lambda: holds_shards(second) and holds_shards(third))
-    history = said(third, "layout", "history")
-    block_until(lambda: history[-1] in said(first, "layout", "history"))
+    history = json_output(third, "layout", "history")
+    block_until(lambda: history[-1] in json_output(first, "layout", "history"))
     with contextlib.closing(cluster.client(2)) as client:
         for key in ("key", *range(20)):
             assert ask(client, "GET", f"/old/{key}") == (200, body(300_000))
     first.kill()
 
     def list_missing():
-        return [row for row in said(second, "node", "list") if not row["is_up"]]
+        return [row for row in json_output(second, "node", "list") if not row["is_up"]]
 
     block_until(list_missing)  # a dead node is noticed within two seconds, not at once
     (away,) = list_missing()
@@ -79,11 +79,11 @@ def use_new_nodes(cluster):
 def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
     with cluster_with_unused_nodes(tmp_path) as cluster:
         first, second, third = cluster.nodes
-        said(second, "node", "maintenance", "on")
+        json_output(second, "node", "maintenance", "on")
         assert not is_ready(second)
         with contextlib.closing(cluster.client(1)) as client:
             assert ask(client, "GET", "/old/key") == (200, body(300_000))
-        said(second, "node", "maintenance", "off")
+        json_output(second, "node", "maintenance", "off")
         assert is_ready(second)
         assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
 
@@ -96,14 +96,16 @@ def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
         assert (status, "retire" in why) == (exits.CONFIG, True)
 
         host = Config().node_name
-        names = {row["node"]: row["name"] for row in said(first, "node", "list")}
+        names = {row["node"]: row["name"] for row in json_output(first, "node", "list")}
         assert [names[one] for one in (own, other, guest)] == [f"{host}:{port}" for port in cluster.peer_ports]  # fmt: skip
         status, why = refused(second, "node", "remove", host)
         assert (status, names[guest] in why) == (exits.CONFIG, True)
         # the prompt is not confirmed
         assert refused(second, "node", "remove", names[guest])[0] == exits.USAGE
-        said(second, "node", "remove", names[guest], "--yes")
-        block_until(lambda: [row["node"] for row in said(first, "node", "list")] == [own, other])
+        json_output(second, "node", "remove", names[guest], "--yes")
+        block_until(
+            lambda: [row["node"] for row in json_output(first, "node", "list")] == [own, other]
+        )
         block_until(lambda: third.status()["warnings"] == [REMOVED])
         assert not is_ready(third)
         third.kill()
@@ -112,7 +114,7 @@ def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
         assert is_ready(first)
 
         second.kill()
-        block_until(lambda: not said(first, "node", "list")[1]["is_up"])
+        block_until(lambda: not json_output(first, "node", "list")[1]["is_up"])
         table = first.storectl("cluster", "status").stdout
         assert re.search(rf"^{names[other]} +DOWN", table, re.MULTILINE)
 
@@ -120,12 +122,12 @@ def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
 def test_waiting_for_the_retirement_of_a_node_ends_when_it_is_cancelled(tmp_path):
     with cluster_with_unused_nodes(tmp_path, joining=1) as cluster:
         first, output = cluster.nodes[0], tmp_path / "output"
-        said(first, "heal", "pause")
+        json_output(first, "heal", "pause")
         retire = "node", "retire", str(id_of(first))
         command = *retire, "--yes", "--force", "--state", str(first.state)
         output.touch()
         waiting = ForkedProcess(command, os.environ, output, output)
         block_until(lambda: "data left" in output.read_text())
-        said(first, *retire, "--stop")
+        json_output(first, *retire, "--stop")
         assert waiting.wait(60) == exits.FAILED
         assert "the retirement has been cancelled" in output.read_text()

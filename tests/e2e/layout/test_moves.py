@@ -6,7 +6,7 @@ import time
 import pytest
 
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.commands import id_of, said
+from tests.support.e2e.commands import id_of, json_output
 from tests.support.e2e.drive_loss import CRAWL, check_without
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.e2e.moves import (
@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long]
 def add_drive(node, number):
     """Returns the id of the new drive."""
     node.drive(number).mkdir()
-    return said(node, "drive", "add", str(node.drive(number)), "--yes", "--force")["added"][0]["drive"]  # fmt: skip
+    return json_output(node, "drive", "add", str(node.drive(number)), "--yes", "--force")["added"][0]["drive"]  # fmt: skip
 
 
 def count_shards(directory):
@@ -43,7 +43,7 @@ def test_a_move_is_paused_throttled_and_reversed_across_restarts(tmp_path):
             node.kill()
             node.start()
 
-        said(node, "heal", "pause")
+        json_output(node, "heal", "pause")
         new = add_drive(node, 7)
         wait_until(node, lambda: count_moves(node))
         restart()
@@ -51,7 +51,7 @@ def test_a_move_is_paused_throttled_and_reversed_across_restarts(tmp_path):
         assert (shares_of(node)[new], count_shards(node.drive(7))) == (0, 0)
 
         run(node, "heal", "speed", CRAWL)
-        said(node, "heal", "resume")
+        json_output(node, "heal", "resume")
         wait_until(node, lambda: count_shards(node.drive(7)))
         restart()
         time.sleep(10)
@@ -60,15 +60,15 @@ def test_a_move_is_paused_throttled_and_reversed_across_restarts(tmp_path):
         ledger.check()
 
         with ledger.working():
-            said(node, "drive", "retire", new, "--yes", "--no-wait")
+            json_output(node, "drive", "retire", new, "--yes", "--no-wait")
             run(node, "heal", "speed", "max")
             wait_settled(node, 6)
-            wait_until(node, lambda: len(said(node, "drive", "list")) == 6)
+            wait_until(node, lambda: len(json_output(node, "drive", "list")) == 6)
 
             add_drive(node, 8)
-            leaving = said(node, "drive", "retire", str(node.drive(1)), "--yes", "--no-wait")
+            leaving = json_output(node, "drive", "retire", str(node.drive(1)), "--yes", "--no-wait")
             wait_moving(node)
-            said(node, "drive", "retire", leaving[0]["old"]["drive"], "--stop")
+            json_output(node, "drive", "retire", leaving[0]["old"]["drive"], "--stop")
             wait_settled(node, 7)
         assert min(shares_of(node).values()) > 0.8
         assert not ledger.failures
@@ -84,7 +84,7 @@ def test_a_store_is_salvaged_in_the_middle_of_a_move(tmp_path):
             for number in 7, 8, 9:
                 add_drive(node, number)
             wait_moving(node)
-            ledger.go_on(20)
+            ledger.wait_for_progress(20)
         assert count_moves(node)
         assert node.stop() == 0
         expected = {
@@ -110,20 +110,20 @@ def test_a_forced_recovery_works_in_the_middle_of_a_move(tmp_path):
         first, nodes = cluster.nodes[0], cluster.nodes
         ledger = stack.enter_context(filled_ledger([first]))
         first.wait_caught_up()
-        said(first, "heal", "pause")
+        json_output(first, "heal", "pause")
         cluster.join(tmp_path / "node2", 2, cluster.token())
         cluster.wait_connected()
         names = [str(id_of(nodes[number])) for number in lost]
         begin_retirement(first, nodes[1])
         run(first, "heal", "speed", CRAWL)
-        said(first, "heal", "resume")
+        json_output(first, "heal", "resume")
         with ledger.working():
             wait_moving(first)
         assert count_moves(first)
 
         for number in lost:
             nodes[number].kill()
-        wait_until(first, lambda: sum(not row["is_up"] for row in said(first, "node", "list")) == len(lost))  # fmt: skip
+        wait_until(first, lambda: sum(not row["is_up"] for row in json_output(first, "node", "list")) == len(lost))  # fmt: skip
         run(first, "cluster", "recover", "--old-members-stopped")
         ledger.check()
 

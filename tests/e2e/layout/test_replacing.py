@@ -25,7 +25,7 @@ from cluster.admin.api.healing import StartScrub
 from cluster.admin.api.nodes import SetMaintenance
 from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import is_ready, running_cluster
-from tests.support.e2e.commands import id_of, refused, said
+from tests.support.e2e.commands import id_of, json_output, refused
 from tests.support.e2e.filling import body_of, fill_small_drives
 from tests.support.e2e.node import NodeProcess, lose_directory, running_node
 from tests.support.e2e.shard_damage import damage
@@ -77,7 +77,7 @@ def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path
             for number in pair:
                 replace(node, str(node.drive(number)))
         check(node)
-        rows = said(node, "drive", "list")
+        rows = json_output(node, "drive", "list")
         assert [(row["set"], row["state"], row["is_complete"]) for row in rows] == [
             (0, "active", True) for _ in range(6)
         ]
@@ -106,7 +106,9 @@ def kill_until_whole(node):
         node.kill()
         node.start()
     block_until(
-        lambda: all(row["is_complete"] for row in said(node, "drive", "list") if row["votes"])
+        lambda: all(
+            row["is_complete"] for row in json_output(node, "drive", "list") if row["votes"]
+        )
     )
 
 
@@ -115,25 +117,27 @@ def test_a_replacement_and_a_move_survive_kills_at_any_moment(tmp_path):
     with running_node(tmp_path) as node:
         write(node)
         pull(node, 1, put_in=True)
-        said(node, "drive", "replace", str(node.drive(1)), "--yes", "--force", "--no-wait")
+        json_output(node, "drive", "replace", str(node.drive(1)), "--yes", "--force", "--no-wait")
         kill_until_whole(node)
-        said(node, "heal", "pause")  # so that the move does not end between the commands
+        json_output(node, "heal", "pause")  # so that the move does not end between the commands
         node.drive(7).mkdir()
-        said(node, "drive", "add", str(node.drive(7)), "--yes", "--force")
+        json_output(node, "drive", "add", str(node.drive(7)), "--yes", "--force")
         spare = node.storectl("scrub", "start", str(node.drive(7)), "--wait")
         assert "holds no objects, so it has no data to verify" in spare.stderr
         begun, again = (
-            said(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
+            json_output(node, "drive", "retire", str(node.drive(2)), "--yes", "--no-wait")
             for _ in range(2)
         )
         assert (
             begun[0]["old"]["drive"] == again[0]["old"]["drive"]
         )  # repeating the command continues the same replacement
-        said(node, "heal", "resume")
+        json_output(node, "heal", "resume")
         kill_until_whole(node)
         old = str(node.drive(2))  # the restarted node knows it, and no set has it
         block_until(
-            lambda: all(r["set"] is None for r in said(node, "drive", "list") if r["path"] == old)
+            lambda: all(
+                r["set"] is None for r in json_output(node, "drive", "list") if r["path"] == old
+            )
         )
         for number in (3, 4):  # now the shards of the new drives are needed
             pull(node, number, put_in=False)
@@ -169,13 +173,13 @@ def test_a_full_store_heals(tmp_path):
             unmount(number)
             mount(number)
             block_until(
-                lambda: any(row["state"] == "missing" for row in said(node, "drive", "list"))
+                lambda: any(row["state"] == "missing" for row in json_output(node, "drive", "list"))
             )
             replace(node, str(node.drive(number)))
         with client_of(node) as client:
             for n in stored:
                 assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 300_000)
-        block_until(lambda: said(node, "heal", "status")["missing_shards"] == 0, 60)
+        block_until(lambda: json_output(node, "heal", "status")["missing_shards"] == 0, 60)
 
 
 @pytest.mark.long
@@ -190,16 +194,16 @@ def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(
         assert (status, "cannot be repaired" in why) == (exits.FAILED, True)
         with client_of(node) as client:
             assert client.ask("DELETE", "/bucket/lost")[0] == 204
-        block_until(lambda: all(row["is_complete"] for row in said(node, "drive", "list")))
+        block_until(lambda: all(row["is_complete"] for row in json_output(node, "drive", "list")))
 
 
 def operate_on_another_node(asked, owner):
     """Requests about the drives of `owner` go to `asked`, which forwards them."""
     name, path = str(id_of(owner)), str(owner.drive(2))
-    drive = said(asked, "drive", "info", path)
+    drive = json_output(asked, "drive", "info", path)
     assert (drive["node"], drive["state"]) == (int(name), "active")
     before = {row.drive: row.scrub.begun_ms for row in send_request(asked.state, ListDrives())}
-    said(asked, "scrub", "start", path)
+    json_output(asked, "scrub", "start", path)
 
     def find_scrubbed():
         rows = send_request(asked.state, ListDrives())
@@ -227,7 +231,7 @@ def operate_on_another_node(asked, owner):
     with pytest.raises(AdminError, match=r"^node .*of this node already") as caught:
         send_request(asked.state, AddDrive(path, node=name))
     assert caught.value.status == 400
-    said(asked, "heal", "pause")  # so that the new drive receives no data
+    json_output(asked, "heal", "pause")  # so that the new drive receives no data
     owner.drive(3).mkdir()
     spare = send_request(asked.state, AddDrive(str(owner.drive(3)), node=name)).drive
     assert state_of(asked, spare) == state_of(owner, spare) == "free"
@@ -237,7 +241,7 @@ def operate_on_another_node(asked, owner):
         return spare in {row.drive for row in send_request(node.state, ListDrives())}
 
     block_until(lambda: not is_listed(asked) and not is_listed(owner))
-    said(asked, "heal", "resume")
+    json_output(asked, "heal", "resume")
 
     assert send_request(asked.state, SetMaintenance("on", force=True, node=name)).ok
     assert not is_ready(owner)
@@ -280,19 +284,19 @@ def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
         (drive, _) = (row for row in send_request(first.state, ListDrives()) if row.node == dead)
         third.kill()
         check(first)
-        block_until(lambda: any(not row["is_up"] for row in said(first, "node", "list")))
+        block_until(lambda: any(not row["is_up"] for row in json_output(first, "node", "list")))
         operate_on_a_node_that_is_down(first, drive)
         status, why = refused(first, "node", "retire", str(dead), "--yes")
         assert (status, "machine" in why) == (exits.CONFIG, True), why
         cluster.join(tmp_path / "node3", 2, cluster.token())
         cluster.wait_ready(3)
-        block_until(lambda: len(said(first, "drive", "list")) == 8)
-        told = first.storectl("node", "retire", str(dead), "--yes", "--no-wait").stdout
-        assert re.search(r"affected data (can lose|cannot be written)", " ".join(told.split())), (
-            told
-        )
+        block_until(lambda: len(json_output(first, "drive", "list")) == 8)
+        reported = first.storectl("node", "retire", str(dead), "--yes", "--no-wait").stdout
+        assert re.search(
+            r"affected data (can lose|cannot be written)", " ".join(reported.split())
+        ), reported
         retired = first.storectl("node", "retire", str(dead), "--yes", "--json", timeout=600)
         assert [one["is_empty"] for one in json.loads(retired.stdout)] == [True], retired.stderr
-        said(first, "node", "remove", str(dead), "--yes")
+        json_output(first, "node", "remove", str(dead), "--yes")
         second.kill()
         check(first)

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.commands import holds_shards, said
+from tests.support.e2e.commands import holds_shards, json_output
 from tests.support.e2e.ledger import filled_ledger
 from tests.support.e2e.moves import (
     begin_retirement,
@@ -25,7 +25,7 @@ MACHINES = (*[(400, 400)] * 4, (200, 600), *[(600, 600)] * 3)
 
 
 def check_proportions(node):
-    drives, shares = said(node, "drive", "list"), shares_of(node)
+    drives, shares = json_output(node, "drive", "list"), shares_of(node)
     total = sum(row["total_bytes"] for row in drives)
     for row in drives:
         assert shares[row["drive"]] == pytest.approx(6 * row["total_bytes"] / total, rel=0.15)
@@ -77,7 +77,7 @@ def test_three_machines_become_four_then_five_then_three_others(tmp_path, kills)
             join(5, 6, 7)
             new = nodes[5:]
             retire(nodes[2:5], new, victim=6)
-            ledger.go_on()
+            ledger.wait_for_progress()
         assert kills or not ledger.failures
 
         ledger.check_quota()

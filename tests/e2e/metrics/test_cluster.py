@@ -16,7 +16,7 @@ from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.transport.tls.identity import NODE_DAYS
 from storectl.__main__ import STORECTL_COMMAND
 from tests.support.e2e.cluster import Place, running_cluster
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.node import NO_RESERVE, lose_directory
 from tests.support.metrics.prometheus import dashboard_queries, running_prometheus
 from tests.support.metrics.scraping import (
@@ -111,8 +111,8 @@ def serve_requests(nodes, metrics):
     faults.shift_clock(nodes[1].state, 0)
     with metrics.expecting(becomes("peer_in_maintenance", 1, peer=peer)):
         nodes[0].wait_for_shards("/bucket/0", "/bucket/1", "/bucket/2")
-        done(nodes[1], "node", "maintenance", "on")
-    done(nodes[1], "node", "maintenance", "off")
+        text_output(nodes[1], "node", "maintenance", "on")
+    text_output(nodes[1], "node", "maintenance", "off")
 
 
 def fill_and_scrub_drives(nodes, metrics):
@@ -145,7 +145,7 @@ def fill_and_scrub_drives(nodes, metrics):
     ):
         for shard in node.drive(1).glob("shards/*/*"):
             shard.unlink()
-        done(node, "scrub", "start", path)
+        text_output(node, "scrub", "start", path)
     metrics.has("drive_scrub_progress_ratio", 1, path=path)
     metrics.has("drive_scrub_window_too_short", 0, path=path)
     # Deleted files are not disk errors. The tests of failing disks see these change.
@@ -226,7 +226,7 @@ def lose_nodes(nodes, metrics, prometheus):
     ):
         for shard in node.drive(1).glob("shards/*/*"):
             shard.unlink()
-        done(node, "scrub", "start", path)
+        text_output(node, "scrub", "start", path)
     metrics.has("cluster_blocking_objects", 0)  # no move waits for them
     for family in "cluster_revoked_nodes", "cluster_exposed_secrets":
         metrics.has(family, 0)  # tests/e2e/rotation/test_theft.py sees them change

@@ -19,7 +19,7 @@ from cli.serve.supervisor import STORAGE_NAME, find_children
 from tests.support.certificates import make_files
 from tests.support.e2e.client import Client, client_of
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.gateways import PATIENCE, gateways_of
 from tests.support.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.support.e2e.process_usage import tcp_connections
@@ -91,7 +91,7 @@ def test_no_process_maps_a_file_of_a_drive_or_of_the_state_directory(node):
     """A fault of the disk below a mapping, or a lack of space with copy-on-write, ends the process with SIGBUS."""
     fill(node, "mapped")
     check(node, "mapped")
-    done(node, "scrub", "start", "--wait")
+    text_output(node, "scrub", "start", "--wait")
     for pid in node.process.pid, *find_children(node.process.pid).values():
         mappings = Path(f"/proc/{pid}/maps").read_text()
         assert str(node.drive(1).parent) not in mappings
@@ -114,7 +114,7 @@ def test_one_store_starts_with_one_eight_and_two_workers(tmp_path):
             check(node, "some")
             if workers == 8:
                 write_one_key_from_24_clients(node)
-        assert len(json.loads(done(node, "node", "list", "--json"))) == 1
+        assert len(json.loads(text_output(node, "node", "list", "--json"))) == 1
         assert sorted(tmp_path.glob("drive*/**/meta.db")) == files
         node.wait_logged("listening")
         assert node.log.read_text().count("listening") == 1
@@ -141,22 +141,22 @@ def test_every_gateway_reads_the_last_write_at_once(node):
 
 
 def test_a_revocation_and_a_quota_reach_every_gateway_before_the_command_ends(node):
-    done(node, "user", "add", "ann", "--policy", "readwrite")
-    pair = json.loads(done(node, "key", "create", "ann", "--json"))
+    text_output(node, "user", "add", "ann", "--policy", "readwrite")
+    pair = json.loads(text_output(node, "key", "create", "ann", "--json"))
     with clients_of_all(node, (pair["access_key"], pair["secret_key"])) as clients:
         assert clients[0].ask("PUT", "/small")[0] == 200
         assert statuses(clients, "PUT", "/small/key", bytes(2000)) == {200}
-        done(node, "bucket", "quota", "small", "--bytes", "1K")
+        text_output(node, "bucket", "quota", "small", "--bytes", "1K")
         assert statuses(clients, "PUT", "/small/more", bytes(2000)) == {403}
         assert statuses(clients, "GET", "/small/key") == {200}
-        done(node, "key", "remove", pair["access_key"])
+        text_output(node, "key", "remove", pair["access_key"])
         assert statuses(clients, "GET", "/small/key") == {403}
 
 
 def test_every_gateway_reports_maintenance(node):
     with clients_of_all(node) as clients:
         for wanted, status in ((["on", "--force"], 503), (["off"], 200)):
-            done(node, "node", "maintenance", *wanted)
+            text_output(node, "node", "maintenance", *wanted)
             assert statuses(clients, "GET", "/-/ready") == {status}
 
 
@@ -164,7 +164,7 @@ def test_every_gateway_reports_maintenance(node):
 def test_a_gateway_uses_new_drives(node):
     for number in (4, 5, 6):
         node.drive(number).mkdir()
-    done(node, "drive", "add", *(str(node.drive(number)) for number in (4, 5, 6)), "--yes")
+    text_output(node, "drive", "add", *(str(node.drive(number)) for number in (4, 5, 6)), "--yes")
     node.wait_logged("has all its data")
     with client_of(node) as client:
         assert client.ask("PUT", "/wide")[0] == 200
@@ -175,7 +175,7 @@ def test_a_gateway_uses_new_drives(node):
 
 def test_a_killed_gateway_is_replaced_and_all_keys_stay_available(node):
     before = set(gateways_of(node))
-    done(node, "chaos", "node", "kill-gateway", "--i-may-lose-data")
+    text_output(node, "chaos", "node", "kill-gateway", "--i-may-lose-data")
     check(node, "some")
     block_until(lambda: len(now := set(gateways_of(node))) == 3 and len(now - before) == 1)
     node.wait_logged("signal 9")
@@ -209,7 +209,7 @@ def test_a_quota_holds_at_once_after_the_gateways_have_died(node):
     gateways = gateways_of(node)
     with client_of(node) as client:
         assert client.ask("PUT", "/counted")[0] == 200
-        done(node, "bucket", "quota", "counted", "--bytes", "10K")
+        text_output(node, "bucket", "quota", "counted", "--bytes", "10K")
         assert client.ask("PUT", "/counted/key", bytes(6000))[0] == 200
         for pid in gateways:
             os.kill(pid, signal.SIGKILL)
@@ -328,11 +328,11 @@ def test_gateways_serve_a_cluster_through_the_loss_and_the_return_of_a_node(tmp_
     with running_cluster(tmp_path, drives=1, erasure="2+1", workers=2) as cluster:
         first, second, third = cluster.nodes
         fill(first, "some")
-        done(first, "user", "add", "ann", "--policy", "readwrite")
-        pair = json.loads(done(first, "key", "create", "ann", "--json"))
+        text_output(first, "user", "add", "ann", "--policy", "readwrite")
+        pair = json.loads(text_output(first, "key", "create", "ann", "--json"))
         with clients_of_all(second, (pair["access_key"], pair["secret_key"])) as clients:
             assert statuses(clients, "PUT", "/some/large", LARGE) == {200}
-            done(first, "key", "remove", pair["access_key"])
+            text_output(first, "key", "remove", pair["access_key"])
             assert statuses(clients, "GET", "/some/large") == {403}
         block_until(lambda: first.storectl("node", "ok-to-stop").returncode == 0)
         with clients_of_all(second) as clients:
@@ -345,15 +345,15 @@ def test_gateways_serve_a_cluster_through_the_loss_and_the_return_of_a_node(tmp_
 
 
 @pytest.mark.parametrize(
-    ("settings", "says"),
+    ("settings", "message"),
     [
         ({"STORECTL_MEMORY_BUFFER_MIB": "48"}, "at least 64 MiB"),
         ({"STORECTL_NODE_ERASURE": "5+2"}, "7"),
     ],
 )
-def test_a_mistake_ends_the_start_with_one_message(tmp_path, settings, says):
+def test_a_mistake_ends_the_start_with_one_message(tmp_path, settings, message):
     node = NodeProcess(tmp_path, 2, "AKSOME", "some-secret-key", ("--workers=3",), settings)
     node.start(wait=False)
     assert node.process.wait(timeout=PATIENCE) == exits.CONFIG
-    assert says in node.log.read_text()
+    assert message in node.log.read_text()
     assert node.log.read_text().count("storectl:") == 1

@@ -11,7 +11,7 @@ from cli.client import send_request
 from cluster.admin.api.iam import ReplaceMasterKey
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.node import NodeProcess, running_node
 from tests.support.waiting import block_until
 
@@ -42,7 +42,7 @@ def node(tmp_path):
     try:
         assert ask(started, root(started), "PUT", "/kept")[0] == 200
         assert ask(started, root(started), "PUT", "/kept/key", BODY)[0] == 200
-        done(started, "user", "add", "ann", "--policy", "readonly")
+        text_output(started, "user", "add", "ann", "--policy", "readonly")
         yield started
     finally:
         if started.process is not None:
@@ -72,18 +72,18 @@ def test_the_shares_follow_the_code_without_a_restart_and_a_retired_drive_keeps_
         files = (node.drive(number) / "key-share" for number in range(1, 5))
         return [json.loads(file.read_text())["threshold"] for file in files if file.exists()]
 
-    done(node, "layout", "code", "3+0", "--yes", "--force")
+    text_output(node, "layout", "code", "3+0", "--yes", "--force")
     block_until(lambda: thresholds() == [3] * 3)
     node.drive(4).mkdir()
-    done(node, "drive", "add", str(node.drive(4)), "--yes")
+    text_output(node, "drive", "add", str(node.drive(4)), "--yes")
     block_until(lambda: thresholds() == [3] * 4)
-    done(node, "drive", "retire", str(node.drive(4)), "--yes")
+    text_output(node, "drive", "retire", str(node.drive(4)), "--yes")
     assert thresholds() == [3] * 3
 
 
 def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):
     node.wait_logged("back this up")
-    ann = json.loads(done(node, "key", "create", "ann", "--json"))
+    ann = json.loads(text_output(node, "key", "create", "ann", "--json"))
     old_root = root(node)
     node.stop()
     (node.state / "cluster.key").unlink()
@@ -96,7 +96,7 @@ def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):
     for remedy in ("cluster restore", "replace-key"):
         assert any(remedy in warning for warning in status["warnings"])
         node.wait_logged(remedy)
-    replaced = json.loads(done(node, "cluster", "replace-key", "--yes", "--json"))
+    replaced = json.loads(text_output(node, "cluster", "replace-key", "--yes", "--json"))
     assert replaced["root"] == root(node)
     (new_ann,) = replaced["keys"]
     assert (new_ann["user"], new_ann["access_key"]) == ("ann", ann["access_key"])
@@ -104,7 +104,7 @@ def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):
     assert ask(node, new_ann, "GET", "/kept/key") == (200, BODY)
     for old in (old_root, ann):
         assert ask(node, old, "GET", "/kept/key")[0] == 403
-    assert "nothing was replaced" in done(node, "cluster", "replace-key", "--yes")
+    assert "nothing was replaced" in text_output(node, "cluster", "replace-key", "--yes")
     node.stop()
     node.start()
     assert ask(node, root(node), "GET", "/kept/key") == (200, BODY)
@@ -116,10 +116,12 @@ def test_a_backup_of_the_master_key_brings_everything_back(node, tmp_path):
     passphrase.write_text("correct horse battery\n")
     passphrase.chmod(0o600)
     given = ("--passphrase-file", str(passphrase))
-    done(node, "cluster", "backup", str(backup), *given)
+    text_output(node, "cluster", "backup", str(backup), *given)
     assert backup.stat().st_mode & 0o077 == 0
     assert (node.state / "cluster.key").read_text().strip() not in backup.read_text()
-    assert "exists" in done(node, "cluster", "backup", str(backup), *given, status=exits.FAILED)
+    assert "exists" in text_output(
+        node, "cluster", "backup", str(backup), *given, status=exits.FAILED
+    )
     keys = root(node)
     node.stop()
     node.state.rename(tmp_path / "lost")
@@ -128,17 +130,19 @@ def test_a_backup_of_the_master_key_brings_everything_back(node, tmp_path):
     node.start()
     assert ask(node, keys, "GET", "/kept/key")[0] == 503
     passphrase.write_text("correct horse batterz\n")
-    assert "wrong" in done(node, "cluster", "restore", str(backup), *given, status=exits.CONFIG)
+    assert "wrong" in text_output(
+        node, "cluster", "restore", str(backup), *given, status=exits.CONFIG
+    )
     passphrase.write_text("correct horse battery\n")
-    done(node, "cluster", "restore", str(backup), *given)
+    text_output(node, "cluster", "restore", str(backup), *given)
     until_it_serves(node, keys)
     assert root(node) == keys
-    assert "nothing was changed" in done(node, "cluster", "restore", str(backup), *given)
+    assert "nothing was changed" in text_output(node, "cluster", "restore", str(backup), *given)
 
 
 def test_the_root_key_pair_is_rotated(node):
     old = root(node)
-    new = json.loads(done(node, "key", "rotate", "--root", "--json"))
+    new = json.loads(text_output(node, "key", "rotate", "--root", "--json"))
     assert ask(node, old, "GET", "/kept/key")[0] == 403
     assert ask(node, new, "GET", "/kept/key") == (200, BODY)
     assert root(node).items() <= new.items()
@@ -150,13 +154,13 @@ def test_the_root_key_pair_is_rotated(node):
 
 
 def test_a_users_key_gets_a_new_secret(node):
-    old = json.loads(done(node, "key", "create", "ann", "--json"))
+    old = json.loads(text_output(node, "key", "create", "ann", "--json"))
     assert ask(node, old, "GET", "/kept/key") == (200, BODY)
-    new = json.loads(done(node, "key", "rotate", old["access_key"], "--json"))
+    new = json.loads(text_output(node, "key", "rotate", old["access_key"], "--json"))
     assert ask(node, old, "GET", "/kept/key")[0] == 403
     assert ask(node, new, "GET", "/kept/key") == (200, BODY)
-    done(node, "key", "rotate", "SK" + "2" * 18, status=exits.NOT_FOUND)
-    done(node, "key", "rotate", status=exits.USAGE)
+    text_output(node, "key", "rotate", "SK" + "2" * 18, status=exits.NOT_FOUND)
+    text_output(node, "key", "rotate", status=exits.USAGE)
 
 
 def test_a_configured_root_key_pair_must_be_changed_where_it_is_configured(tmp_path):
@@ -174,19 +178,19 @@ def test_a_configured_root_key_pair_must_be_changed_where_it_is_configured(tmp_p
 
 def test_an_interrupted_replacement_is_finished_and_a_given_root_key_pair_stays(tmp_path):
     with running_node(tmp_path, drives=1) as node:
-        done(node, "user", "add", "ann", "--policy", "readonly")
-        ann = json.loads(done(node, "key", "create", "ann", "--json"))
+        text_output(node, "user", "add", "ann", "--policy", "readonly")
+        ann = json.loads(text_output(node, "key", "create", "ann", "--json"))
         node.stop()
         (node.state / "cluster.key").write_text(secrets.token_hex(32) + os.linesep)
         node.start()
         send_request(node.state, ReplaceMasterKey())  # the command is interrupted here
         assert root(node) == {"access_key": node.access_key, "secret_key": node.secret_key}
         assert (node.state / "cluster.key.old").exists()
-        assert "secret lost" in done(node, "key", "list")
-        replaced = json.loads(done(node, "cluster", "replace-key", "--yes", "--json"))
+        assert "secret lost" in text_output(node, "key", "list")
+        replaced = json.loads(text_output(node, "cluster", "replace-key", "--yes", "--json"))
         assert replaced["root"] is None
         assert [key["access_key"] for key in replaced["keys"]] == [ann["access_key"]]
-        assert "secret lost" not in done(node, "key", "list")
+        assert "secret lost" not in text_output(node, "key", "list")
 
 
 @pytest.mark.long

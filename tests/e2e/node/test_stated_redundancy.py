@@ -20,9 +20,9 @@ def test_a_store_without_parity_says_so(tmp_path):
     ) as node:
         block_until(lambda: "root keys" in node.output())
         assert "Warning: this store has no parity" in node.output()
-        told = node.storectl("cluster", "status").stdout
-        assert "code 1+0 (no parity)\n" in told
-        assert "warning: this store has no parity" in told
+        reported = node.storectl("cluster", "status").stdout
+        assert "code 1+0 (no parity)\n" in reported
+        assert "warning: this store has no parity" in reported
         assert (
             json.loads(node.storectl("cluster", "status", "--json").stdout)["has_parity"] is False
         )

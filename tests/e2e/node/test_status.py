@@ -22,24 +22,24 @@ def test_the_status_does_not_rule_out_undetected_damage(tmp_path):
             for shard in node.drive(number).glob("shards/**/*"):
                 if shard.is_file():
                     shard.unlink()
-        told = node.storectl("cluster", "status").stdout
-        assert "drives up: 6 of 6\n" in told
-        assert not {"set", "set/pos"} & set(told.split())
+        reported = node.storectl("cluster", "status").stdout
+        assert "drives up: 6 of 6\n" in reported
+        assert not {"set", "set/pos"} & set(reported.split())
         assert (
             "reads: yes; can tolerate the loss of 2 more directories, but not of a shared disk\n"
-            in told
+            in reported
         )
         assert (
             "writes: yes; can tolerate the loss of 2 more directories, but not of a shared disk\n"
-            in told
+            in reported
         )
-        assert "repair queue: empty\n" in told
+        assert "repair queue: empty\n" in reported
         assert client.ask("GET", "/bucket/key")[0] != 200
         # The drives commit their repair entries after the GET has returned.
         block_until(lambda: node.status()["tolerates"]["read_drives"] is None)
-        told = node.storectl("cluster", "status")
-        assert "reads: NOT ALL; too few shards can be reached for 1 object " in told.stdout
-        assert told.returncode == exits.FAILED
+        reported = node.storectl("cluster", "status")
+        assert "reads: NOT ALL; too few shards can be reached for 1 object " in reported.stdout
+        assert reported.returncode == exits.FAILED
         node.wait_logged('reason="the object is unreadable: 3 of 4 needed shards can be read')
         client.close()
 
@@ -51,9 +51,9 @@ def test_drives_that_are_out_keep_their_positions_and_a_lost_quorum_is_exit_stat
         assert node.storectl("cluster", "status").returncode == exits.OK
         for number in (3, 5, 6):
             lose_directory(node.drive(number))
-        told = node.storectl("cluster", "status", "--json")
-        status = json.loads(told.stdout)
-        assert told.returncode == exits.UNAVAILABLE
+        reported = node.storectl("cluster", "status", "--json")
+        status = json.loads(reported.stdout)
+        assert reported.returncode == exits.UNAVAILABLE
         out = [row["position"] for row in status["drives"] if row["state"] != "active"]
         assert out == [2, 4, 5]
         assert any("storectl drive replace" in warning for warning in status["warnings"])

@@ -41,7 +41,7 @@ def run(command, directory):
         "PATH": f"{programs}:{CLIENTS / 'awscli/bin'}:{os.environ['PATH']}",
         "TMPDIR": str(directory),
     }
-    told = subprocess.run(
+    reported = subprocess.run(
         command,
         cwd=directory,
         env=environment,
@@ -50,8 +50,8 @@ def run(command, directory):
         timeout=120,
         check=False,
     )
-    assert told.returncode == 0, told.stdout + told.stderr
-    return told.stdout + told.stderr
+    assert reported.returncode == 0, reported.stdout + reported.stderr
+    return reported.stdout + reported.stderr
 
 
 @pytest.mark.long
@@ -140,6 +140,6 @@ def test_a_store_in_memory_runs_until_it_is_stopped(tmp_path, stop):
 
 def test_a_store_in_memory_takes_no_drives(tmp_path):
     command = ["node", "start", "--memory", "--drives", str(tmp_path)]
-    told = run_forked(command, os.environ)
-    assert told.returncode == exits.USAGE
-    assert "--memory can only be combined with --listen" in told.stderr
+    reported = run_forked(command, os.environ)
+    assert reported.returncode == exits.USAGE
+    assert "--memory can only be combined with --listen" in reported.stderr

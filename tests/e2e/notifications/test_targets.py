@@ -410,7 +410,7 @@ def test_the_commands_of_the_guide_work(node, tmp_path, monkeypatch):
         assert process.wait(120) == 0, output.read_text()
         return output.read_text()
 
-    said = {}
+    printed = {}
     with Receiver(lambda key: 400 * (key == "cat.jpg") or 200) as old, Receiver() as new:
         script = script.replace("https://app.example.com/events", old.url)
         script = script.replace("https://new.example.com/events", new.url)
@@ -419,12 +419,12 @@ def test_the_commands_of_the_guide_work(node, tmp_path, monkeypatch):
             for command in re.findall(r"cat .*?\nEND|[^\n]+", script, re.DOTALL):
                 if command == "storectl target list":
                     node.wait_logged("DeadLettersAdded target=thumbnails")
-                said.setdefault(" ".join(command.split()[1:3]), run(command))
+                printed.setdefault(" ".join(command.split()[1:3]), run(command))
         block_until(lambda: "cat.jpg" in new.keys())  # noqa: SIM118
     assert old.keys() == ["s3:TestEvent"]
-    (secret,) = re.findall(r"whsec_\S+", said["target add"])
+    (secret,) = re.findall(r"whsec_\S+", printed["target add"])
     Webhook(secret).verify(new.accepted[0].body, new.accepted[0].headers)
-    assert re.search(r"thumbnails:webhook +http\S+ +- .* 1 +photos\n", said["target list"])
-    assert "s3:ObjectCreated:Put  photos/cat.jpg" in said["target dead-letters"]
-    assert said["target replay"] == "1 dead letter queued for delivery\n"
-    assert "s3:ObjectCreated:Put photos/dog.jpg  5 B  root@127.0.0.1\n" in said["watch photos"]
+    assert re.search(r"thumbnails:webhook +http\S+ +- .* 1 +photos\n", printed["target list"])
+    assert "s3:ObjectCreated:Put  photos/cat.jpg" in printed["target dead-letters"]
+    assert printed["target replay"] == "1 dead letter queued for delivery\n"
+    assert "s3:ObjectCreated:Put photos/dog.jpg  5 B  root@127.0.0.1\n" in printed["watch photos"]

@@ -70,7 +70,7 @@ def test_a_node_with_gateways_outlasts_its_database_and_never_shows_the_password
     server.crash()
     node.wait_logged("DriveTakenOut")
     assert ask(node, "PUT", "/photos/late", b"late")[0] == 503
-    said = [node.storectl("cluster", "status").stdout]
+    output = [node.storectl("cluster", "status").stdout]
     server.start()
     block_until(lambda: ask(node, "PUT", "/photos/late", b"late")[0] == 200)
     block_until(lambda: has_objects(node))
@@ -87,17 +87,17 @@ def test_a_node_with_gateways_outlasts_its_database_and_never_shows_the_password
     }.items():
         done = node.storectl(*command)
         assert done.returncode == status, done
-        said.append(done.stdout + done.stderr)
-    assert name in said[1]
-    assert "salvage reads only directories" in said[-1]
+        output.append(done.stdout + done.stderr)
+    assert name in output[1]
+    assert "salvage reads only directories" in output[-1]
     with contextlib.closing(connect_to(node.admin_url, 120)) as connection:
         connection.request("GET", "/metrics")
-        said.append(connection.getresponse().read().decode())
-    assert "drive_call_duration_seconds" in said[-1]
+        output.append(connection.getresponse().read().decode())
+    assert "drive_call_duration_seconds" in output[-1]
     assert node.stop() == 0
-    said += [path.read_text("latin-1") for path in node.root.rglob("*") if path.is_file()]
-    said.append(str(server.sql(f"SELECT format FROM {schema}.storectl_drive UNION SELECT value FROM {schema}.ctl")))  # fmt: skip
-    assert [text for text in said if PASSWORD in text] == []
+    output += [path.read_text("latin-1") for path in node.root.rglob("*") if path.is_file()]
+    output.append(str(server.sql(f"SELECT format FROM {schema}.storectl_drive UNION SELECT value FROM {schema}.ctl")))  # fmt: skip
+    assert [text for text in output if PASSWORD in text] == []
     assert " bug " not in node.log.read_text()
 
 

@@ -8,7 +8,7 @@ from cli.client import send_request
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.api.healing import GetRepairStatus
 from tests.support.e2e.client import Client
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import running_node
 from tests.support.e2e.shard_damage import damage
 from tests.support.waiting import block_until
@@ -30,9 +30,9 @@ def check_all(node):
         )
 
     before = read_scrubs()
-    said(node, "scrub", "start")
+    json_output(node, "scrub", "start")
     block_until(has_ended, describe=read_scrubs)
-    return said(node, "scrub", "status")["corruptions"]
+    return json_output(node, "scrub", "status")["corruptions"]
 
 
 def wait_healed(node):
@@ -70,7 +70,7 @@ def test_an_unrepairable_object_is_reported_until_it_is_readable_again(tmp_path)
         assert client.ask("PUT", "/photos/summer/1.jpg", body)[0] == 200
         intact = damage(node, ["/photos/summer/1.jpg"], 1, 2)
         check_all(node)
-        (lost,) = block_until(lambda: said(node, "heal", "status")["lost"])
+        (lost,) = block_until(lambda: json_output(node, "heal", "status")["lost"])
         assert lost == {
             "bucket": "photos", "key": "summer/1.jpg", "shards": 1, "needed": 2, "version_id": "null",
             "upload_id": "", "part": 0, "metadata": False, "holds_up": [],
@@ -85,44 +85,46 @@ def test_an_unrepairable_object_is_reported_until_it_is_readable_again(tmp_path)
 
 def test_a_pause_survives_a_restart(tmp_path):
     with running_node(tmp_path, drives=1) as node:
-        assert said(node, "heal", "speed", "50") == {
+        assert json_output(node, "heal", "speed", "50") == {
             "paused": False,
             "mib_per_second": 50,
             "scrub_window": None,
         }
-        assert said(node, "heal", "pause")["paused"] is True
+        assert json_output(node, "heal", "pause")["paused"] is True
         assert node.storectl("heal", "speed", "fast").returncode == 3
         assert node.stop() == 0
         node.start()
-        block_until(lambda: said(node, "heal", "status")["paused"] is not None)
-        status = said(node, "heal", "status")
+        block_until(lambda: json_output(node, "heal", "status")["paused"] is not None)
+        status = json_output(node, "heal", "status")
         assert (status["paused"], status["mib_per_second"]) == (True, 50)
         assert "paused" in node.storectl("scrub", "start").stdout
-        assert said(node, "heal", "speed", "max") == {
+        assert json_output(node, "heal", "speed", "max") == {
             "paused": True,
             "mib_per_second": None,
             "scrub_window": None,
         }
-        assert said(node, "heal", "resume")["paused"] is False
+        assert json_output(node, "heal", "resume")["paused"] is False
 
 
 def test_the_scrub_window_is_exported_applied_and_reported_if_it_is_too_short(
     tmp_path, monkeypatch
 ):
     def is_too_short():
-        return any("scrub window" in one for one in said(node, "cluster", "status")["warnings"])
+        return any(
+            "scrub window" in one for one in json_output(node, "cluster", "status")["warnings"]
+        )
 
     monkeypatch.setenv("STORECTL_HEALING_SCRUB_DAYS", "2")
     with running_node(tmp_path, drives=1) as node:
         assert "22:00-06:00" in node.storectl("scrub", "window", "nights").stderr
-        assert said(node, "scrub", "window", "sat-sun 1:00-5:00") == {
+        assert json_output(node, "scrub", "window", "sat-sun 1:00-5:00") == {
             "window": "Sat,Sun 01:00-05:00"
         }
         assert "Widen" in node.storectl("scrub", "start", "--wait").stdout
         block_until(is_too_short)
         (file := tmp_path / "store.yaml").write_text(node.storectl("export").stdout)
-        assert said(node, "scrub", "window", "always") == {"window": None}
+        assert json_output(node, "scrub", "window", "always") == {"window": None}
         block_until(lambda: not is_too_short())
         assert "+ scrub_window" in node.storectl("apply", str(file)).stdout
         assert "nothing to change" in node.storectl("apply", str(file)).stdout
-        assert said(node, "scrub", "window") == {"window": "Sat,Sun 01:00-05:00"}
+        assert json_output(node, "scrub", "window") == {"window": "Sat,Sun 01:00-05:00"}

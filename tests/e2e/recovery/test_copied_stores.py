@@ -63,8 +63,8 @@ def test_a_copy_of_a_single_node_changes_no_other_system_until_it_is_promoted(tm
             assert original.stop() == 0
 
         with running(copy):
-            said = run(copy, "cluster", "promote", "tiers", "--yes", status=exits.CONFIG)
-            assert "give --all" in " ".join(said.split())
+            output = run(copy, "cluster", "promote", "tiers", "--yes", status=exits.CONFIG)
+            assert "give --all" in " ".join(output.split())
             metrics = Scraper(copy)
             metrics.has("node_may_be_copy", 1)
             with metrics.expecting(becomes("node_may_be_copy", 0)):

@@ -70,8 +70,8 @@ def test_a_fork_from_a_backup_leaves_the_state_directory_of_the_original_alone(o
     before = (node.state / NODE_FILE).read_bytes()
 
     copy.state.symlink_to(node.state)
-    said = fork(copy, parent, *given, status=exits.CONFIG)
-    assert "state directory of the original" in said
+    output = fork(copy, parent, *given, status=exits.CONFIG)
+    assert "state directory of the original" in output
     assert (node.state / NODE_FILE).read_bytes() == before
     copy.state.unlink()
     fork(copy, parent, *given)
@@ -151,8 +151,8 @@ def test_an_interrupted_fork_does_not_start_and_is_finished_by_the_same_command(
         obstacle.mkdir()
     chosen = set()
     for obstacle in obstacles:
-        said = fork(copy, parent, status=exits.FAILED)
-        assert (obstacle.name in said, "run the command again" in said) == (True, True)
+        output = fork(copy, parent, status=exits.FAILED)
+        assert (obstacle.name in output, "run the command again" in output) == (True, True)
         chosen.add(json.loads((copy.state / FORK_FILE).read_text())["cluster"])
         obstacle.rmdir()
     copy.start(wait=False)

@@ -7,7 +7,7 @@ import pytest
 from tests.e2e.recovery.failing_disks import states
 from tests.support.drives.bad_sectors import lose_index
 from tests.support.e2e.client import client_of
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import running_node
 from tests.support.waiting import block_until
 
@@ -46,7 +46,7 @@ def test_large_objects_stay_readable_and_no_file_is_rewritten(tmp_path, lost):
             assert "Every object that the survivors know of can be decoded" in recovery.stdout
             for number in lost:
                 check(node)
-                said(node, "drive", "replace", str(node.drive(number)), "--yes", "--no-wait")
+                json_output(node, "drive", "replace", str(node.drive(number)), "--yes", "--no-wait")
 
         def is_whole():
             check(node)

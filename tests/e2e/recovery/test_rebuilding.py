@@ -8,7 +8,7 @@ import pytest
 from cli.chaos.faults import kill_drive, return_drive
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import running_cluster
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.drive_loss import CRAWL, check_without
 from tests.support.e2e.filling import body_of
 from tests.support.e2e.ledger import filled_ledger
@@ -76,7 +76,7 @@ def test_a_drive_that_returns_is_used_again(tmp_path, is_over):
         with ledger.working():
             kill_drive(node.drive(1))
             wait_settled(node, 6) if is_over else wait_moving(node)
-            ledger.go_on(30)  # what is deleted now must not come back with the drive
+            ledger.wait_for_progress(30)  # what is deleted now must not come back with the drive
             return_drive(node.drive(1))
             run(node, "heal", "speed", "max")
             wait_settled(node, 7)
@@ -95,7 +95,7 @@ def test_an_absent_node_is_rebuilt_unless_it_has_announced_maintenance(tmp_path)
         wait_settled(second, 4)
         shares = shares_of(second)
         with ledger.working():
-            said(first, "node", "maintenance", "on", "--wait")
+            json_output(first, "node", "maintenance", "on", "--wait")
             assert first.stop() == 0
             time.sleep(2 * NODE_SECONDS)
             assert (shares_of(second), count_moves(second)) == (shares, 0)
@@ -103,7 +103,7 @@ def test_an_absent_node_is_rebuilt_unless_it_has_announced_maintenance(tmp_path)
 
             first.start()
             cluster.wait_connected()
-            said(first, "node", "ok-to-stop", "--wait")
+            json_output(first, "node", "ok-to-stop", "--wait")
             first.kill()
             wait_settled(second, 3)
         wait_until(second, lambda: second.status()["tolerates"]["nodes"] == 1)
@@ -128,14 +128,14 @@ def test_no_rebuild_starts_that_would_fill_the_store(tmp_path):
         refused = node.storectl("drive", "retire", str(node.drive(1)), "--yes")
         assert "cannot be retired" in refused.stderr
 
-        shares, (dead,) = shares_of(node), said(node, "drive", "list")[:1]
+        shares, (dead,) = shares_of(node), json_output(node, "drive", "list")[:1]
         run(node, "chaos", "drive", "errors", dead["drive"], "--i-may-lose-data")
         wait_until(node, lambda: client.ask("PUT", "/full/small", b"x") and refusal_of(node))
         assert "space" in refusal_of(node)
         assert (shares_of(node), count_moves(node)) == (shares, 0)
 
         stack.enter_context(mounted(tmp_path / "new", 60))
-        said(node, "drive", "add", str(tmp_path / "new"), "--yes")
+        json_output(node, "drive", "add", str(tmp_path / "new"), "--yes")
         wait_until(node, lambda: not shares_of(node)[dead["drive"]])
         wait_settled(node, 4)
         client.close()

@@ -10,7 +10,7 @@ from cluster.admin.api.drives import ListDrives
 from tests.e2e.recovery.failing_disks import BODY, break_disks, fail_disks, states, write
 from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import is_ready
-from tests.support.e2e.commands import refused, said
+from tests.support.e2e.commands import json_output, refused
 from tests.support.e2e.live_index import read_live_index
 from tests.support.e2e.node import NO_RESERVE, running_node
 from tests.support.waiting import block_until
@@ -31,7 +31,7 @@ def read_rows(node, number):
 
 
 def outcomes(node, *named):
-    return {row["outcome"] for row in said(node, "drive", "readmit", *named)}
+    return {row["outcome"] for row in json_output(node, "drive", "readmit", *named)}
 
 
 def test_a_node_of_two_workers_survives_a_stall_and_errors_of_all_disks(tmp_path):
@@ -67,7 +67,7 @@ def test_a_faulty_drive_is_rebuilt_in_its_directory_only_while_the_others_can_fi
         assert (status, "storectl drive readmit" in message) == (exits.UNAVAILABLE, True)
         break_disks(node, "none", 2)
         block_until(lambda: states(node).count("active") == 2)
-        said(node, "drive", "replace", str(node.drive(1)), "--yes")
+        json_output(node, "drive", "replace", str(node.drive(1)), "--yes")
         assert states(node) == ["active"] * 3
         check(node, "before")
 
@@ -112,7 +112,7 @@ def test_objects_are_readable_again_after_more_indexes_were_damaged_than_the_cod
             (node.drive(number) / "meta.db").write_bytes(b"no database" * 1000)
         break_disks(node, "none", 1, 2)
         block_until(lambda: count_damaged() == 2)
-        said(node, "cluster", "recover", "--old-members-stopped")
-        said(node, "drive", "replace", "--yes", "--no-wait")
+        json_output(node, "cluster", "recover", "--old-members-stopped")
+        json_output(node, "drive", "replace", "--yes", "--no-wait")
         block_until(lambda: states(node) == ["active"] * 3)
         check(node, "before")

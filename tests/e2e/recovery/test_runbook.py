@@ -11,7 +11,7 @@ from cli import exits
 from tests.e2e.recovery.failing_disks import fail_disks
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port, running_cluster
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import NodeProcess, lose_directory, running_node
 from tests.support.e2e.runbook import TESTED, Runbook, entry, read_entries
 from tests.support.e2e.runbook_store import BACK_UP, ENCRYPTED, OBJECTS, fill, refused, verify
@@ -41,8 +41,8 @@ def test_the_backup_and_the_drives_restore_a_cluster_on_new_machines(tmp_path):
         # Nothing of this makes the backup stale.
         fill(cluster)
         assert first.storectl("user", "add", "ann", "--policy", "readonly").returncode == 0
-        ann = said(first, "key", "create", "ann")
-        root = said(first, "key", "rotate", "--root")
+        ann = json_output(first, "key", "create", "ann")
+        root = json_output(first, "key", "rotate", "--root")
         for node in cluster.nodes:
             assert node.stop() == 0
             shutil.rmtree(node.state)
@@ -158,7 +158,7 @@ def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
         first.wait_logged("TwoNodeCluster")
         assert "only two nodes" in warnings_of(first)
         assert first.storectl("cluster", "recover", "--dry-run").returncode == exits.CONFIG
-        (name,) = (row["name"] for row in said(first, "node", "list") if not row["is_asked"])
+        (name,) = (row["name"] for row in json_output(first, "node", "list") if not row["is_asked"])
         second.kill()
         first.wait_logged("is_up=False")
         assert "storectl cluster recover" in warnings_of(first)
@@ -190,7 +190,7 @@ def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
         assert "storectl cluster resume-gc" in warnings_of(first)
         runbook.run_command(resume)
         assert "resume-gc" not in warnings_of(first)
-        block_until(lambda: all(row["is_complete"] for row in said(first, "drive", "list")))
+        block_until(lambda: all(row["is_complete"] for row in json_output(first, "drive", "list")))
         first.kill()  # from now on every read needs the new node's drives
         verify(cluster.client(2))
 
@@ -219,14 +219,14 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         (tmp_path / "pulled5").replace(node.drive(5))  # one disk works again after all
         node.start()
         cluster.wait_ready()
-        assert [row["state"] for row in said(node, "drive", "list")].count("lost") == 3
+        assert [row["state"] for row in json_output(node, "drive", "list")].count("lost") == 3
         for command in replace:
             runbook.run_command(command)
         report = json.loads((tmp_path / "usb/recovery.json").read_text())
         lost = {f"/{row['bucket']}/{row['key']}" for row in report["undecodable"]}
         assert lost == {path for path, (body, _) in OBJECTS.items() if len(body) > 4096}
         assert {one["may_undo"] for one in report["sets"]} == {"none"}
-        assert all(row["is_complete"] for row in said(node, "drive", "list"))
+        assert all(row["is_complete"] for row in json_output(node, "drive", "list"))
         with contextlib.closing(cluster.client(0)) as client:
             # The large objects are back with their shard files. The shards of the others were in the old index.
             for path in (path for path in lost if len(OBJECTS[path][0]) < 100_000):
@@ -264,8 +264,11 @@ def test_a_forced_recovery_takes_back_drives_that_were_all_rolled_back(tmp_path)
         assert refusal.returncode
         assert "storectl cluster recover" in refusal.stdout + refusal.stderr
 
-        said = Runbook(cluster, tmp_path / "usb").run(SNAPSHOT)[0]
-        assert (said.count("is taken back"), "writes and deletions MAY BE UNDONE" in said) == (
+        json_output = Runbook(cluster, tmp_path / "usb").run(SNAPSHOT)[0]
+        assert (
+            json_output.count("is taken back"),
+            "writes and deletions MAY BE UNDONE" in json_output,
+        ) == (
             2,
             True,
         )

@@ -195,8 +195,8 @@ def test_drives_on_a_read_only_mount_are_read(store, tmp_path):
     root = store.node.root
     script = f'mount --bind {root} {root} && mount -o remount,bind,ro {root} && exec "$@"'
     command = ["salvage", f"--drives={root}/drive{{1...6}}", f"--to={tmp_path}/out"]
-    said = subprocess.check_output(
+    output = subprocess.check_output(
         in_mount_namespace(script, sys.executable, "-m", "cli.main", *command),
         text=True, timeout=120,
     )  # fmt: skip
-    assert f": {len(store.bodies)} (" in " ".join(said.split())
+    assert f": {len(store.bodies)} (" in " ".join(output.split())

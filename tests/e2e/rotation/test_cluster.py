@@ -17,7 +17,7 @@ from cluster.state.key_shares import KEY_SHARE_FILE
 from cluster.transport.tls.contexts import PEER_ALPN
 from s3.objects.metadata import decode
 from tests.support.e2e.cluster import is_ready, running_cluster
-from tests.support.e2e.commands import done, id_of, said
+from tests.support.e2e.commands import id_of, json_output, text_output
 from tests.support.e2e.node import running_node
 from tests.support.rotation.encrypted_store import fill, salvage
 from tests.support.rotation.load import BUCKET, SSE_KMS, EncryptedLoad, ask
@@ -70,20 +70,20 @@ def test_the_command_asks_for_a_backup_and_for_confirmation_before_sessions_end(
     with running_node(tmp_path, drives=2) as node:
         keys, backup = fill(node), str(tmp_path / "backup")
         assert ask(node, keys, "PUT", f"/{BUCKET}/old", b"old", headers=SSE_KMS)[0] == 200
-        assert "name the secrets" in done(node, "cluster", "rotate", status=exits.USAGE)
-        asked = done(node, "cluster", "rotate", "master-key", status=exits.FAILED)
+        assert "name the secrets" in text_output(node, "cluster", "rotate", status=exits.USAGE)
+        asked = text_output(node, "cluster", "rotate", "master-key", status=exits.FAILED)
         assert "storectl cluster backup FILE" in asked
         assert "has not ended" in " ".join(node.status()["warnings"])
-        asked = done(node, "cluster", "rotate", "--backup", backup, status=exits.USAGE)
+        asked = text_output(node, "cluster", "rotate", "--backup", backup, status=exits.USAGE)
         assert "--yes" in asked
         assert "the new master key is in use" in asked
-        assert "has ended" in done(node, "cluster", "rotate", "--yes")
+        assert "has ended" in text_output(node, "cluster", "rotate", "--yes")
         assert ask(node, keys, "GET", f"/{BUCKET}/old")[2] == b"old"
 
-        done(node, "encryption-key", "schedule-deletion", "shop", "--days", "7")
+        text_output(node, "encryption-key", "schedule-deletion", "shop", "--days", "7")
         assert b"KMS.DisabledException" in ask(node, keys, "GET", f"/{BUCKET}/old")[2]
-        assert said(node, "encryption-key", "list")[0]["delete_ms"] is not None
-        done(node, "encryption-key", "cancel-deletion", "shop")
+        assert json_output(node, "encryption-key", "list")[0]["delete_ms"] is not None
+        text_output(node, "encryption-key", "cancel-deletion", "shop")
         node.stop()
         for share in tmp_path.glob(f"*/{KEY_SHARE_FILE}"):
             share.unlink()
@@ -95,17 +95,17 @@ def test_three_nodes_rotate_under_load_and_lock_a_former_member_out(tmp_path):
     with running_cluster(tmp_path, workers=2) as cluster:
         one, two, former = cluster.nodes
         keys, backup = fill(one), str(tmp_path / "backup")
-        done(one, "cluster", "backup", str(tmp_path / "old-backup"))
+        text_output(one, "cluster", "backup", str(tmp_path / "old-backup"))
         with EncryptedLoad(cluster.nodes, keys) as load:
-            load.go_on()
+            load.wait_for_progress()
             three = cluster.join(tmp_path / "node3", 2, cluster.token())
             cluster.wait_connected()
             name = str(id_of(former))
             load.leave(former)
             former.kill()
-            block_until(lambda: len(said(one, "drive", "list")) == 8)
-            done(one, "node", "retire", name, "--yes")
-            done(one, "node", "remove", name, "--yes")
+            block_until(lambda: len(json_output(one, "drive", "list")) == 8)
+            text_output(one, "node", "retire", name, "--yes")
+            text_output(one, "node", "remove", name, "--yes")
             load.nodes.append(three)
             assert connects_with_old_authority(former, cluster, 0)
             shutil.copytree(former.state, tmp_path / "stolen", ignore=lambda *_: ["admin.sock"])
@@ -114,22 +114,22 @@ def test_three_nodes_rotate_under_load_and_lock_a_former_member_out(tmp_path):
                 three.stop()
                 send_request(one.state, StartRotation(frozenset(SECRETS)))
                 block_until(lambda: progress(two) == ("distribute", [False]))
-                assert "which is down" in done(two, "cluster", "secrets")
-                load.go_on()
+                assert "which is down" in text_output(two, "cluster", "secrets")
+                load.wait_for_progress()
                 three.start()
                 cluster.wait_ready(3)
             block_until(lambda: progress(two) == ("backup", []))
-            load.go_on()
+            load.wait_for_progress()
 
             with load.without(one):  # it dies in the middle, and misses the activation
                 one.kill()
-                done(two, "cluster", "backup", backup)
+                text_output(two, "cluster", "backup", backup)
                 block_until(lambda: progress(two) == ("activate", [False]))
-                load.go_on()
+                load.wait_for_progress()
                 one.start()
                 cluster.wait_ready(0)
-            assert "has ended" in done(three, "cluster", "rotate", "--yes")
-            since = load.go_on()
+            assert "has ended" in text_output(three, "cluster", "rotate", "--yes")
+            since = load.wait_for_progress()
 
             for node in one, two, three:  # new connections, and keys from the state directory
                 with load.without(node):
@@ -138,8 +138,10 @@ def test_three_nodes_rotate_under_load_and_lock_a_former_member_out(tmp_path):
                         (node.state / "cluster.key").unlink()
                     node.start()
                     cluster.wait_ready(cluster.nodes.index(node))
-                    block_until(lambda: all(row["is_up"] for row in said(one, "node", "list")))
-                load.go_on(3)
+                    block_until(
+                        lambda: all(row["is_up"] for row in json_output(one, "node", "list"))
+                    )
+                load.wait_for_progress(3)
 
         assert not any(connects_with_old_authority(former, cluster, n) for n in (0, 1, 3))
         former.start(wait=False)

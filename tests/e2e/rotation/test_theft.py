@@ -33,7 +33,7 @@ def test_a_stolen_node_is_locked_out_at_once_under_load_and_rebuilt_later(tmp_pa
         ask(one, "PUT", f"/{BUCKET}")
         run(one, "encryption-key", "create", "shop")
         with EncryptedLoad([one, two], (one.access_key, one.secret_key)) as load:
-            load.go_on()
+            load.wait_for_progress()
             assert "itself" in run(stolen, "node", "revoke", name, "--yes", status=exits.CONFIG)
             run(one, "node", "revoke", name, "--yes")
             block_until(lambda: not is_ready(stolen))
@@ -51,7 +51,7 @@ def test_a_stolen_node_is_locked_out_at_once_under_load_and_rebuilt_later(tmp_pa
                 "--yes",
             )
             metrics.has("cluster_exposed_secrets", 0)
-            load.go_on()
+            load.wait_for_progress()
         for file in "cluster.key", "authority.pem":
             kept = {path.read_bytes() for path in stolen.state.glob(f"{file}*")}
             assert (one.state / file).read_bytes() not in kept

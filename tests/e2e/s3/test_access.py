@@ -10,7 +10,7 @@ from botocore.exceptions import ClientError
 
 from cli import exits
 from cluster.access.leases import LeaseSettings
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.node import running_node
 from tests.support.identity.clients import code
 from tests.support.migrate.stores import SESSION
@@ -52,14 +52,14 @@ def root(node):
 
 def new_user(node, name, *policies):
     options = [part for policy in policies for part in ("--policy", policy)]
-    done(node, "user", "add", name, *options)
-    pair = json.loads(done(node, "key", "create", name, "--json"))
+    text_output(node, "user", "add", name, *options)
+    pair = json.loads(text_output(node, "key", "create", name, "--json"))
     return pair, client(node, pair["access_key"], pair["secret_key"])
 
 
 def test_a_user_may_do_what_its_policy_allows(node, root, tmp_path):
     (tmp_path / "policy.json").write_text(json.dumps(POLICY))
-    done(node, "policy", "set", "mine", str(tmp_path / "policy.json"))
+    text_output(node, "policy", "set", "mine", str(tmp_path / "policy.json"))
     _, ann = new_user(node, "ann", "mine")
     ann.put_object(Bucket="own", Key="k", Body=b"x" * 100_000)
     assert ann.get_object(Bucket="own", Key="k")["Body"].read() == b"x" * 100_000
@@ -92,16 +92,16 @@ def test_disabled_credentials_are_refused_in_time_and_work_again_when_enabled(no
         each.get_object(Bucket="shared", Key="open/1")
         assert code(each.put_object, Bucket="shared", Key="k") == "AccessDenied"
     for what, name in (("key", pair["access_key"]), ("user", "bob")):
-        done(node, what, "disable", name)
+        text_output(node, what, "disable", name)
         for each in (bob, by_version_2):
             assert code(each.get_object, Bucket="shared", Key="open/1") == "InvalidAccessKeyId"
-        done(node, what, "enable", name)
+        text_output(node, what, "enable", name)
         bob.get_object(Bucket="shared", Key="open/1")
-    done(node, "user", "detach", "bob", "readonly")
+    text_output(node, "user", "detach", "bob", "readonly")
     assert code(bob.get_object, Bucket="shared", Key="open/1") == "AccessDenied"
-    done(node, "user", "attach", "bob", "readwrite")
+    text_output(node, "user", "attach", "bob", "readwrite")
     bob.put_object(Bucket="shared", Key="k")
-    done(node, "key", "remove", pair["access_key"])
+    text_output(node, "key", "remove", pair["access_key"])
     assert code(bob.get_object, Bucket="shared", Key="k") == "InvalidAccessKeyId"
     other = client(node, pair["access_key"], "another-secret")
     assert code(other.list_buckets) == "InvalidAccessKeyId"
@@ -116,9 +116,9 @@ def test_a_wrong_secret_is_distinguished_from_an_unknown_key_as_on_aws(node, roo
 
 
 def test_accounts_have_buckets_of_their_own(node, root):
-    done(node, "account", "create", "sales")
-    done(node, "user", "add", "gil", "--account", "sales", "--policy", "readwrite")
-    pair = json.loads(done(node, "key", "create", "gil", "--json"))
+    text_output(node, "account", "create", "sales")
+    text_output(node, "user", "add", "gil", "--account", "sales", "--policy", "readwrite")
+    pair = json.loads(text_output(node, "key", "create", "gil", "--json"))
     gil = client(node, pair["access_key"], pair["secret_key"])
     gil.create_bucket(Bucket="sales")
     gil.put_object(Bucket="sales", Key="k", Body=b"hello")
@@ -139,37 +139,39 @@ def test_accounts_have_buckets_of_their_own(node, root):
     assert root.get_object(Bucket="sales", Key="k")["Body"].read() == b"hello"
     typo = text.replace("::root:", "::roof:")
     assert code(gil.put_bucket_policy, Bucket="sales", Policy=typo) == "MalformedPolicy"
-    listed = {row["account"]: row for row in json.loads(done(node, "account", "list", "--json"))}
+    listed = {
+        row["account"]: row for row in json.loads(text_output(node, "account", "list", "--json"))
+    }
     assert (listed["sales"]["users"], listed["sales"]["buckets"]) == (1, 1)
-    assert "built in" in done(node, "account", "list")
+    assert "built in" in text_output(node, "account", "list")
     remove = ("account", "remove", "sales")
-    assert "has the bucket sales" in done(node, *remove, status=exits.CONFIG)
+    assert "has the bucket sales" in text_output(node, *remove, status=exits.CONFIG)
     gil.delete_object(Bucket="sales", Key="k")
     gil.delete_bucket(Bucket="sales")
-    assert "has gil" in done(node, *remove, status=exits.CONFIG)
-    done(node, "user", "remove", "gil")
-    done(node, *remove)
-    for status, says, command in [
+    assert "has gil" in text_output(node, *remove, status=exits.CONFIG)
+    text_output(node, "user", "remove", "gil")
+    text_output(node, *remove)
+    for status, message, command in [
         (exits.NOT_FOUND, "no such account: sales", remove),
         (exits.CONFIG, "built in", ("account", "remove", "root")),
         (exits.FAILED, "exists", ("account", "create", "root")),
         (exits.CONFIG, "at least one letter", ("account", "create", "123456789012")),
         (exits.NOT_FOUND, "no such account", ("user", "add", "hal", "--account", "sales")),
     ]:
-        assert says in done(node, *command, status=status)
+        assert message in text_output(node, *command, status=status)
 
 
 def test_a_full_quota_refuses_new_data(node, root):
     root.create_bucket(Bucket="small")
     root.put_object(Bucket="small", Key="old", Body=b"x" * 1000)
-    done(node, "bucket", "quota", "small", "--bytes", "10K", "--objects", "3")
+    text_output(node, "bucket", "quota", "small", "--bytes", "10K", "--objects", "3")
     assert code(root.put_object, Bucket="small", Key="k", Body=b"x" * 20_000) == "QuotaExceeded"
     deadline = time.monotonic() + 120
     while (row := quota_row(node, "small"))["bytes"] != 1000:
         assert time.monotonic() < deadline, row
         time.sleep(0.3)
     assert (row["objects"], row["quota_bytes"], row["quota_objects"]) == (1, 10_240, 3)
-    assert "1000 B of 10.0 KiB" in done(node, "bucket", "list")
+    assert "1000 B of 10.0 KiB" in text_output(node, "bucket", "list")
     for key in ("a", "b"):
         root.put_object(Bucket="small", Key=key, Body=b"x")
     with pytest.raises(ClientError, match="may hold 3 objects") as caught:
@@ -181,25 +183,25 @@ def test_a_full_quota_refuses_new_data(node, root):
     )
     root.delete_object(Bucket="small", Key="a")
     root.put_object(Bucket="small", Key="c", Body=b"x")
-    done(node, "bucket", "quota", "small", "--none")
+    text_output(node, "bucket", "quota", "small", "--none")
     root.put_object(Bucket="small", Key="d", Body=b"x" * 20_000)
-    done(node, "account", "quota", "root", "--objects", "1")
+    text_output(node, "account", "quota", "root", "--objects", "1")
     with pytest.raises(ClientError, match="account root may hold 1 objects"):
         put_for(60, root, "small")  # it is in force within two seconds
-    done(node, "account", "quota", "root", "--none")
+    text_output(node, "account", "quota", "root", "--none")
     root.put_object(Bucket="small", Key="e", Body=b"x")
-    for status, says, command in [
+    for status, message, command in [
         (exits.NOT_FOUND, "no such bucket", ("bucket", "quota", "none", "--objects", "1")),
         (exits.NOT_FOUND, "no such account", ("account", "quota", "none", "--objects", "1")),
         (exits.USAGE, "to set a quota", ("bucket", "quota", "small")),
         (exits.USAGE, "not a size", ("bucket", "quota", "small", "--bytes", "many")),
     ]:
-        assert says in done(node, *command, status=status)
+        assert message in text_output(node, *command, status=status)
 
 
 def test_a_user_fills_the_buckets_that_it_has_created_up_to_its_quota(node, root):
     _, kim = new_user(node, "kim", "readwrite")
-    done(node, "user", "quota", "kim", "--bytes", "1000")
+    text_output(node, "user", "quota", "kim", "--bytes", "1000")
     for name in ("kims", "kims-other"):
         kim.create_bucket(Bucket=name)
     kim.put_object(Bucket="kims", Key="k", Body=b"x" * 600)
@@ -207,13 +209,13 @@ def test_a_user_fills_the_buckets_that_it_has_created_up_to_its_quota(node, root
         kim.put_object(Bucket="kims-other", Key="k", Body=b"x" * 401)
     assert caught.value.response["Error"]["Code"] == "QuotaExceeded"
     kim.put_object(Bucket="shared", Key="kims", Body=b"x" * 401)
-    assert "kim" in done(node, "bucket", "list")
-    assert "of 1000 B" in done(node, "user", "list")
-    says = done(node, "user", "quota", "none", "--objects", "1", status=exits.NOT_FOUND)
-    assert "no such user" in says
-    done(node, "user", "remove", "kim")
-    done(node, "user", "add", "kim")
-    assert "of 1000 B" not in done(node, "user", "list")
+    assert "kim" in text_output(node, "bucket", "list")
+    assert "of 1000 B" in text_output(node, "user", "list")
+    message = text_output(node, "user", "quota", "none", "--objects", "1", status=exits.NOT_FOUND)
+    assert "no such user" in message
+    text_output(node, "user", "remove", "kim")
+    text_output(node, "user", "add", "kim")
+    assert "of 1000 B" not in text_output(node, "user", "list")
     root.put_object(Bucket="kims", Key="l", Body=b"x" * 2000)
 
 
@@ -224,7 +226,7 @@ def put_for(seconds, asks, bucket):
 
 
 def quota_row(node, bucket):
-    rows = json.loads(done(node, "bucket", "list", "--json"))
+    rows = json.loads(text_output(node, "bucket", "list", "--json"))
     return next(row for row in rows if row["bucket"] == bucket)
 
 
@@ -245,16 +247,16 @@ def test_clients_configured_for_another_region_find_the_region_of_the_store(tmp_
 
 
 def test_commands_list_identities_and_explain_errors(node, root, tmp_path):
-    done(node, "user", "add", "cid", "--policy", "readonly")
-    done(node, "key", "create", "cid")
-    users = json.loads(done(node, "user", "list", "--json"))
+    text_output(node, "user", "add", "cid", "--policy", "readonly")
+    text_output(node, "key", "create", "cid")
+    users = json.loads(text_output(node, "user", "list", "--json"))
     (cid,) = [user for user in users if user["user"] == "cid"]
     assert (cid["disabled"], cid["policies"]) == (False, ["readonly"])
-    assert "cid" in done(node, "user", "list")
-    assert "cid" in done(node, "key", "list")
-    assert "secret" not in done(node, "key", "list", "--json")
-    assert "built in" in done(node, "policy", "list")
-    assert "s3:GetObject" in done(node, "policy", "show", "readonly")
+    assert "cid" in text_output(node, "user", "list")
+    assert "cid" in text_output(node, "key", "list")
+    assert "secret" not in text_output(node, "key", "list", "--json")
+    assert "built in" in text_output(node, "policy", "list")
+    assert "s3:GetObject" in text_output(node, "policy", "show", "readonly")
     bad = tmp_path / "bad.json"
     statement = {"Effect": "Allow", "Action": "s3:*", "Resource": "*", "Principal": "*"}
     bad.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
@@ -266,7 +268,7 @@ def test_commands_list_identities_and_explain_errors(node, root, tmp_path):
     typo.write_text(typo.read_text().replace("Deny", "Allow"))
     warned = node.storectl("policy", "set", "typo", str(typo))
     assert (warned.returncode, "s3:GetObjct" in warned.stderr) == (exits.OK, True)
-    for status, says, command in [
+    for status, message, command in [
         (exits.CONFIG, "Principal is not supported", ("policy", "set", "bad", str(bad))),
         (exits.CONFIG, "built in", ("policy", "set", "readonly", str(typo))),
         (exits.CONFIG, "letters", ("user", "add", "c d")),
@@ -275,10 +277,10 @@ def test_commands_list_identities_and_explain_errors(node, root, tmp_path):
         (exits.NOT_FOUND, "no such policy", ("user", "attach", "cid", "none")),
         (exits.NOT_FOUND, "no such access key", ("key", "disable", "SK" + "2" * 18)),
     ]:
-        assert says in done(node, *command, status=status)
-    done(node, "policy", "remove", "typo")
-    done(node, "user", "remove", "cid")
-    assert "cid" not in done(node, "key", "list")
+        assert message in text_output(node, *command, status=status)
+    text_output(node, "policy", "remove", "typo")
+    text_output(node, "user", "remove", "cid")
+    assert "cid" not in text_output(node, "key", "list")
 
 
 def test_identities_survive_a_restart_and_no_secret_is_in_a_log_or_on_a_drive(tmp_path):
@@ -322,7 +324,7 @@ def test_when_too_few_drives_answer_cached_credentials_are_used_and_changes_fail
         assert code(client(node, "SK" + "2" * 18, "x").list_buckets) == "ServiceUnavailable"
         time.sleep(LeaseSettings().lease)  # until then, the key is accepted without a read
         assert ask() == answer
-        done(node, "key", "disable", pair["access_key"], status=exits.UNAVAILABLE)
+        text_output(node, "key", "disable", pair["access_key"], status=exits.UNAVAILABLE)
         for number in (1, 2):
             (tmp_path / f"away{number}").rename(node.drive(number))
         block_until(lambda: ask() == "NoSuchBucket")

@@ -18,7 +18,7 @@ from tests.support.e2e.cluster import (
     free_port,
     running_cluster,
 )
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import NodeProcess
 from tests.support.e2e.runbook_store import fill, refused, verify
 from tests.support.waiting import block_until
@@ -37,7 +37,7 @@ def test_a_copy_of_a_running_node_is_refused_and_both_say_so(tmp_path):
             shutil.copytree(original.root / name, copy.root / name, dirs_exist_ok=True)
         original.start()
         cluster.wait_connected()
-        nodes = [(row["node"], row["address"]) for row in said(first, "node", "list")]
+        nodes = [(row["node"], row["address"]) for row in json_output(first, "node", "list")]
 
         try:
             assert f"127.0.0.1:{cluster.peer_ports[1]}, so these drives are copies" in " ".join(
@@ -48,7 +48,9 @@ def test_a_copy_of_a_running_node_is_refused_and_both_say_so(tmp_path):
                 copy.kill()
 
         original.wait_logged("CopyRefused")
-        assert [(row["node"], row["address"]) for row in said(first, "node", "list")] == nodes
+        assert [
+            (row["node"], row["address"]) for row in json_output(first, "node", "list")
+        ] == nodes
         verify(cluster.client(1))
 
 

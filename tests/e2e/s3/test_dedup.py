@@ -102,7 +102,7 @@ def test_the_commands_of_the_guide(tmp_path, node):
     guide = (ROOT / "docs/how-to/deduplication.md").read_text()
     (tmp_path / "image.tar").write_bytes(data_of(0, 9 * MIB))
     keys = {"AWS_ACCESS_KEY_ID": node.access_key, "AWS_SECRET_ACCESS_KEY": node.secret_key}
-    before, said = shard_bytes(node), ""
+    before, output = shard_bytes(node), ""
 
     def is_stored_once():
         assert 13.5 * MIB <= shard_bytes(node) - before < 14 * MIB
@@ -115,9 +115,9 @@ def test_the_commands_of_the_guide(tmp_path, node):
         done = node.storectl(*words)
         assert done.returncode == 0, done.stderr
         if "usage" in words:
-            said = " ".join(done.stdout.split())
+            output = " ".join(done.stdout.split())
             eventually(is_stored_once)  # the files of a duplicate are removed in the background
-    assert re.search(r"```text\n(.*)\n", guide)[1] in said
+    assert re.search(r"```text\n(.*)\n", guide)[1] in output
 
     def is_freed():
         assert shard_bytes(node) <= before

@@ -190,18 +190,18 @@ def test_the_commands_of_the_guide(node, remote, tmp_path):
     keys = {"AWS_ACCESS_KEY_ID": node.access_key, "AWS_SECRET_ACCESS_KEY": node.secret_key}
     defaults = {"AWS_DEFAULT_REGION": "us-east-1", "AWS_CONFIG_FILE": os.devnull}
     environment = CLEAN_ENVIRONMENT | keys | defaults
-    said = ""
+    output = ""
     for line in re.findall(r"^    \$ (.*)$", guide, re.MULTILINE):
         program, *arguments = (words.get(word, word) for word in shlex.split(line))
         if arguments[:2] == ["tier", "remove"]:
             block_until(lambda: not cleanups_of(node, "GUIDE"))
         if program == "storectl":
-            said += run(node, *arguments)
+            output += run(node, *arguments)
         else:
             command = [in_environment("awscli", "aws"), "--endpoint-url", node.endpoint, *arguments]
-            said += subprocess.check_output(command, env=environment, cwd=tmp_path, text=True)
+            output += subprocess.check_output(command, env=environment, cwd=tmp_path, text=True)
     for wanted in ("moved 1 version", "on tiers", "on tier GUIDE as", "ongoing-request", "removed"):
-        assert wanted in said
+        assert wanted in output
     assert list_keys(remote, "cold-data") == []
 
 

@@ -41,7 +41,7 @@ def lost_keys(node):
     return {one.key for one in send_request(node.state, GetRepairStatus()).lost_copies}
 
 
-def said(node, *command, status=0):
+def output_of(node, *command, status=0):
     return " ".join(run(node, *command, status=status).split())
 
 
@@ -63,7 +63,7 @@ def test_losses_are_shown_everywhere_until_they_are_repaired_or_deleted(tmp_path
         ask(node, "GET", "/data/read", status=(500,))
         block_until(lambda: lost_keys(node) == {"read"})
         ask(remote, "DELETE", paths["deleted"])
-        assert "is lost: " in said(node, "object", "inspect", "data", "deleted")
+        assert "is lost: " in output_of(node, "object", "inspect", "data", "deleted")
         good = ask(remote, "GET", paths["flipped"])[1]
         ask(
             remote,
@@ -73,13 +73,13 @@ def test_losses_are_shown_everywhere_until_they_are_repaired_or_deleted(tmp_path
         )
 
         warning = "tier COLD has missing or corrupt copies (3)"
-        assert warning in said(node, "scrub", "start", "--wait")
-        assert warning in said(node, "tier", "list")
+        assert warning in output_of(node, "scrub", "start", "--wait")
+        assert warning in output_of(node, "tier", "list")
         for command in ("cluster", "status"), ("doctor",):
-            assert warning in said(node, *command, status=exits.FAILED)
-        assert "COLD data flipped null" in said(node, "heal", "status")
-        assert "is lost: block 1" in said(node, "object", "inspect", "data", "flipped")
-        assert "is present" in said(node, "object", "inspect", "data", "intact")
+            assert warning in output_of(node, *command, status=exits.FAILED)
+        assert "COLD data flipped null" in output_of(node, "heal", "status")
+        assert "is lost: block 1" in output_of(node, "object", "inspect", "data", "flipped")
+        assert "is present" in output_of(node, "object", "inspect", "data", "intact")
         Scraper(node).has("tier_lost_copies", 3, tier="COLD")
         node.wait_logged("TierCopyLost tier=COLD bucket=data key=deleted")
 
@@ -109,7 +109,7 @@ def test_an_outage_is_not_a_loss_and_losses_beyond_the_list_limit_are_counted(tm
             run(node, "tier", "run", bucket)
         add_remote(node, "wiped", link.endpoint, remote)
         link.cut()
-        assert "are not being checked" in said(
+        assert "are not being checked" in output_of(
             node, "scrub", "start", "--wait", status=exits.UNAVAILABLE
         )
         assert lost_keys(node) == set()

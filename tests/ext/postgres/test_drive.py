@@ -260,7 +260,7 @@ async def test_a_server_without_fsync_is_used_only_on_request(bench):
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "output"),
     [
         ("UPDATE @.storectl_drive SET version = 99", "have version 99."),
         ("UPDATE @.storectl_drive SET index_version = 99", "start the storectl that wrote them"),
@@ -268,10 +268,10 @@ async def test_a_server_without_fsync_is_used_only_on_request(bench):
         ("DELETE FROM @.storectl_drive", "incomplete"),
     ],
 )
-def test_a_schema_with_other_content_is_refused(bench, change, said):
+def test_a_schema_with_other_content_is_refused(bench, change, output):
     bench.sql(change)
     found = inspect_directory(bench.url)
-    assert (found.content, said in found.detail) == (DirectoryContent.REFUSED, True), found.detail
+    assert (found.content, output in found.detail) == (DirectoryContent.REFUSED, True), found.detail
     with pytest.raises(ConfigError):
         PostgresKind().write_format(bench.url, bench.drive_id, b"")
 
@@ -282,7 +282,7 @@ def test_of_two_nodes_that_format_one_schema_the_second_fails(bench):
 
 
 @pytest.mark.parametrize(
-    ("url", "said"),
+    ("url", "output"),
     [
         ("postgresql://tester:hunter2@HOST/shop", "password authentication failed"),
         ("postgres://HOST/shop?user=tester&password=hunter2", "password authentication failed"),
@@ -299,13 +299,13 @@ def test_of_two_nodes_that_format_one_schema_the_second_fails(bench):
         ("mysql://tester:hunter2@HOST/shop", "installed: postgres://, postgresql://"),
     ],
 )
-def test_a_url_that_does_not_work_is_explained_without_its_password(url, said):
+def test_a_url_that_does_not_work_is_explained_without_its_password(url, output):
     environment = {"STORECTL_NODE_DRIVES": url.replace("HOST", shared_postgres().address)}
     try:
         text = repr(inspect_directory(*expand_drives(load_config(None, environment, {}).drives)))
     except ConfigError as error:
         text = str(error)
-    assert said in text
+    assert output in text
     assert "hunter2" not in text
     assert PASSWORD not in text
 

@@ -67,13 +67,14 @@ async def test_a_deny_holds_for_secondary_permissions(where, action, sample, oth
     ],
 )
 async def test_headers_about_tags_and_locks_need_their_permissions(where, sample, action, hidden):
-    async def told(store):
+    async def header_names(store):
         await store.send(SAMPLES["PutObjectRetention"])
         await store.send(SAMPLES["PutObjectLegalHold"])
         return {name.removeprefix(b"x-amz-") for name, _ in (await store.send(sample)).headers}
 
     assert (
-        await told(Store(user_with(ALL))) - await told(await store_that_denies(where, action))
+        await header_names(Store(user_with(ALL)))
+        - await header_names(await store_that_denies(where, action))
         == hidden
     )
 

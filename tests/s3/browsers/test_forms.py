@@ -47,11 +47,11 @@ async def test_a_form_that_botocore_signs_is_accepted(client, version):
         "bkt", "in/${filename}", Fields=dict(extra),
         Conditions=[{name: value} for name, value in extra.items()] + [["content-length-range", 1, 100]],
     )  # fmt: skip
-    status, told, text = await post(client, encode(made["fields"]))
+    status, reported, text = await post(client, encode(made["fields"]))
     assert (status, text) == (204, "")
-    assert told["location"] == "http://h/bkt/in/photo.jpg"
+    assert reported["location"] == "http://h/bkt/in/photo.jpg"
     got = await client("GET", "/bkt/in/photo.jpg")
-    assert (got.body, got.headers["etag"]) == (b"content", told["etag"])
+    assert (got.body, got.headers["etag"]) == (b"content", reported["etag"])
     assert got.headers["content-type"] == "image/png"
     assert got.headers["x-amz-meta-colour"] == "=?UTF-8?B?Z3LDvG4=?="
     made["fields"]["policy"] = made["fields"]["policy"][:-4] + "AAAA"
@@ -146,11 +146,11 @@ async def test_a_browser_is_redirected_after_the_upload(client):
         ["starts-with", "$success_action_status", ""],
     )
     fields = {"key": "in/a b", "success_action_redirect": "https://shop.example/done?order=7"}
-    status, told, _ = await post(client, encode(signed(policy, fields)))
+    status, reported, _ = await post(client, encode(signed(policy, fields)))
     assert status == 303
-    etag = told["etag"].replace('"', "%22")
+    etag = reported["etag"].replace('"', "%22")
     assert (
-        told["location"]
+        reported["location"]
         == f"https://shop.example/done?order=7&bucket=bkt&key=in%2Fa%20b&etag={etag}"
     )
     for target in ("javascript:alert(1)", "https://a\r\nSet-Cookie: b", ""):
@@ -167,8 +167,8 @@ async def test_a_browser_is_redirected_after_the_upload(client):
 async def test_an_invalid_redirect_is_not_followed(client, page):
     policy = allowing(["starts-with", "$success_action_redirect", ""])
     form = signed(policy, {"key": "in/a", "success_action_redirect": page})
-    status, told, _ = await post(client, encode(form))
-    assert (status, told["location"]) == (204, "http://h/bkt/in/a")
+    status, reported, _ = await post(client, encode(form))
+    assert (status, reported["location"]) == (204, "http://h/bkt/in/a")
 
 
 async def test_a_short_form_cannot_allocate_much_memory(client):

@@ -36,8 +36,8 @@ def preflight(path="/bkt/k", **headers):
 
 async def ask(client, head):
     answer = await gateway(client.objects, []).handle(head, Empty())
-    told = {name.decode().lower(): value.decode() for name, value in answer.headers}
-    allowed = {name.removeprefix("access-control-"): value for name, value in told.items()
+    reported = {name.decode().lower(): value.decode() for name, value in answer.headers}
+    allowed = {name.removeprefix("access-control-"): value for name, value in reported.items()
                if name.startswith("access-control-")}  # fmt: skip
     return answer.status, allowed
 

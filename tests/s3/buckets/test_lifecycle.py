@@ -201,8 +201,8 @@ async def test_a_round_removes_what_has_expired_and_nothing_else(autojump_clock)
         await client("PUT", f"/{name}/other")
     await client("PUT", "/plain/tmp/1")
     await client("POST", "/plain/big", "uploads")
-    told = (await client("HEAD", "/bkt/tmp/1")).headers["x-amz-expiration"]
-    assert told.endswith('GMT", rule-id="rule-1"')
+    reported = (await client("HEAD", "/bkt/tmp/1")).headers["x-amz-expiration"]
+    assert reported.endswith('GMT", rule-id="rule-1"')
     assert "x-amz-expiration" not in (await client("HEAD", "/bkt/other")).headers
     begun = START_MS / 1000
     await expirer(client.objects, begun + 3600, events).run_once()

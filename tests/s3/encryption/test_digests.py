@@ -88,10 +88,10 @@ async def test_clients_get_the_checksums(client, how):
         done.text("ETag"),
     )
     wanted = {"x-amz-object-attributes": "Checksum,ObjectParts,ETag"}
-    told = await client("GET", "/bkt/k", "attributes", headers=key | wanted)
-    assert told.text("Checksum/ChecksumSHA256") == composite
-    assert told.text("ObjectParts/Part/ChecksumSHA256") == SHA256
-    assert f'"{told.text("ETag")}"' == done.text("ETag")
+    reported = await client("GET", "/bkt/k", "attributes", headers=key | wanted)
+    assert reported.text("Checksum/ChecksumSHA256") == composite
+    assert reported.text("ObjectParts/Part/ChecksumSHA256") == SHA256
+    assert f'"{reported.text("ETag")}"' == done.text("ETag")
     md5_of_md5s = hashlib.md5(hashlib.md5(NINE).digest()).hexdigest()
     assert (done.text("ETag") == f'"{md5_of_md5s}-1"') == (how is AES)
 

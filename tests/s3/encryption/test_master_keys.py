@@ -21,7 +21,7 @@ async def client() -> Client:
 
 
 @pytest.mark.parametrize(
-    ("key_id", "told"),
+    ("key_id", "reported"),
     [
         ("shop", "shop"),
         ("alias/shop", "shop"),
@@ -30,7 +30,7 @@ async def client() -> Client:
         ("alias/aws/s3", "aws/s3"),
     ],
 )
-async def test_an_object_reports_its_key_and_hides_its_md5(client, key_id, told):
+async def test_an_object_reports_its_key_and_hides_its_md5(client, key_id, reported):
     body = noise(200_000)
     headers = KMS | ({KEY_ID: key_id} if key_id else {})
     put = await client("PUT", "/bkt/k", body=body, headers=headers)
@@ -38,7 +38,7 @@ async def test_an_object_reports_its_key_and_hides_its_md5(client, key_id, told)
     assert got.body == body
     for answer in (put, got, await client("HEAD", "/bkt/k")):
         assert answer.headers["x-amz-server-side-encryption"] == "aws:kms"
-        assert answer.headers[KEY_ID] == told
+        assert answer.headers[KEY_ID] == reported
         assert answer.headers["etag"] == put.headers["etag"] != etag(body)
     assert len(put.headers["etag"]) == len(etag(body))
     assert body[:100] not in stored(client)

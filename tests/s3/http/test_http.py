@@ -425,8 +425,8 @@ async def test_an_error_while_a_response_is_sent_breaks_off_that_connection_only
         answer = await until_closed(stream)
         assert answer.startswith(b"HTTP/1.1 200")
         assert len(answer) < 1 << 20
-        told = next(event for event in handler.events if isinstance(event, ResponseBroken))
-        assert (told.request_id, told.host, told.path) == ("77", "b.h", path.decode())
+        reported = next(event for event in handler.events if isinstance(event, ResponseBroken))
+        assert (reported.request_id, reported.host, reported.path) == ("77", "b.h", path.decode())
         assert any(isinstance(event, TaskFailed) for event in handler.events) == (kind != "-store")
         await ask(other, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
 

@@ -68,5 +68,8 @@ async def test_crc64_is_the_default(client, each):
         await complete(client, upload, parts, {"x-amz-checksum-crc64nvme": "AAAAAAAAAAA="})
     assert refusal.value.code == "BadDigest"
     await complete(client, upload, parts, {"x-amz-checksum-crc64nvme": value})
-    told = (await client("HEAD", "/bkt/k", headers=ENABLED)).headers
-    assert (told["x-amz-checksum-crc64nvme"], told["x-amz-checksum-type"]) == (value, "FULL_OBJECT")
+    reported = (await client("HEAD", "/bkt/k", headers=ENABLED)).headers
+    assert (reported["x-amz-checksum-crc64nvme"], reported["x-amz-checksum-type"]) == (
+        value,
+        "FULL_OBJECT",
+    )

@@ -5,7 +5,7 @@ import json
 from cli import exits
 
 
-def said(node, *command):
+def json_output(node, *command):
     """Returns the decoded JSON output of a command that must succeed."""
     answer = node.storectl(*command, "--json")
     assert answer.returncode == exits.OK, answer.stderr
@@ -14,7 +14,7 @@ def said(node, *command):
 
 def id_of(node):
     """Returns the id of a node, which depends on the order in which the nodes joined."""
-    return next(row["node"] for row in said(node, "node", "list") if row["is_asked"])
+    return next(row["node"] for row in json_output(node, "node", "list") if row["is_asked"])
 
 
 def refused(node, *command):
@@ -28,7 +28,7 @@ def holds_shards(node):
     return any(node.root.glob("drive*/shards/*/*"))
 
 
-def done(node, *command, status=exits.OK):
+def text_output(node, *command, status=exits.OK):
     """Runs a command that must exit with `status`. Returns its output, or its error message if it fails."""
     ended = node.storectl(*command)
     assert ended.returncode == status, ended

@@ -128,7 +128,7 @@ class Ledger:
         with self._lock:
             self.nodes = list(nodes)
 
-    def go_on(self, steps: int = 10) -> None:
+    def wait_for_progress(self, steps: int = 10) -> None:
         """Waits until the thread has taken some more steps."""
         goal = self.steps + steps
         block_until(lambda: self.steps >= goal or self._running.done())

@@ -9,7 +9,7 @@ from pathlib import Path
 from cli.client import send_request
 from cluster.admin.api.layout import GetLayout, LayoutInfo, ListLayoutHistory
 from tests.support.e2e.cluster import ClusterOfProcesses
-from tests.support.e2e.commands import id_of, said
+from tests.support.e2e.commands import id_of, json_output
 from tests.support.e2e.node import NodeProcess
 from tests.support.tier.processes import run
 from tests.support.waiting import block_until
@@ -65,7 +65,7 @@ def begin_retirement(asked: NodeProcess, *leaving: NodeProcess) -> list[str]:
     """Returns the ids of the nodes."""
     names = [str(id_of(node)) for node in leaving]
     for name in names:
-        said(asked, "node", "retire", name, "--yes", "--no-wait")
+        json_output(asked, "node", "retire", name, "--yes", "--no-wait")
     return names
 
 

@@ -16,8 +16,8 @@ def copy_of(node: NodeProcess, root) -> NodeProcess:
 
 def fork(node: NodeProcess, parent: str, *options: str, status: int = 0) -> str:
     drives = f"--drives={node.root}/drive{{1...{node.drives}}}"
-    said = run(node, "cluster", "fork", drives, f"--confirm={parent}", *options, status=status)
-    return " ".join(said.split())
+    output = run(node, "cluster", "fork", drives, f"--confirm={parent}", *options, status=status)
+    return " ".join(output.split())
 
 
 @contextlib.contextmanager

@@ -110,9 +110,9 @@ class Runbook:
         for path in (output, errors):
             path.write_text("")
         status = ForkedProcess(words[1:], environment, output, errors).wait(120)
-        said = output.read_text() + errors.read_text()
-        assert status in statuses, f"{command.line}\nexit status {status}\n{said}"
-        return said
+        printed = output.read_text() + errors.read_text()
+        assert status in statuses, f"{command.line}\nexit status {status}\n{printed}"
+        return printed
 
     def _translate(self, line: str, node: NodeProcess) -> str:
         def address(match: re.Match[str]) -> str:

@@ -37,10 +37,10 @@ class Salvaged:
 
 
 def salvage(tmp_path: Path, drives, *options: str) -> Salvaged:
-    root, said = tmp_path / "out", tmp_path / "said"
+    root, output = tmp_path / "out", tmp_path / "output"
     shutil.rmtree(root, ignore_errors=True)
-    said.write_text("")
+    output.write_text("")
     command = ["salvage", *(f"--drives={drive}" for drive in drives), f"--to={root}", "--json"]
-    status = ForkedProcess([*command, *options], os.environ, said, said).wait(120)
-    assert said.read_text().startswith("{"), said.read_text()
-    return Salvaged(status, json.loads(said.read_text()), root)
+    status = ForkedProcess([*command, *options], os.environ, output, output).wait(120)
+    assert output.read_text().startswith("{"), output.read_text()
+    return Salvaged(status, json.loads(output.read_text()), root)

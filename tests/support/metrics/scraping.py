@@ -12,7 +12,7 @@ import ext.grpc.meters  # noqa: F401 - an extra, which not every node loads
 from cluster.base.meters import METERS, HistogramMeter
 from ext.loading import load_extensions
 from tests.support.e2e.client import connect_to
-from tests.support.e2e.commands import done
+from tests.support.e2e.commands import text_output
 from tests.support.e2e.node import NodeProcess
 from tests.support.programs import require
 from tests.support.waiting import eventually
@@ -143,4 +143,4 @@ class Scraper:
 
 
 def create_token(node, action):
-    return done(node, "token", "create", action.replace(":", "-"), "--allow", action).strip()
+    return text_output(node, "token", "create", action.replace(":", "-"), "--allow", action).strip()

@@ -23,9 +23,9 @@ def start(root, name, seed=None, token=None):
     return open_node(config, ShiftedRuntime(), {}, options)
 
 
-async def fails_to_start(says, opening):
+async def fails_to_start(message, opening):
     with pytest.RaisesGroup(
-        pytest.RaisesExc(ConfigError, match=says), flatten_subgroups=True, allow_unwrapped=True
+        pytest.RaisesExc(ConfigError, match=message), flatten_subgroups=True, allow_unwrapped=True
     ):
         async with opening:
             pass

@@ -1,14 +1,14 @@
 """Fills a store with encrypted objects, and salvages them."""
 
-from tests.support.e2e.commands import done, said
+from tests.support.e2e.commands import json_output, text_output
 from tests.support.rotation.load import BUCKET, ask
 
 
 def fill(node):
     """Creates the bucket and the named key, and returns the key pair of a new user."""
-    done(node, "encryption-key", "create", "shop")
-    done(node, "user", "add", "ann", "--policy", "readwrite")
-    pair = said(node, "key", "create", "ann")
+    text_output(node, "encryption-key", "create", "shop")
+    text_output(node, "user", "add", "ann", "--policy", "readwrite")
+    pair = json_output(node, "key", "create", "ann")
     keys = pair["access_key"], pair["secret_key"]
     assert ask(node, keys, "PUT", f"/{BUCKET}")[0] == 200
     return keys

@@ -52,7 +52,7 @@ class EncryptedLoad:
         with self._round:
             self.nodes.remove(node)
 
-    def go_on(self, rounds=6):
+    def wait_for_progress(self, rounds=6):
         """Waits for more rounds, and returns the paths of their objects."""
         first = len(self.written) + 1
         block_until(lambda: self._errors or len(self.written) >= first + rounds)

@@ -32,9 +32,9 @@ async def upload_parts(client, bodies, create=None, each=None) -> tuple[str, lis
     parts = []
     for number, body in enumerate(bodies, 1):
         query = f"partNumber={number}&uploadId={upload}"
-        told = (await client("PUT", "/bkt/k", query, body=body, headers=each)).headers
-        sums = {f"Checksum{n}": told.get(f"x-amz-checksum-{n.lower()}") for n in ALGORITHMS}
-        parts.append({"PartNumber": number, "ETag": told["etag"], **sums})
+        reported = (await client("PUT", "/bkt/k", query, body=body, headers=each)).headers
+        sums = {f"Checksum{n}": reported.get(f"x-amz-checksum-{n.lower()}") for n in ALGORITHMS}
+        parts.append({"PartNumber": number, "ETag": reported["etag"], **sums})
     return upload, parts
 
 

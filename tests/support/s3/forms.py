@@ -39,5 +39,5 @@ async def post(
     head = RequestHead(method="POST", path=path, query=b"", headers=headers, remote="page")
     objects = client.objects if client is not None else Untouchable()
     answer = await gateway(objects, []).handle(head, Trickle(body))
-    told = {name.decode().lower(): value.decode() for name, value in answer.headers}
-    return answer.status, told, answer.body.decode()
+    reported = {name.decode().lower(): value.decode() for name, value in answer.headers}
+    return answer.status, reported, answer.body.decode()

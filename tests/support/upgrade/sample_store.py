@@ -20,7 +20,7 @@ from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
 from cluster.state.durable_files import write_private
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port
-from tests.support.e2e.commands import said
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.identity.clients import aws_client, policy_of, trusting
 from tests.support.tier.processes import run
@@ -99,7 +99,9 @@ def _revoke_a_node(cluster: ClusterOfProcesses) -> None:
         cluster.wait_connected()
     finally:
         guest.kill()
-    (number,) = (str(one["node"]) for one in said(node, "node", "list") if not one["is_asked"])
+    (number,) = (
+        str(one["node"]) for one in json_output(node, "node", "list") if not one["is_asked"]
+    )
     run(node, "node", "revoke", number, "--yes")
     block_until(lambda: node.storectl("node", "remove", number, "--yes").returncode == 0)
 
@@ -188,7 +190,7 @@ def _add_objects(node: NodeProcess, s3) -> None:
     _upload(s3, "plain", "unfinished", 20_000, complete=False)
     for key in "first", "second":
         s3.put_object(Bucket="shared", Key=key, Body=pattern(1_100_000))
-    assert said(node, "object", "inspect", "shared", "second")["parts"][0]["shared"]
+    assert json_output(node, "object", "inspect", "shared", "second")["parts"][0]["shared"]
 
 
 def _add_versions(s3) -> None:
@@ -214,7 +216,7 @@ def _change_store(node: NodeProcess) -> None:
     run(node, "layout", "apply", "--yes")
 
     def is_spread() -> bool:
-        layout = said(node, "layout", "show")
+        layout = json_output(node, "layout", "show")
         (only,) = layout["sets"]
         is_moving = layout["is_system_changing"] or only["moves"]
         return not is_moving and len({one["drive"] for one in only["positions"]}) == node.drives
@@ -262,12 +264,12 @@ def _add_services(node: NodeProcess, s3) -> None:
 def describe_store(node: NodeProcess) -> dict[str, Any]:
     """Returns the identities, some drive state, and the settings and contents of all buckets as JSON values."""
     found = {
-        f"{noun} list": said(node, noun, "list")
+        f"{noun} list": json_output(node, noun, "list")
         for noun in ("account", "user", "group", "role", "policy", "encryption-key", "tier")
     }
     for tier in found["tier list"]:
         tier["scrub"] = {"lost": tier["scrub"]["lost"]}  # the rest changes with every scrub
-    found["scrub window"] = said(node, "scrub", "window")["window"]
+    found["scrub window"] = json_output(node, "scrub", "window")["window"]
     found["external indexes"] = [
         [one["drive"], one["disk_errors"], one["index"]["disk_errors"]]
         for one in node.status()["drives"]

@@ -121,7 +121,7 @@ async def test_no_state_is_returned_before_it_is_durable(bench):
             "body": Answers(),
         }
 
-        def noting(name):
+        def recording(name):
             def reply(message):
                 order.append(name)
                 answers[name](message)
@@ -130,11 +130,11 @@ async def test_no_state_is_returned_before_it_is_durable(bench):
 
         drive.submit(
             accept(ballot, inline(ballot, BODY, b"data"), bodies={BODY: b"data"}),
-            noting("accepted"),
+            recording("accepted"),
         )
-        drive.submit(query(bodies=True), noting("value"))
-        drive.submit(prepare(at(bench, 2)), noting("promise"))
-        drive.submit(ReadBody(row=ROW, body=BODY, epoch=1), noting("body"))
+        drive.submit(query(bodies=True), recording("value"))
+        drive.submit(prepare(at(bench, 2)), recording("promise"))
+        drive.submit(ReadBody(row=ROW, body=BODY, epoch=1), recording("body"))
         replies = {name: await answer.first() for name, answer in answers.items()}
         assert order[0] == "accepted"
         assert replies["value"].register.ballot == ballot

@@ -74,27 +74,27 @@ async def commits(disk, failures):
         yield group
 
 
-def write(group, name, told):
+def write(group, name, reported):
     """Submits one operation that waits for its commit."""
     group.batch.ctl[name] = b""
     group.schedule()
-    group.when_durable(group.seq, lambda durable: told.append((name, durable)))
+    group.when_durable(group.seq, lambda durable: reported.append((name, durable)))
 
 
 async def test_a_tick_forms_one_batch_and_writes_during_its_commit_form_the_next(commits, disk):
-    told = []
-    write(commits, "a", told)
-    write(commits, "b", told)
+    reported = []
+    write(commits, "a", reported)
+    write(commits, "b", reported)
     await until(lambda: commits.in_flight)
-    write(commits, "c", told)
+    write(commits, "c", reported)
     await trio.sleep(0.02)
-    write(commits, "d", told)
-    assert told == []
+    write(commits, "d", reported)
+    assert reported == []
     disk.gate.release()
-    await until(lambda: len(told) == 2)
-    assert told == [("a", True), ("b", True)]
+    await until(lambda: len(reported) == 2)
+    assert reported == [("a", True), ("b", True)]
     disk.gate.release()
-    await until(lambda: len(told) == 4)
+    await until(lambda: len(reported) == 4)
     assert [set(batch.ctl) for batch in disk.batches] == [
         {"a", "b", COMMIT_SEQ},
         {"c", "d", COMMIT_SEQ},
@@ -103,81 +103,81 @@ async def test_a_tick_forms_one_batch_and_writes_during_its_commit_form_the_next
 
 
 async def test_a_tick_with_many_writers_is_committed_in_parts(commits, disk):
-    told = []
+    reported = []
     for name in "abcdefghijklmnopqrs":
-        write(commits, name, told)
+        write(commits, name, reported)
         commits.launch_early()
     assert set(commits.in_flight.ctl) == {*"abcdefghijklmnop", COMMIT_SEQ}  # the tick is not over
     disk.gate.release(10)
-    await until(lambda: len(told) == 19)
+    await until(lambda: len(reported) == 19)
     assert [set(batch.ctl) for batch in disk.batches[1:]] == [{*"qrs", COMMIT_SEQ}]
 
 
-def write_in_one_tick(commits, disk, told):
+def write_in_one_tick(commits, disk, reported):
     """Writes enough for a second commit to begin within the tick. Returns the first batch."""
     for number in range(80):
-        write(commits, f"{number}", told)
+        write(commits, f"{number}", reported)
         commits.launch_early()
     first = commits.in_flight
     disk.gate.release()
     end = time.monotonic() + 60
     while not first.is_written and time.monotonic() < end:
         time.sleep(0.001)
-    write(commits, "last", told)
+    write(commits, "last", reported)
     commits.launch_early()
     return first
 
 
 async def test_in_a_long_tick_one_commit_follows_the_other(commits, disk):
-    told = []
-    first = write_in_one_tick(commits, disk, told)
+    reported = []
+    first = write_in_one_tick(commits, disk, reported)
     assert (len(first.ctl), len(commits.in_flight.ctl)) == (16 + 1, 65 + 1)
     assert commits.durable == 1
-    assert told == []  # the writers are notified when the tick is over
+    assert reported == []  # the writers are notified when the tick is over
     disk.gate.release()
-    await until(lambda: len(told) == 81)
-    assert told == [*((f"{number}", True) for number in range(80)), ("last", True)]
+    await until(lambda: len(reported) == 81)
+    assert reported == [*((f"{number}", True) for number in range(80)), ("last", True)]
     assert commits.durable == 2
 
 
 async def test_a_failed_drive_acknowledges_nothing_further(commits, disk, failures):
-    told = []
-    write_in_one_tick(commits, disk, told)
+    reported = []
+    write_in_one_tick(commits, disk, reported)
     commits.fail("it hangs")
-    assert [is_durable for _, is_durable in told] == [False] * 81
+    assert [is_durable for _, is_durable in reported] == [False] * 81
     await trio.sleep(0.02)
-    assert len(told) == 81
+    assert len(reported) == 81
 
 
 @contextlib.asynccontextmanager
 async def three_drives_commit(operations):
     """Provides the disks, each blocked in a commit of the same tick, and the results of the writers."""
-    disks, told = {name: Disk() for name in "abc"}, []
+    disks, reported = {name: Disk() for name in "abc"}, []
     async with contextlib.AsyncExitStack() as stack:
         groups = [await stack.enter_async_context(committing(one, print)) for one in disks.values()]
         for name, group in zip(disks, groups, strict=True):
             for _ in range(operations):
-                write(group, name, told)
+                write(group, name, reported)
         await until(lambda: all(group.in_flight for group in groups))
-        yield disks.values(), told
+        yield disks.values(), reported
 
 
 async def test_a_hung_drive_does_not_delay_the_replies_of_the_others():
-    async with three_drives_commit(4) as ((first, second, _), told):
+    async with three_drives_commit(4) as ((first, second, _), reported):
         first.gate.release()
-        await until(lambda: told == [("a", True)] * 4)
+        await until(lambda: reported == [("a", True)] * 4)
         second.error = apsw.IOError("it is broken")
         second.gate.release()
-        await until(lambda: told[4:] == [("b", False)] * 4)
+        await until(lambda: reported[4:] == [("b", False)] * 4)
 
 
 async def test_batch_numbers_continue_after_a_restart(disk):
     async with committing(disk, print, durable=41) as group:
         disk.gate.release(10)
-        told = []
-        group.when_durable(41, told.append)
-        assert told == [True]
-        write(group, "a", told)
+        reported = []
+        group.when_durable(41, reported.append)
+        assert reported == [True]
+        write(group, "a", reported)
         assert group.seq == 42
         await group.drain()
         assert group.durable == 42
@@ -195,37 +195,37 @@ async def test_waiting_for_the_filling_batch_commits_it_even_when_empty(commits,
 async def test_a_failed_commit_notifies_all_waiters_and_stops_further_writes(
     commits, disk, failures, error
 ):
-    told = []
+    reported = []
     disk.error = error
-    write(commits, "a", told)
+    write(commits, "a", reported)
     await until(lambda: commits.in_flight)
-    write(commits, "b", told)
+    write(commits, "b", reported)
     disk.gate.release()
-    await until(lambda: len(told) == 2)
-    assert told == [("a", False), ("b", False)]
+    await until(lambda: len(reported) == 2)
+    assert reported == [("a", False), ("b", False)]
     assert len(failures) == 1
     disk.error = None
     disk.gate.release(10)
-    write(commits, "c", told)
-    assert told[2] == ("c", False)
+    write(commits, "c", reported)
+    assert reported[2] == ("c", False)
     await trio.sleep(0.02)
     assert disk.batches == []
     await commits.drain()
 
 
 async def test_abandoning_a_hung_commit_notifies_its_waiters_once(commits, disk, failures):
-    told = []
-    write(commits, "a", told)
+    reported = []
+    write(commits, "a", reported)
     await until(lambda: commits.in_flight)
-    write(commits, "b", told)
+    write(commits, "b", reported)
     commits.fail("it hangs")
     commits.fail("again")
-    assert told == [("a", False), ("b", False)]
+    assert reported == [("a", False), ("b", False)]
     assert failures == ["it hangs"]
     disk.gate.release(10)
     await until(lambda: disk.batches)
     await trio.sleep(0.02)
-    assert told == [("a", False), ("b", False)]
+    assert reported == [("a", False), ("b", False)]
     assert commits.durable == 0
 
 
@@ -276,10 +276,10 @@ async def test_rows_of_a_tick_are_read_by_one_statement():
 
 async def test_rows_that_are_wanted_during_a_read_are_read_together_after_it():
     rows, landed = Rows(), []
-    go_on, read_at_once = threading.Event(), rows.heads
+    resume, read_at_once = threading.Event(), rows.heads
 
     def heads(asked):
-        go_on.wait(120)
+        resume.wait(120)
         return read_at_once(asked)
 
     rows.heads = heads
@@ -288,15 +288,15 @@ async def test_rows_that_are_wanted_during_a_read_are_read_together_after_it():
         for row in (b"a", b"b", b"c"):
             reader.read_head(row)
             await trio.sleep(0.02)
-        go_on.set()
+        resume.set()
         await until(lambda: len(landed) == 3)
         assert rows.asked == [[b"a"], [b"b", b"c"]]
 
 
 async def test_rows_that_wait_for_a_read_which_hangs_get_the_error_of_the_drive():
     rows, landed = Rows(), []
-    go_on = threading.Event()
-    rows.heads = lambda _: go_on.wait(120)
+    resume = threading.Event()
+    rows.heads = lambda _: resume.wait(120)
     async with reading(rows) as reader:
         reader.set_head_receiver(lambda _, wanted, error: landed.append((wanted, error)))
         for row in (b"a", b"b"):
@@ -305,7 +305,7 @@ async def test_rows_that_wait_for_a_read_which_hangs_get_the_error_of_the_drive(
         reader.fail("it hangs")
         await until(lambda: len(landed) == 2)
         assert landed == [([b"a"], "it hangs"), ([b"b"], "it hangs")]
-        go_on.set()
+        resume.set()
 
 
 @pytest.mark.parametrize(
@@ -334,8 +334,8 @@ async def test_waiting_for_an_empty_batch_ends_though_nothing_is_put_into_it(dis
     async with committing(disk, failures.append) as commits:
         commits.schedule()
         await until(lambda: commits.in_flight is not None)
-        told = trio.Event()
-        commits.when_durable(commits.seq, lambda _: told.set())
+        reported = trio.Event()
+        commits.when_durable(commits.seq, lambda _: reported.set())
         disk.gate.release(2)
         with trio.fail_after(60):
-            await told.wait()
+            await reported.wait()

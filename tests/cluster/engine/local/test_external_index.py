@@ -131,9 +131,9 @@ async def test_each_disk_has_its_own_errors(tmp_path, ssd):
 
 
 async def test_a_move_that_hangs_is_reported_and_ends_by_itself(tmp_path, ssd):
-    go_on = threading.Event()
+    resume = threading.Event()
     async with Machine(tmp_path).open() as slots:
-        slots.files = Interrupted(1, go_on.wait)
+        slots.files = Interrupted(1, resume.wait)
         slots.settings = attrs.evolve(SETTINGS, hung_seconds=0.1)
         slots.keepers[slots.drives[0].drive_id].move_index(slots.drives[0], ssd)
         try:
@@ -141,6 +141,6 @@ async def test_a_move_that_hangs_is_reported_and_ends_by_itself(tmp_path, ssd):
             assert str(ssd) in slots.drives[0].reason
         finally:
             slots.settings = SETTINGS
-            go_on.set()
+            resume.set()
         await until(slots, *ALL_ACTIVE)
         assert slots.drives[0].directory.external

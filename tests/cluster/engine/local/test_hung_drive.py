@@ -52,7 +52,7 @@ def hang(tools, verb, gate):
 @pytest.mark.parametrize("verb", ["append", "sync_file", "sync_directory"])
 async def test_a_hung_write_or_sync_fails_the_drive_and_releases_all_waiters(bench, gate, verb):
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
-    told = []
+    reported = []
     with trio.fail_after(60):  # the stop included: the gate is closed all the time
         async with bench.open() as drive:
             arrived = hang(bench.tools, verb, gate)
@@ -60,7 +60,7 @@ async def test_a_hung_write_or_sync_fails_the_drive_and_releases_all_waiters(ben
             async def staging(number):
                 with pytest.raises(DriveError, match="hung"):
                     await stage(drive, header(number), LARGE)
-                told.append(number)
+                reported.append(number)
 
             async with trio.open_nursery() as nursery:
                 for number in range(THREADS + 2):  # more than there are threads
@@ -68,7 +68,7 @@ async def test_a_hung_write_or_sync_fails_the_drive_and_releases_all_waiters(ben
                 await until(arrived.is_set)
                 expect_hang(drive)
             assert drive.state is DriveState.HUNG
-            assert sorted(told) == list(range(THREADS + 2))
+            assert sorted(reported) == list(range(THREADS + 2))
             assert isinstance(await ask(drive, query()), Failed)
             assert (await drive.status()).state is DriveState.HUNG
 
@@ -87,7 +87,7 @@ async def test_a_hung_read_takes_the_drive_out_of_service(bench, gate):
 
 async def test_a_hung_index_read_fails_the_drive_and_releases_all_waiters(bench, gate):
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
-    told = []
+    reported = []
     with trio.fail_after(60):
         async with bench.open() as drive:
             await stage(drive, header(), [b"small"])
@@ -99,7 +99,7 @@ async def test_a_hung_index_read_fails_the_drive_and_releases_all_waiters(bench,
             async def reading(number):
                 with pytest.raises(DriveError, match="a read of the index hung"):
                     await drive.read_blocks(header(), 0, [5])
-                told.append(number)
+                reported.append(number)
 
             async with trio.open_nursery() as nursery:
                 for number in range(5):
@@ -108,7 +108,7 @@ async def test_a_hung_index_read_fails_the_drive_and_releases_all_waiters(bench,
                 expect_hang(drive)
                 answer = await ask(drive, query())
             assert isinstance(answer, Failed)
-            assert sorted(told) == list(range(5))
+            assert sorted(reported) == list(range(5))
             assert drive.state is DriveState.HUNG
             gate.set()
             with pytest.raises(DriveError):  # nor does a later one wait

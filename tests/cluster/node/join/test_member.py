@@ -56,10 +56,10 @@ async def test_an_unreachable_address_is_reported_at_startup(tmp_path):
     config = Config(
         drives=(f"{tmp_path}/d{{1...2}}",), state=f"{tmp_path}/state", peer_listen="0.0.0.0:0"
     )
-    said = ""
+    output = ""
     try:
         async with open_node(config, ShiftedRuntime(), {}):
             pass
     except* ConfigError as group:
-        said = repr(group)
-    assert "--peer-address" in said
+        output = repr(group)
+    assert "--peer-address" in output

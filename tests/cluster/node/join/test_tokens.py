@@ -35,7 +35,7 @@ def test_a_token_round_trips_and_is_valid():
 
 
 @pytest.mark.parametrize(
-    ("token", "cluster", "key", "now", "says"),
+    ("token", "cluster", "key", "now", "message"),
     [
         (TOKEN, CLUSTER, KEY, 1000, "expired"),
         (sign_token(TOKEN, KEY, b"before"), CLUSTER, KEY, 0, "revoked"),
@@ -45,8 +45,8 @@ def test_a_token_round_trips_and_is_valid():
         (attrs.evolve(TOKEN, expires_ms=5000), CLUSTER, KEY, 0, "not made by this cluster"),
     ],
 )
-def test_an_invalid_token_is_refused_with_the_reason(token, cluster, key, now, says):
-    with pytest.raises(TokenError, match=says):
+def test_an_invalid_token_is_refused_with_the_reason(token, cluster, key, now, message):
+    with pytest.raises(TokenError, match=message):
         check_token(token, cluster, key, SALT, now)
 
 

@@ -192,7 +192,7 @@ TRANSIT = {"url": "https://vault:8200", "key": "storectl", "token_file": "/token
 
 
 @pytest.mark.parametrize(
-    ("table", "says"),
+    ("table", "message"),
     [
         ({"transit": TRANSIT | {"url": "http://vault:8200"}}, "must be https"),
         ({"transit": TRANSIT | {"url": "https://user:secret@vault"}}, "must be https"),
@@ -202,6 +202,6 @@ TRANSIT = {"url": "https://vault:8200", "key": "storectl", "token_file": "/token
         ({"transit": TRANSIT, "aws_kms": {"key_id": "a", "region": "b"}}, "not both"),
     ],
 )
-def test_settings_that_cannot_work_are_refused(table, says):
-    with pytest.raises(ConfigError, match=says):
+def test_settings_that_cannot_work_are_refused(table, message):
+    with pytest.raises(ConfigError, match=message):
         load_extensions((), {"key_server": table})

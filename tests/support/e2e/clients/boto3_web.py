@@ -132,8 +132,8 @@ def locks():
         ObjectLockRetainUntilDate=until,
     )["VersionId"]
     where = {"Bucket": bucket, "Key": "k", "VersionId": version}
-    told = client.get_object_retention(**where)["Retention"]
-    assert (told["Mode"], abs(told["RetainUntilDate"] - until).total_seconds() < 1) == (
+    reported = client.get_object_retention(**where)["Retention"]
+    assert (reported["Mode"], abs(reported["RetainUntilDate"] - until).total_seconds() < 1) == (
         "GOVERNANCE",
         True,
     )
@@ -190,9 +190,13 @@ def checksums():
             **where, UploadId=upload, MultipartUpload={"Parts": listed}, ChecksumType=kind
         )
         assert done["ChecksumType"] == kind
-        told = client.get_object_attributes(**where, ObjectAttributes=["Checksum", "ObjectParts"])
-        assert told["Checksum"] == {name: done[name], "ChecksumType": kind}
-        assert [part[name] for part in told["ObjectParts"]["Parts"]] == [p[name] for p in listed]
+        reported = client.get_object_attributes(
+            **where, ObjectAttributes=["Checksum", "ObjectParts"]
+        )
+        assert reported["Checksum"] == {name: done[name], "ChecksumType": kind}
+        assert [part[name] for part in reported["ObjectParts"]["Parts"]] == [
+            p[name] for p in listed
+        ]
         for number, body in enumerate(bodies, 1):
             got = client.get_object(**where, PartNumber=number, ChecksumMode="ENABLED")
             assert (got["Body"].read(), got[name]) == (body, listed[number - 1][name])
@@ -200,8 +204,8 @@ def checksums():
 
 def encryption():
     body, where = os.urandom(6 << 20), {"Bucket": BUCKET, "Key": "secret"}
-    told = client.put_object(**where, Body=body, ServerSideEncryption="AES256")
-    assert told["ServerSideEncryption"] == "AES256"
+    reported = client.put_object(**where, Body=body, ServerSideEncryption="AES256")
+    assert reported["ServerSideEncryption"] == "AES256"
     assert client.get_object(**where)["Body"].read() == body
     assert (
         client.get_object(**where, Range="bytes=70000-5000000")["Body"].read()
@@ -221,8 +225,8 @@ def encryption():
     sizes = {e["Key"]: e["Size"] for e in client.list_objects_v2(Bucket=BUCKET)["Contents"]}
     assert sizes["secret"] == sizes["parts"] == 4 * len(body)
     kms = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "shop"}
-    told = client.put_object(**where, Body=body, **kms, SSEKMSEncryptionContext="eyJhIjoiMSJ9")
-    assert told["ETag"] != f'"{hashlib.md5(body).hexdigest()}"'
+    reported = client.put_object(**where, Body=body, **kms, SSEKMSEncryptionContext="eyJhIjoiMSJ9")
+    assert reported["ETag"] != f'"{hashlib.md5(body).hexdigest()}"'
     got = client.get_object(**where)
     assert (got["SSEKMSKeyId"], got["Body"].read()) == ("shop", body)
     unknown = {**kms, "SSEKMSKeyId": "other"}
