@@ -117,16 +117,11 @@ def drive_replace(
         call_node(state, api.ReplaceDrive(plan.old.drive, new, node, force, accept_data_loss))
         for plan in plans.planned
     ]
-    for one in begun:
-        if not as_json:
-            filling = "is being rebuilt" if one.set is not None else "gets its share of the data"
-            paragraph(f"drive {one.drive[:8]} has replaced drive {one.old[:8]}, and {filling}")
-        if (
-            one.set is not None
-            and not no_wait
-            and not _follow_rebuild(state, one.drive, quiet=as_json)
-        ):
-            no_wait = True
+    for one in () if as_json else begun:
+        filling = "is being rebuilt" if one.set is not None else "gets its share of the data"
+        paragraph(f"drive {one.drive[:8]} has replaced drive {one.old[:8]}, and {filling}")
+    if not no_wait and (rebuilt := {one.drive for one in begun if one.set is not None}):
+        _follow_rebuilds(state, rebuilt, quiet=as_json)
     if as_json:
         rows = {row.drive: asdict(row) for row in call_node(state, api.ListDrives())}
         print_json([asdict(one) | rows.get(one.drive, {}) for one in begun])
@@ -243,23 +238,22 @@ def _follow_retirement(state: Path | None, drive_id: str, *, quiet: bool) -> boo
     return follow_progress(poll, "the other drives have all its data", quiet=quiet)
 
 
-def _follow_rebuild(state: Path | None, drive_id: str, *, quiet: bool) -> bool:
-    """Waits until a new drive votes and has all its shards. Returns False if the operator stops waiting."""
-    recent = deque[int | None](maxlen=_STALLED_POLLS)
+def _follow_rebuilds(state: Path | None, drive_ids: set[str], *, quiet: bool) -> None:
+    """Waits until the new drives vote and have all their shards, or until the operator stops waiting."""
+    recent = deque[int](maxlen=_STALLED_POLLS)
 
     def poll() -> WorkLeft | None:
-        row = next(
-            (one for one in call_node(state, api.ListDrives()) if one.drive == drive_id), None
-        )
-        if row is None or row.state in {"free", "leaving"}:
+        rows = [one for one in call_node(state, api.ListDrives()) if one.drive in drive_ids]
+        if drive_ids - {row.drive for row in rows if row.state not in {"free", "leaving"}}:
             fail(
                 "the new drive has lost its position: `storectl layout history` shows why",
                 exits.FAILED,
             )
-        recent.append(row.missing_shards)
+        unfinished = [row for row in rows if not row.is_complete]
+        missing = sum(row.missing_shards or 0 for row in rows)
+        recent.append(missing)
         # A rebuild also ends without the objects that are damaged beyond repair (ADR 80).
-        is_stalled = recent.count(row.missing_shards) == _STALLED_POLLS
-        if row.missing_shards and (is_stalled or row.is_complete):
+        if missing and (not unfinished or recent.count(missing) == _STALLED_POLLS):
             recent.clear()
             if call_node(state, GetRepairStatus()).lost:
                 fail(
@@ -267,6 +261,7 @@ def _follow_rebuild(state: Path | None, drive_id: str, *, quiet: bool) -> bool:
                     "regardless. Bring their drives back, or delete them with `storectl heal give-up`",
                     exits.FAILED,
                 )
-        return None if row.is_complete else output.describe_rebuild(row)
+        return output.describe_rebuild(unfinished[0]) if unfinished else None
 
-    return follow_progress(poll, "the new drive has all its data", quiet=quiet)
+    subject = "drive has all its" if len(drive_ids) == 1 else "drives have all their"
+    follow_progress(poll, f"the new {subject} data", quiet=quiet)

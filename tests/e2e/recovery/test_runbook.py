@@ -210,7 +210,7 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         assert "storectl cluster recover" in refusal.stderr
 
         runbook = Runbook(cluster, tmp_path / "usb")
-        recover, *replace = read_entries()[LOST_DRIVES]
+        recover, replace, resume = read_entries()[LOST_DRIVES]
         runbook.run_command(recover)
         assert (
             node.storectl("cluster", "status").returncode == exits.FAILED
@@ -220,8 +220,10 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         node.start()
         cluster.wait_ready()
         assert [row["state"] for row in json_output(node, "drive", "list")].count("lost") == 3
-        for command in replace:
-            runbook.run_command(command)
+        output = runbook.run_command(replace, statuses=(exits.FAILED,))
+        assert output.count("has replaced drive") == 3
+        assert "some objects cannot be repaired" in output
+        runbook.run_command(resume)
         report = json.loads((tmp_path / "usb/recovery.json").read_text())
         lost = {f"/{row['bucket']}/{row['key']}" for row in report["undecodable"]}
         assert lost == {path for path, (body, _) in OBJECTS.items() if len(body) > 4096}
