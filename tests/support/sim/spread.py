@@ -219,6 +219,10 @@ class DriveProxy:
     def stages(open_stage, died):
         return lambda *args, **options: DriveProxy(open_stage(*args, **options), died)
 
+    def find_local(self, header):
+        """See Drive. Like a real drive that is out of service, it returns None and does not raise."""
+        return None if self._died.is_set() else self._inner.find_local(header)
+
     @property
     def drive_id(self):
         return self._inner.drive_id
