@@ -17,6 +17,7 @@ import msgspec
 
 from cli import exits
 from cli.exits import fail
+from cli.local_nodes import list_running_nodes
 from cli.target import (
     announce_found_node,
     describe_running_nodes,
@@ -60,6 +61,11 @@ def exit_status_of(http_status: int) -> int:
 def describe_silence(state: Path | None, error: OSError) -> str:
     """Returns the message for a node that does not answer."""
     if state is not None and isinstance(error, FileNotFoundError | ConnectionRefusedError):
+        if any(node.state == state.resolve() for node in list_running_nodes()):
+            return (
+                f"the node at {state} is running, but does not answer. It may be starting, stopping, or waiting for "
+                "its seeds: see its log"
+            )
         return (
             f"no node answers at {state}: start the node, or check that this is its state directory"
             + describe_running_nodes()

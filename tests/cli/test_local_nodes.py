@@ -67,6 +67,15 @@ def test_one_node_is_found_several_are_listed_and_a_killed_one_does_not_count(st
     assert run().stdout == f"{tmp_path}/b c"
 
 
+def test_the_user_is_not_told_to_start_a_node_that_is_still_starting(start, tmp_path):
+    start("a")
+    result = CliRunner().invoke(main, ["cluster", "status"])
+    assert result.exit_code == exits.UNREACHABLE
+    assert "is running, but does not answer" in result.stderr
+    other = CliRunner().invoke(main, ["cluster", "status", f"--state={tmp_path}"])
+    assert "start the node" in other.stderr
+
+
 def test_a_node_without_its_directory_counts_but_is_not_chosen(start, tmp_path):
     start("a")
     (tmp_path / "a").rmdir()
