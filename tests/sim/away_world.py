@@ -23,9 +23,9 @@ from cluster.register.keys import is_part, owner_row
 from cluster.register.records import decode_parts
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, part_request, put_request
+from tests.support.sim.scripted import Plan, ScriptedCluster
 from tests.support.sim.shapes import CLUSTERS, Shape
-from tests.support.sim.spread import Plan, Spread
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 from tests.support.version_1 import bodies_leave_weak_sets
 
 KEYS = (b"a", b"b", b"c")
@@ -65,38 +65,38 @@ def make_plan(rng: Random, shape: Shape | None = None) -> Plan:
     )
 
 
-class AwayWorld(Spread):
+class AwayWorld(ScriptedCluster):
     """A cluster with clients on every node, in which the home set of most keys is usually full."""
 
-    def __init__(self, rng, nursery, say, shape=None) -> None:
-        super().__init__(rng, nursery, make_plan(rng, shape), say)
+    def __init__(self, rng, nursery, log, shape=None) -> None:
+        super().__init__(rng, nursery, make_plan(rng, shape), log)
         self._numbers = iter(range(1, 1_000_000))
         self.outcomes: list[str] = []
         self.away = 0  # the number of remote bodies that were stored
 
     # -- clients
 
-    async def client(self, turns: int) -> None:
-        for _ in range(turns):
+    async def client(self, step_count: int) -> None:
+        for _ in range(step_count):
             await trio.sleep(self.rng.choice([0, 0.1, 0.5, 1.5]))
-            life = self.lives[self.rng.choice(self.nodes)]
-            if not life.died.is_set():
-                await self._until_dead(life, self._one)
+            process = self.processes[self.rng.choice(self.nodes)]
+            if not process.died.is_set():
+                await self._until_dead(process, self._one)
 
-    async def _until_dead(self, life, work) -> None:
+    async def _until_dead(self, process, work) -> None:
         done = trio.Event()
 
         async def run():
             try:
                 with trio.move_on_after(self.rng.choice([0.05, 20, 20, 20])):
-                    await work(life.store)
+                    await work(process.store)
                     self.outcomes.append("ok")
             except ClusterError as error:
                 self.outcomes.append(type(error).__name__)
             done.set()
 
         async def watch():
-            await life.died.wait()
+            await process.died.wait()
             done.set()
 
         self.nursery.start_soon(run)
@@ -108,7 +108,7 @@ class AwayWorld(Spread):
         kind = self.rng.choice(["put", "put", "put", "delete", "upload", "upload", "copy"])
         key = self.rng.choice(KEYS)
         value = (next(self._numbers), self.rng.choice(SIZES))
-        self.say(kind, key, value)
+        self.log(kind, key, value)
         match kind:
             case "put":
                 self._note(await store.put(bucket, key, put_request(value, self.rng)))
@@ -184,13 +184,13 @@ class AwayWorld(Spread):
                     await trio.sleep(long)
                     self.network.heal()
                 case _:
-                    self.say("power of one drive")
+                    self.log("power of one drive")
                     self.rng.choice(self.drives_on(node)).crash()
 
     async def end_faults(self) -> None:
         self.network.heal()
         for node in self.nodes:
-            if self.lives[node].died.is_set():
+            if self.processes[node].died.is_set():
                 self.start(node)
         for drive in self.drives():
             drive.faults.full = False
@@ -198,26 +198,26 @@ class AwayWorld(Spread):
 
     async def close_uploads(self) -> None:
         """Aborts all open uploads, because their data is not collected until they are closed."""
-        store = self.lives[self.nodes[0]].store
-        bucket = await persist(lambda: store.get_bucket("sim"))
+        store = self.processes[self.nodes[0]].store
+        bucket = await with_retries(lambda: store.get_bucket("sim"))
         for key in KEYS:
             listing = partial(store.list_uploads, bucket, prefix=key, start=key, limit=1000)
-            for found in (await persist(listing))[0]:
+            for found in (await with_retries(listing))[0]:
                 with contextlib.suppress(NotFoundError):
                     abort = partial(store.abort_upload, bucket, key, found.upload.upload_id)
-                    await persist(abort)
+                    await with_retries(abort)
 
     async def last_writes(self) -> None:
         """Overwrites or deletes old bodies, which only hints can then identify as garbage."""
-        store = self.lives[self.nodes[1]].store
-        bucket = await persist(lambda: store.get_bucket("sim"))
+        store = self.processes[self.nodes[1]].store
+        bucket = await with_retries(lambda: store.get_bucket("sim"))
         for key in KEYS:
             value = next(self._numbers), self.rng.choice(SIZES)
             match self.rng.choice(["put", "delete", "nothing"]):
                 case "put":
-                    await persist(partial(self._put, store, bucket, key, value))
+                    await with_retries(partial(self._put, store, bucket, key, value))
                 case "delete":
-                    await persist(partial(store.delete, bucket, key))
+                    await with_retries(partial(store.delete, bucket, key))
 
     async def _put(self, store, bucket, key, value):
         return await store.put(bucket, key, put_request(value, self.rng))
@@ -225,13 +225,13 @@ class AwayWorld(Spread):
     # -- final checks
 
     async def check(self) -> None:
-        life = self.lives[self.nodes[0]]
-        bucket = await persist(lambda: life.store.get_bucket("sim"))
+        process = self.processes[self.nodes[0]]
+        bucket = await with_retries(lambda: process.store.get_bucket("sim"))
         referred = {}
         for key in KEYS:
-            await persist(partial(self._read, life.store, bucket, key))
-            home = life.store.context.key_ref(bucket, key)
-            referred |= await self._parts_of(life, home)
+            await with_retries(partial(self._read, process.store, bucket, key))
+            home = process.store.context.key_ref(bucket, key)
+            referred |= await self._parts_of(process, home)
         self._check_shards(referred)
 
     async def _read(self, store, bucket, key) -> None:
@@ -248,10 +248,10 @@ class AwayWorld(Spread):
         if data != content((int(number), int(size))):
             raise ViolationError(f"{key!r}: wrong bytes")
 
-    async def _parts_of(self, life, home: RegisterRef) -> dict:
+    async def _parts_of(self, process, home: RegisterRef) -> dict:
         """Returns the bodies of a key's versions and open uploads, each with the key's home set."""
-        registers = life.core.registers
-        state = (await persist(lambda: registers.read(home))).state
+        registers = process.core.registers
+        state = (await with_retries(lambda: registers.read(home))).state
         parts = [part for version in state.versions for part in version.parts]
         for version in state.versions:
             if version.body is not None and version.body.count:
@@ -266,7 +266,7 @@ class AwayWorld(Spread):
         }
         for row in sorted(rows):
             ref = RegisterRef(row, home.set_id, ANY_EPOCH)
-            part_state = (await persist(partial(registers.read, ref))).state
+            part_state = (await with_retries(partial(registers.read, ref))).state
             parts += [part for version in part_state.versions for part in version.parts]
         return {(part.set_id, part.data_id): (part, home.set_id) for part in parts}
 
@@ -298,20 +298,22 @@ class AwayWorld(Spread):
                             )
 
 
-async def scenario(rng, trace, *, turns=8):
+async def scenario(rng, trace, *, step_count=8):
     """Runs clients under faults, waits for garbage collection, and checks the store."""
     async with trio.open_nursery() as nursery:
-        world = AwayWorld(rng, nursery, trace.say)
+        world = AwayWorld(rng, nursery, trace.log)
         await world.settle()
         nursery.start_soon(world.run_cleanup)
-        await persist(lambda: world.lives[world.nodes[0]].store.create_bucket("sim", "root", b""))
+        await with_retries(
+            lambda: world.processes[world.nodes[0]].store.create_bucket("sim", "root", b"")
+        )
         with bodies_leave_weak_sets(), trio.CancelScope() as faults:
             async with trio.open_nursery() as clients:
 
                 async def run_clients():
                     async with trio.open_nursery() as inner:
                         for _ in range(rng.randint(2, 4)):
-                            inner.start_soon(world.client, turns)
+                            inner.start_soon(world.client, step_count)
                     faults.cancel()
 
                 clients.start_soon(run_clients)

@@ -101,7 +101,7 @@ class _Clients:
             self.world._nursery.start_soon(work)
             self.world._nursery.start_soon(until_dead)
             await done.wait()
-        self.world.trace.say(method, target, status)
+        self.world.trace.log(method, target, status)
         return None if process.died.is_set() else status
 
     async def change(self):

@@ -110,7 +110,9 @@ class ChangingWorld(ClusterWorld):
         self.oracle.forget(drive)
         process = self.processes.get(self.node_of(drive))
         if process is not None:
-            process.own = {i: face for i, face in process.own.items() if i != drive.drive_id}
+            process.own = {
+                i: drive_proxy for i, drive_proxy in process.own.items() if i != drive.drive_id
+            }
 
     @property
     def sets(self):
@@ -162,9 +164,9 @@ class ChangingWorld(ClusterWorld):
             try:
                 layout = await process.core.agreement.propose(process.core.registers, change)
             except ClusterError as error:
-                self.trace.say("refused", what, type(error).__name__)
+                self.trace.log("refused", what, type(error).__name__)
                 return None
-            self.trace.say("layout", layout.epoch, what)
+            self.trace.log("layout", layout.epoch, what)
             self.changes.append(what)
             self.follow()
             return layout
@@ -229,17 +231,17 @@ class ChangingWorld(ClusterWorld):
         alone = [refs for refs in systems if len(refs) == 1]
         # A system set of one drive tolerates no loss, so that drive is never destroyed.
         is_dead = self.rng.random() < 0.5 and all(s.drive != old.drive_id for (s,) in alone)
-        self.trace.say("lost", place, "dead" if is_dead else "alive")
+        self.trace.log("lost", place, "dead" if is_dead else "alive")
         if is_dead:
             self.discard(old)
         elif self.rng.random() < 0.5:  # it keeps running, and is not told of its replacement
             node = self.node_of(old)
-            self.trace.say("cut off", node)
+            self.trace.log("cut off", node)
             self.cut_off += 1
             self._nursery.start_soon(self.isolate, node)
-        await self.put_another(place, old.drive_id)
+        await self.propose_replacement(place, old.drive_id)
 
-    async def put_another(self, place, old):
+    async def propose_replacement(self, place, old):
         """Proposes a new drive for the position of the drive `old`."""
         layout = self.newest_layout
         members = [node.node for node in layout.nodes]
@@ -291,7 +293,7 @@ class ChangingWorld(ClusterWorld):
                 if position.learner is not None:
                     continue  # its node continues the move
                 if all(position.drive != drive.drive_id for drive in self.hosted):
-                    await self.put_another(place, position.drive)
+                    await self.propose_replacement(place, position.drive)
 
     async def wait_converged(self):
         """Waits until all layout changes are complete, after the faults have ended."""
@@ -309,9 +311,9 @@ class ChangingWorld(ClusterWorld):
                     break
                 await trio.sleep(0.5)
             while any(  # noqa: ASYNC110 - a simulator may poll
-                face.layout.epoch != self.newest_layout.epoch
+                drive_proxy.layout.epoch != self.newest_layout.epoch
                 for node in layout.nodes
-                for face in self.processes[node.node].own.values()
+                for drive_proxy in self.processes[node.node].own.values()
             ):
                 await trio.sleep(0.5)
             return
@@ -321,7 +323,7 @@ class ChangingWorld(ClusterWorld):
             if self.has_queued_repairs(self.at(place))
         ]
         epochs = {
-            node: [face.layout.epoch for face in process.own.values()]
+            node: [drive_proxy.layout.epoch for drive_proxy in process.own.values()]
             for node, process in self.processes.items()
         }
         raise ViolationError(
@@ -358,12 +360,17 @@ async def scenario(rng, trace, *, mutate=None, make_world=ChangingWorld):
     """Runs clients and an operator under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = make_world(rng, nursery, trace, mutate)
-        trace.say("links", world.links)
-        trace.say("extremes", *world.extremes.turned)
+        trace.log("links", world.links)
+        trace.log("extremes", *world.extremes.turned)
         with world.extremes.applied(), bodies_leave_weak_sets():
             await world.settle()
             await world.run_workload(
-                world.chaos, world.operate, world.finish, world.collect, world.look, world.pass_days
+                world.chaos,
+                world.operate,
+                world.finish,
+                world.collect,
+                world.check_periodically,
+                world.pass_days,
             )
             await world.wait_converged()
             await trio.sleep(4)

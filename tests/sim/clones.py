@@ -119,7 +119,7 @@ class CloneWorld(ClusterWorld):
         super().__init__(rng, nursery, trace, mutate)
 
     def start(self, node):
-        self.trace.say("start", node)
+        self.trace.log("start", node)
         before = self.processes.get(node)
         process = self.processes[node] = ClaimingProcess(self, node, self._nursery)
         for peer in self.nodes:
@@ -143,7 +143,7 @@ class CloneWorld(ClusterWorld):
         return copies
 
     def start_copy(self, node, copies):
-        self.trace.say("start a copy of", node)
+        self.trace.log("start a copy of", node)
         return ClaimingProcess(self, node, self._nursery, copies)
 
     def list_watermarks(self, node):
@@ -172,7 +172,7 @@ class CloneWorld(ClusterWorld):
             self._has_rehearsed = True
         while not self._has_rehearsed:
             await trio.sleep(1)
-            await self.through(self.pick(), name)
+            await self.run_step_on(self.pick(), name)
         await super().client(None, name)
 
     async def rehearse(self):
@@ -182,7 +182,7 @@ class CloneWorld(ClusterWorld):
         await self.outdate(node)
         if self.rng.random() < 0.5:
             await commit_alone(copies, 500)
-        self.trace.say("the original", fate)
+        self.trace.log("the original", fate)
         self.fates.append(fate)
         async with trio.open_nursery() as nursery:
             if fate == "is down":
@@ -219,7 +219,7 @@ async def scenario(rng, trace):
         world = CloneWorld(rng, nursery, trace)
         with world.extremes.applied():
             await world.settle()
-            await world.run_workload(world.chaos, world.collect, world.look)
+            await world.run_workload(world.chaos, world.collect, world.check_periodically)
             await trio.sleep(4)
             if any(drive.state is not DriveState.ACTIVE for drive in world.drives):
                 raise ViolationError("I30: a drive of the original was condemned")

@@ -30,7 +30,7 @@ from tests.support.sim.checkers import ViolationError
 from tests.support.sim.cluster import ClusterWorld
 from tests.support.sim.content import put_request
 from tests.support.sim.network import LinkSettings
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 
 PREFIX = "sim:"
 STEADY, UNRELIABLE = (
@@ -56,8 +56,8 @@ class Write:
 class FeedClients:
     """The writers and the subscribers of a run."""
 
-    def __init__(self, rng, trace, habits):
-        self.rng, self.trace, self.habits = rng, trace, habits
+    def __init__(self, rng, trace, client_profile):
+        self.rng, self.trace, self.client_profile = rng, trace, client_profile
         self.writes: dict[int, Write] = {}
         self.changes = {}  # by the number of the write
         self.done_at = defaultdict(dict)  # for each subscriber, when it first processed each write
@@ -75,14 +75,17 @@ class FeedClients:
 
     async def set_up(self, store):
         for name, mode in (("plain", Versioning.UNVERSIONED), ("kept", Versioning.ENABLED)):
-            self.buckets[name] = await persist(partial(self.open_bucket, store, name, mode))
+            self.buckets[name] = await with_retries(partial(self.open_bucket, store, name, mode))
 
     # -- writers
 
-    async def turn(self, store, _who):
+    async def run_step(self, store, _who):
         rng = self.rng
         (kind,) = rng.choices(list(TURNS), list(TURNS.values()))
-        bucket, key = rng.choice(list(self.buckets.values())), rng.choice(self.habits.keys[:3])
+        bucket, key = (
+            rng.choice(list(self.buckets.values())),
+            rng.choice(self.client_profile.keys[:3]),
+        )
         if kind == "burst":  # enough for a record to spill
             for _ in range(rng.choice([3, 18])):
                 await self.put(store, bucket, key)
@@ -131,7 +134,7 @@ class FeedClients:
         number, version = next(self._numbers), None
         write = self.writes[number] = Write(bucket.bucket_id, key, trio.current_time())
         try:
-            with trio.move_on_after(self.rng.choice(self.habits.patience)):
+            with trio.move_on_after(self.rng.choice(self.client_profile.timeouts)):
                 version = await work(number, Cause(name, lambda _: b"%d" % number))
         except OutcomeUnknownError:
             pass
@@ -139,7 +142,7 @@ class FeedClients:
             write.outcome = "nothing"
         if version is not None:
             write.outcome, write.end = "changed", trio.current_time()
-        self.trace.say(name, bucket.name, key, number, write.outcome)
+        self.trace.log(name, bucket.name, key, number, write.outcome)
         return version
 
     # -- subscribers
@@ -157,7 +160,7 @@ class FeedClients:
             if change not in left:
                 self.deliveries += 1
                 self.done_at[subscriber].setdefault(number, trio.current_time())
-                self.trace.say("delivered", subscriber, number)
+                self.trace.log("delivered", subscriber, number)
         return left
 
     async def note_mark(self, feed):
@@ -265,13 +268,13 @@ class WithFeed:
         self.clients.is_unreliable = False
         feed = self.processes[self.nodes[0]].core.feed
         with trio.move_on_after(DRAIN_SECONDS):
-            while self.outbox_rows() or (await persist(partial(feed.backlog, ""))).subscribers:
+            while self.outbox_rows() or (await with_retries(partial(feed.backlog, ""))).subscribers:
                 for drive in self.drives:
                     with suppress(DriveError):
                         await drive.collect()
                 await trio.sleep(1)
             return
-        backlog = await persist(partial(feed.backlog, ""))
+        backlog = await with_retries(partial(feed.backlog, ""))
         raise ViolationError(f"the feed does not drain: {self.outbox_rows()}, {backlog}")
 
     async def check(self, store):
@@ -279,7 +282,7 @@ class WithFeed:
         await self.drain()
         for bucket in clients.buckets.values():
             stored, reported = (
-                await persist(partial(list_all, store, bucket)),
+                await with_retries(partial(list_all, store, bucket)),
                 clients.replay(bucket),
             )
             if stored != reported:
@@ -288,7 +291,7 @@ class WithFeed:
         clients.check_deliveries()
         clients.check_marks()
         clients.check_order()
-        self.oracle.look()
+        self.oracle.check_invariants()
 
 
 class FeedWorld(WithFeed, ClusterWorld):

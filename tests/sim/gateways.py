@@ -79,11 +79,11 @@ class GatewayNetwork(ProcessTransport):
     """The transport of a gateway. Its crash resets its own streams, but not those of its node."""
 
     async def open_stream(self, peer, traffic=Traffic.CALLS, size=0):
-        life, stream = self._process, await super().open_stream(peer, traffic)
-        if life.died.is_set():
+        process, stream = self._process, await super().open_stream(peer, traffic)
+        if process.died.is_set():
             stream.reset()
             raise PeerDownError("we are dead")
-        life.streams = [*(one for one in life.streams if not one._closed), stream]
+        process.streams = [*(one for one in process.streams if not one._closed), stream]
         return stream
 
 
@@ -101,29 +101,29 @@ class GatewayWorld(ClusterWorld):
             self.start_gateway(node, number)
 
     def start_gateway(self, node, number) -> GatewayIncarnation:
-        life = self.gateways[node, number] = GatewayIncarnation(self.processes[node])
-        self._nursery.start_soon(life.run)
-        return life
+        process = self.gateways[node, number] = GatewayIncarnation(self.processes[node])
+        self._nursery.start_soon(process.run)
+        return process
 
     async def _end_with(self, storage: Process) -> None:
         await storage.died.wait()
-        for life in self.gateways.values():
-            if life.storage is storage:
-                life.die()
+        for process in self.gateways.values():
+            if process.storage is storage:
+                process.die()
 
     async def settle(self) -> None:
         await super().settle()
-        for life in list(self.gateways.values()):
-            await life.is_serving.wait()
+        for process in list(self.gateways.values()):
+            await process.is_serving.wait()
 
     def coordinator_of(self, node):
         serving = [
-            life
-            for life in self.gateways.values()
-            if life.node == node and life.is_serving.is_set()
+            process
+            for process in self.gateways.values()
+            if process.node == node and process.is_serving.is_set()
         ]
         chosen = self.rng.choice([self.processes[node], *serving])
-        self.trace.say("through", "gateway" if chosen in serving else "storage")
+        self.trace.log("through", "gateway" if chosen in serving else "storage")
         return chosen
 
     async def chaos(self):
@@ -133,7 +133,7 @@ class GatewayWorld(ClusterWorld):
                 await trio.sleep(self.rng.uniform(0.05, 3))
                 node, number = self.rng.choice(sorted(self.gateways))
                 if not self.processes[node].died.is_set():
-                    self.trace.say("fault", "gateway", node)
+                    self.trace.log("fault", "gateway", node)
                     self.gateways[node, number].die()
                     self.start_gateway(node, number)
 

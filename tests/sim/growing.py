@@ -32,7 +32,12 @@ class GrowingWorld(ChangingWorld):
 
     def __init__(self, rng, nursery, trace, mutate=None):
         super().__init__(rng, nursery, trace, mutate)
-        self.clients.habits.pauses = (0, 0.1, 0.5, 1.5)  # so that clients run during the growth
+        self.clients.client_profile.pauses = (
+            0,
+            0.1,
+            0.5,
+            1.5,
+        )  # so that clients run during the growth
 
     def first_node_of(self, drive):
         return FIRST
@@ -117,7 +122,7 @@ class GrowingWorld(ChangingWorld):
             raise ViolationError(f"the store does not grow: {self.newest_layout}")
         await super().wait_converged()
         self.processes[FIRST].die()
-        await self.use_everything(self.processes[NODES[1]].store)
+        await self.check_liveness(self.processes[NODES[1]].store)
         self.start(FIRST)
         await self.settle()
 

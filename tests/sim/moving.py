@@ -32,7 +32,7 @@ from tests.support.sim.network import LinkSettings
 from tests.support.sim.partition_oracle import PartitionOracle
 from tests.support.sim.shapes import Shape
 from tests.support.sim.workload import STILL_BUCKET
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 from tests.support.topology.layouts import list_positions
 from tests.support.version_1 import bodies_go_to
 
@@ -76,7 +76,7 @@ class MovingWorld(ChangingWorld):
         super().__init__(rng, nursery, trace, mutate)
         self.oracle.layout = lambda: self.newest_layout
         self.oracle.sets = lambda: [self.oracle.drives]
-        self.clients.habits.pauses = (0, 0.1, 0.5, 1.5, 4)
+        self.clients.client_profile.pauses = (0, 0.1, 0.5, 1.5, 4)
         self.still = self._still_usage = None
         self._held, self._left = set(), set()  # pairs of a partition and a drive
         self.may_harm = self.profile.n > 2 and rng.random() < HARM_SHARE
@@ -108,7 +108,7 @@ class MovingWorld(ChangingWorld):
     async def prepare(self, *, has_two_sets):
         """Fills the still bucket, and then upgrades a store of version 1.0."""
         self.network.use(LinkSettings())
-        rates = [face.rate for face in self.faces]
+        rates = [drive_proxy.rate for drive_proxy in self.drive_proxies]
         self.end_faults()
         await self.settle()
         while has_two_sets and len(self.follow().by_set) == 1:
@@ -117,16 +117,16 @@ class MovingWorld(ChangingWorld):
         store, sets = self.processes[NODES[0]].store, list(self.follow().by_set)
         with suppress(ClusterError):
             await store.create_bucket(STILL_BUCKET, "root", b"")
-        self.still = await persist(partial(store.get_bucket, STILL_BUCKET))
+        self.still = await with_retries(partial(store.get_bucket, STILL_BUCKET))
         with bodies_go_to(lambda *_: self.rng.choice(sets)):
             for key in STILL:
-                await persist(partial(self._put_still, store, key))
+                await with_retries(partial(self._put_still, store, key))
         await trio.sleep(3)  # until every drive has every row
-        self._still_usage = await persist(partial(store.usage, [self.still]))
+        self._still_usage = await with_retries(partial(store.usage, [self.still]))
         while self.follow().feature_level < SUPPORTED_LEVEL:
             await self.change("upgrade", upgraded)
-        for face, rate in zip(self.faces, rates, strict=True):
-            face.rate = rate
+        for drive_proxy, rate in zip(self.drive_proxies, rates, strict=True):
+            drive_proxy.rate = rate
         self.network.use(LINKS[self.links])
 
     async def _put_still(self, store, key):
@@ -137,11 +137,11 @@ class MovingWorld(ChangingWorld):
             await trio.sleep(self.rng.uniform(0.05, 1))
             self.follow()
             with suppress(ClusterError), trio.move_on_after(3):
-                await self.check_still(
+                await self.check_static_bucket(
                     self.processes[self.pick()].store, [self.rng.choice([*STILL])]
                 )
 
-    async def check_still(self, store, keys):
+    async def check_static_bucket(self, store, keys):
         """Checks the listing and the usage of the still bucket, and these objects. Raises ClusterError."""
         listed, start, limit = [], VersionPosition(b""), self.rng.choice([3, 1000])
         while start is not None:
@@ -200,7 +200,7 @@ class MovingWorld(ChangingWorld):
     async def add(self, layout):
         if len(self._usable(layout)) < self.width(layout) + MOST_ADDED:
             node = self.rng.choice([one.node for one in layout.nodes if one.state == "active"])
-            self.trace.say("add", node, self.add_drive(node).drive_id[-1])
+            self.trace.log("add", node, self.add_drive(node).drive_id[-1])
 
     async def retire(self, layout):
         if len(usable := self._usable(layout)) > self.width(layout):
@@ -239,7 +239,7 @@ class MovingWorld(ChangingWorld):
         """Destroys a drive, for which no spare is waiting."""
         if not self.may_harm and self._survives_a_loss(layout):
             drive = self.rng.choice(self.hosted)
-            self.trace.say("kill", drive.drive_id.hex())
+            self.trace.log("kill", drive.drive_id.hex())
             self.changes.append("kill")
             self.discard(drive)
             self.follow()
@@ -286,14 +286,14 @@ class MovingWorld(ChangingWorld):
             while self.unfinished() or epoch != self.newest_layout.epoch:
                 epoch = self.newest_layout.epoch
                 await trio.sleep(3)
-                self.oracle.look()
+                self.oracle.check_invariants()
             return
         raise ViolationError(
             f"no convergence in epoch {self.newest_layout.epoch}: {self.unfinished()}"
         )
 
     def check_storage(self):
-        self.oracle.look()
+        self.oracle.check_invariants()
 
 
 async def scenario(rng, trace, *, make_world=MovingWorld):
@@ -302,15 +302,15 @@ async def scenario(rng, trace, *, make_world=MovingWorld):
         world = make_world(rng, nursery, trace)
         has_two_sets = world.feature_level < SUPPORTED_LEVEL and rng.random() < 0.6
         positions = rng.choice([2, 4, 8])
-        trace.say("code", world.profile, "two sets" if has_two_sets else "one set", world.links)
-        trace.say("extremes", *world.extremes.turned)
+        trace.log("code", world.profile, "two sets" if has_two_sets else "one set", world.links)
+        trace.log("extremes", *world.extremes.turned)
         with (
             world.extremes.applied(),
             replaced(assignment, "POSITIONS_PER_DISK", lambda _: positions),
         ):
             await world.prepare(has_two_sets=has_two_sets)
             await world.run_workload(
-                world.chaos, world.operate, world.finish, world.collect, world.look, world.pass_days,
+                world.chaos, world.operate, world.finish, world.collect, world.check_periodically, world.pass_days,
                 world.watch_still,
             )  # fmt: skip
             async with trio.open_nursery() as watcher:
@@ -318,7 +318,7 @@ async def scenario(rng, trace, *, make_world=MovingWorld):
                 await world.wait_converged()
                 watcher.cancel_scope.cancel()
             store = world.processes[rng.choice(NODES)].store
-            await persist(partial(world.check_still, store, STILL))
+            await with_retries(partial(world.check_static_bucket, store, STILL))
             await world.check(store)
             nursery.cancel_scope.cancel()
     return world

@@ -62,8 +62,8 @@ class QuietMoves(MovingWorld):
         with trio.fail_after(120):
             while not condition():
                 await trio.sleep(0.05)
-                self.oracle.look()
-        self.oracle.look()
+                self.oracle.check_invariants()
+        self.oracle.check_invariants()
 
     async def use(self, new, retired=()):
         """Lets the planner use some drives and empty others, in one epoch."""
@@ -109,11 +109,11 @@ class QuietMoves(MovingWorld):
 
     async def purge(self, row):
         """Lets a tombstone grow old, and returns whether its drives have purged it within some seconds."""
-        self.oracle.look()
-        self.calendar.leap(1)
+        self.oracle.check_invariants()
+        self.calendar.advance_wall_clock(1)
         for _ in range(30):
             await trio.sleep(1)
-            self.oracle.look()
+            self.oracle.check_invariants()
             holders = {one.drive for one in self.positions}
             drives = (
                 one for one in self.hosted if one.drive_id in holders and one not in self.kept
@@ -193,7 +193,7 @@ async def keep_collecting(world):
 
 async def fill(world, count, size):
     world.nursery.start_soon(keep_collecting, world)
-    store = world.lives[1].store
+    store = world.processes[1].store
     bucket = await store.create_bucket("sim", "root", b"")
     for number in range(count):
         await store.put(bucket, b"%03d" % number, put_request((number, size), world.rng))

@@ -75,7 +75,7 @@ class RecodingWorld(MovingWorld):
         for _ in range(code.n - len(self._on_active_nodes(layout))):
             self.add_drive(self.rng.choice([n.node for n in layout.nodes if n.state == "active"]))
         if await self.change(name, partial(begin_code_change, target=code)):
-            self.trace.say("code", code)
+            self.trace.log("code", code)
 
     def unfinished(self):
         layout = self.follow()

@@ -25,21 +25,21 @@ from cluster.topology.changes.system_set import begin_system_change
 from tests.support.objects.local_store import read_all
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, put_request, value_of
+from tests.support.sim.scripted import Plan, ScriptedCluster
 from tests.support.sim.shapes import Shape
-from tests.support.sim.spread import Plan, Spread
 
 KEYS = [b"key%d" % number for number in range(8)]
 SIZES = (100, 100, 20_000)
 NEW_NODE = NodeId(99)
 
 
-class Recovering(Spread):
+class Recovering(ScriptedCluster):
     """`possible` has the values that a read of each key may return; None stands for a deletion."""
 
-    def __init__(self, rng, nursery, plan, say):
+    def __init__(self, rng, nursery, plan, log):
         self.new_drives = []
         self._hosts = {}  # the node of each new drive, if it is not NEW_NODE
-        super().__init__(rng, nursery, attrs.evolve(plan, grow_after_seconds=2.0), say)
+        super().__init__(rng, nursery, attrs.evolve(plan, grow_after_seconds=2.0), log)
         self.possible = {key: {None} for key in KEYS}
         self.written = {key: set() for key in KEYS}  # at any time
         self.undecodable = set()
@@ -54,7 +54,7 @@ class Recovering(Spread):
 
     @property
     def living(self):
-        return [life for life in self.lives.values() if not life.died.is_set()]
+        return [process for process in self.processes.values() if not process.died.is_set()]
 
     @property
     def core(self):
@@ -79,9 +79,9 @@ class Recovering(Spread):
 
     # -- clients
 
-    async def write(self, key, *, sizes=SIZES, life=None):
+    async def write(self, key, *, sizes=SIZES, process=None):
         """Puts or deletes a key. Returns whether that was acknowledged."""
-        store = (life or self.rng.choice(self.living)).store
+        store = (process or self.rng.choice(self.living)).store
         value = None if self.rng.random() < 0.2 else (next(self._numbers), self.rng.choice(sizes))
         self.possible[key].add(value)
         self.written[key].add(value)
@@ -95,9 +95,9 @@ class Recovering(Spread):
             return True
         return False
 
-    async def check(self, key, life=None):
+    async def check(self, key, process=None):
         """Reads a key. Raises ViolationError, and UnavailableError unless the key was listed as undecodable."""
-        store = (life or self.rng.choice(self.living)).store
+        store = (process or self.rng.choice(self.living)).store
         try:
             value = value_of((await store.get(self.bucket, key)).version.etag)
         except NotFoundError:
@@ -115,8 +115,8 @@ class Recovering(Spread):
             assert key not in self.undecodable
 
     async def check_all(self):
-        for key, life in itertools.product(KEYS, self.living):
-            await self.check(key, life)
+        for key, process in itertools.product(KEYS, self.living):
+            await self.check(key, process)
 
     async def keep_using(self):
         while True:
@@ -238,7 +238,7 @@ def _survivors(world, disaster):
         yield from left[: Quorum(world.plan.profile.n).read - 1]
 
 
-async def strike(world, disaster):
+async def cause_disaster(world, disaster):
     """Causes the disaster, just after a system set change or writes that missed some survivors."""
     rng, behind = world.rng, list(_survivors(world, disaster))
     for key in KEYS:
@@ -267,9 +267,9 @@ async def scenario(rng, trace, disaster=None):
     """Checks the guarantees of a forced recovery, both after it and while the set is refilled."""
     disaster = disaster or DISASTERS[rng.choice(sorted(DISASTERS))]
     async with trio.open_nursery() as nursery:
-        world = Recovering(rng, nursery, disaster.plan, trace.say)
+        world = Recovering(rng, nursery, disaster.plan, trace.log)
         await world.open()
-        await strike(world, disaster)
+        await cause_disaster(world, disaster)
         assert world.core.describe_lost_quorum()
         risk = await world.recover()
         if risk is Risk.WRITES:

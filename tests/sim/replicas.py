@@ -34,7 +34,7 @@ from tests.sim.versions import VersionedNode, short_records
 from tests.support.objects.local_store import read_range
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, part_request, put_request, tag_of, value_of
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 
 KEY = b"key"
 SIZES = (0, 100, 100, 5000)
@@ -47,7 +47,7 @@ class Side:
     def __init__(self, rng, nursery, trace, name):
         self.rng, self.trace, self.name = rng, trace, name
         self.world = VersionedNode(rng, nursery, trace)
-        self.world.calendar.leap(rng.choice([0, 0, 0.001, 10 * YEAR_HOURS]))
+        self.world.calendar.advance_wall_clock(rng.choice([0, 0, 0.001, 10 * YEAR_HOURS]))
         self.stores = [self.world.coordinator(nursery) for _ in range(2)]
         self.is_calm = False
         for store in self.stores:
@@ -68,10 +68,12 @@ class Side:
 
     async def begin(self, value):
         """Creates the bucket, in half of the seeds with a null version."""
-        bucket = await persist(partial(self.store.create_bucket, "sim", "root", b""))
+        bucket = await with_retries(partial(self.store.create_bucket, "sim", "root", b""))
         if self.rng.random() < 0.5:
-            await persist(lambda: self.store.put(bucket, KEY, put_request(value, self.rng)))
-        self.bucket = await persist(partial(self.store.set_versioning, bucket, Versioning.ENABLED))
+            await with_retries(lambda: self.store.put(bucket, KEY, put_request(value, self.rng)))
+        self.bucket = await with_retries(
+            partial(self.store.set_versioning, bucket, Versioning.ENABLED)
+        )
 
     async def add(self, value, attributes=b"", imported=None):
         """Stores a value by a PUT or an upload, or a delete marker if it is None."""
@@ -176,15 +178,15 @@ def id_of(version):
     return version.version_id or NULL_VERSION
 
 
-async def act(rng, side, other, numbers, turns):
+async def act(rng, side, other, numbers, step_count):
     """Plays a client of `side`, and a sender to `other` whose link is down at first."""
     kinds = {"put": 6, "marker": 1, "remove": 2, "tag": 2, "read": 2, "send": 10}
-    for turn in range(turns):
+    for run_step in range(step_count):
         await trio.sleep(rng.choice([0, 0.01, 0.1]))
         kind = rng.choices(list(kinds), list(kinds.values()))[0]
-        if kind == "send" and turn < turns // 3:
+        if kind == "send" and run_step < step_count // 3:
             kind = "put"
-        side.trace.say(side.name, kind)
+        side.trace.log(side.name, kind)
         with suppress(ClusterError), trio.move_on_after(rng.choice([0.02, 30, 30, 30, 30])):
             match kind:
                 case "put":
@@ -199,7 +201,7 @@ async def act(rng, side, other, numbers, turns):
                     await (side.read if kind == "read" else other.receive)(rng.choice(versions))
 
 
-async def scenario(rng, trace, *, turns=12):
+async def scenario(rng, trace, *, step_count=12):
     """Runs clients and replication under faults, then exchanges all versions and compares them."""
     with short_records(rng) if rng.random() < 0.8 else nullcontext():
         async with trio.open_nursery() as nursery:
@@ -213,7 +215,7 @@ async def scenario(rng, trace, *, turns=12):
                     faults.start_soon(side.world.chaos)
                 async with trio.open_nursery() as clients:
                     for side, other in [(a, b), (b, a)] * 2:
-                        clients.start_soon(act, rng, side, other, numbers, turns)
+                        clients.start_soon(act, rng, side, other, numbers, step_count)
                 faults.cancel_scope.cancel()
             for side in sides:
                 side.is_calm = True
@@ -227,14 +229,14 @@ async def scenario(rng, trace, *, turns=12):
 async def compare(rng, a, b):
     """Sends all versions both ways, and checks that the stores agree on those not deleted."""
     for side, other in (a, b), (b, a):
-        versions = await persist(side.versions)
+        versions = await with_retries(side.versions)
         for version in rng.sample(versions, len(versions)):
-            await persist(partial(other.receive, version))
+            await with_retries(partial(other.receive, version))
     await trio.sleep(5)  # garbage is collected
     shown = defaultdict(list)
     for side in a, b:
-        for version in await persist(side.versions):
-            await persist(partial(side.read, version))
+        for version in await with_retries(side.versions):
+            await with_retries(partial(side.read, version))
             if version.order not in a.doomed | b.doomed:
                 tags = decode(version.attributes).tags
                 shown[side].append((version.order, version.etag, version.mtime_ms, tags))

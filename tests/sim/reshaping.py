@@ -44,7 +44,7 @@ from tests.support.sim.cluster import CLUSTER, LocalDriveProxy, Process
 from tests.support.sim.content import content, put_request
 from tests.support.sim.mutants import replaced
 from tests.support.sim.network import LinkSettings, SimNetwork
-from tests.support.sim.run import Calendar, SimRuntime
+from tests.support.sim.run import SimRuntime, WallClockOffset
 
 # The number of machines, the number of drives in each, and the code.
 SHAPES = ((1, 1, 1, 0), (1, 3, 2, 1), (1, 3, 2, 1), (3, 1, 2, 1), (3, 2, 2, 1), (3, 2, 4, 2), (3, 2, 4, 2), (4, 2, 3, 2))  # fmt: skip
@@ -74,8 +74,8 @@ class ReshapingWorld:
     settings = SETTINGS
 
     def __init__(self, rng, nursery, trace, shape):
-        self.rng, self._nursery, self.trace, self.calendar = rng, nursery, trace, Calendar()
-        self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, LinkSettings(), trace.say)
+        self.rng, self._nursery, self.trace, self.calendar = rng, nursery, trace, WallClockOffset()
+        self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, LinkSettings(), trace.log)
         self._runtime = SimRuntime(Random(rng.getrandbits(64)))
         self.hosted, self._hosts, self.processes = [], {}, {}
         self._zones = [self._make_name() for _ in range(3)] if rng.random() < 0.4 else [""]
@@ -209,11 +209,11 @@ class Episode:
             nursery.start_soon(self._watch)
             nursery.start_soon(self._watch_stop_gate)
             for command in commands:
-                world.trace.say("command", command)
+                world.trace.log("command", command)
                 try:
                     await getattr(self, command)()
                 except ConfigError as refusal:
-                    world.trace.say("refused", refusal)
+                    world.trace.log("refused", refusal)
                 layout = world.follow()
                 self._goals.append(
                     asdict(tolerates(expect_layout(layout, plan_final_spaces(layout, {}))))
@@ -235,7 +235,7 @@ class Episode:
             truth, layout = world.measure(), world.layout
             if epoch < layout.epoch:
                 epoch = layout.epoch
-                world.trace.say("epoch", epoch, layout.history[-1].text, *truth.values())
+                world.trace.log("epoch", epoch, layout.history[-1].text, *truth.values())
             if not self._had_outage:
                 self._seen.append(truth)
             await world.ask_status()
@@ -346,7 +346,7 @@ class Episode:
         unit, count = ("zone", claim.zones) if claim.zones else ("machine", claim.nodes or 0)
         lost = world.rng.sample(sorted({getattr(entry, unit) for entry in layout.nodes}), count)
         nodes = [entry.node for entry in layout.nodes if getattr(entry, unit) in lost]
-        world.trace.say("off", *nodes)
+        world.trace.log("off", *nodes)
         for node in nodes:
             self._had_outage = True
             world.processes[node].die()
@@ -363,7 +363,7 @@ async def scenario(rng, trace, *, shape=None, episodes=None):
     """Runs one seed. The first shape of the store and the commands of each episode are random unless they are given."""
     shape = shape or rng.choice(SHAPES)
     episodes = episodes or [rng.choices(COMMANDS, k=rng.randint(2, 4)) for _ in range(2)]
-    trace.say("shape", *shape)
+    trace.log("shape", *shape)
     with replaced(assignment, "POSITIONS_PER_DISK", lambda _: 2):
         async with trio.open_nursery() as nursery:
             world = ReshapingWorld(rng, nursery, trace, shape)

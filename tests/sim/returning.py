@@ -17,7 +17,7 @@ class ReturningWorld(ClusterWorld):
             await trio.sleep(self.rng.uniform(0.2, 3))
             drives = self.rng.sample(self.drives, self.rng.choice([1, 3, len(self.drives)]))
             is_hang = self.rng.random() < 0.5
-            self.trace.say("outage", "hang" if is_hang else "errors", len(drives))
+            self.trace.log("outage", "hang" if is_hang else "errors", len(drives))
             try:
                 for drive in drives:
                     if is_hang:
@@ -39,7 +39,9 @@ async def scenario(rng, trace):
         world = ReturningWorld(rng, nursery, trace)
         with world.extremes.applied():
             await world.settle()
-            await world.run_workload(world.chaos, world.outages, world.collect, world.look)
+            await world.run_workload(
+                world.chaos, world.outages, world.collect, world.check_periodically
+            )
             await trio.sleep(4)
             assert all(drive.state is DriveState.ACTIVE for drive in world.drives)
             await world.check(world.processes[rng.choice(world.nodes)].store)

@@ -18,7 +18,7 @@ from cluster.topology.changes.system_set import begin_system_change
 from tests.support.access.world import MASTER_KEY
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.cluster import NODES, ClusterWorld
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 
 
 @attrs.define
@@ -123,10 +123,10 @@ class AccessWorld(ClusterWorld):
         change.outcome = await self.until_dead(node, work) or "unknown"
         if change.outcome == "ok":
             change.end = trio.current_time()
-        self.trace.say("operator", node, disabled, change.outcome)
+        self.trace.log("operator", node, disabled, change.outcome)
         return change
 
-    async def look(self, node, key):
+    async def accepts(self, node, key):
         """Returns whether a node accepts the key, or None if it cannot answer."""
         start = trio.current_time()
 
@@ -160,7 +160,7 @@ class AccessWorld(ClusterWorld):
                 if not process.died.is_set():
                     layout = await process.core.agreement.propose(process.core.registers, move)
                     self.moves += 1
-                    self.trace.say("the system set moves", layout.epoch)
+                    self.trace.log("the system set moves", layout.epoch)
 
     async def new_key(self):
         directory = self.access[NODES[0]].directory
@@ -170,8 +170,8 @@ class AccessWorld(ClusterWorld):
                 await directory.add_user("ann", ["readwrite"])
 
         with trio.fail_after(120):
-            await persist(add_user)
-            return (await persist(lambda: directory.access_keys.create("ann"))).access_key
+            await with_retries(add_user)
+            return (await with_retries(lambda: directory.access_keys.create("ann"))).access_key
 
     def check_lookups(self):
         behind = max(self.lease_settings.lease, self.lease_settings.outage)
@@ -179,7 +179,7 @@ class AccessWorld(ClusterWorld):
             check_lookup(lookup, self.changes, behind + 1e-6)
 
 
-async def revocations(rng, trace, *, mutate=None, turns=6):
+async def revocations(rng, trace, *, mutate=None, step_count=6):
     """Runs an operator and clients under faults, and checks that all nodes see the last change."""
     async with trio.open_nursery() as nursery:
         world = AccessWorld(
@@ -193,13 +193,13 @@ async def revocations(rng, trace, *, mutate=None, turns=6):
             while True:
                 await trio.sleep(rng.choice([0.01, 0.1, 0.5]))
                 if not world.processes[node].died.is_set():
-                    await world.look(node, key)
+                    await world.accepts(node, key)
 
         async def operator():
-            for turn in range(turns):
+            for run_step in range(step_count):
                 node = rng.choice(NODES)
                 if not world.processes[node].died.is_set():
-                    await world.operate(node, key, disabled=turn % 2 == 0)
+                    await world.operate(node, key, disabled=run_step % 2 == 0)
                 await trio.sleep(rng.choice([0.5, 3.0, 8.0]))
             busy.cancel()
 
@@ -219,7 +219,7 @@ async def revocations(rng, trace, *, mutate=None, turns=6):
         assert (await world.operate(rng.choice(NODES), key, disabled=last)).outcome == "ok"
         await trio.sleep(world.lease_settings.lease + 1e-3)
         for node in NODES:
-            if await world.look(node, key) is last:
+            if await world.accepts(node, key) is last:
                 raise ViolationError(f"node {node} has not seen the last change")
         world.check_lookups()
         nursery.cancel_scope.cancel()

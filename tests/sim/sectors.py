@@ -56,7 +56,7 @@ class LosesLeaves:
         stop = index.neighbours(rows[-1])[1] or AFTER_ALL
         others = sum(abstains(one, start, stop) for one in self.oracle.drives if one is not drive)
         if others < (self.may_lose_system_rows() if start < AFTER_SYSTEM else self.most_losers):
-            self.trace.say("lose", drive.drive_id.hex(), *rows)
+            self.trace.log("lose", drive.drive_id.hex(), *rows)
             self.has_lost = True
             self.oracle.note_loss(drive, rows)
             index.lose(rows)
@@ -99,7 +99,7 @@ class MovingSectorWorld(LosesLeaves, MovingWorld):
     async def check(self, store):
         await super().check(store)
         self.has_lost = False
-        await self.check_still(store, moving.STILL)
+        await self.check_static_bucket(store, moving.STILL)
 
 
 scenario = partial(cluster.scenario, checks_space=True, make_world=SectorWorld)

@@ -14,7 +14,7 @@ def sweep(scenario, seeds, world=""):
             raise AssertionError(f"seed {seed}{command}") from error
 
 
-def see_all(scenario, seeds, wanted, seen, world):
+def sweep_until_covered(scenario, seeds, wanted, seen, world):
     """Runs seeds like `sweep`, until everything in `wanted` has occurred.
 
     `seen` returns what occurred in one world. Raises AssertionError if the seeds run out first.

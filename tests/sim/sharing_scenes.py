@@ -15,8 +15,8 @@ from tests.sim.away_world import LIMITS, make_plan
 from tests.sim.sharing_world import create_sharing_bucket, read_and_verify
 from tests.support.sim.content import put_request
 from tests.support.sim.mutants import replaced
-from tests.support.sim.spread import Spread
-from tests.support.sim.world import persist
+from tests.support.sim.scripted import ScriptedCluster
+from tests.support.sim.world import with_retries
 
 SIZE = 5000
 VALUE = (1, SIZE)
@@ -32,19 +32,21 @@ def _stepped(usual):
     return step
 
 
-class Scene(Spread):
+class DedupCluster(ScriptedCluster):
     """Three nodes without faults, and a bucket that deduplicates."""
 
     @property
     def store(self):
-        return self.lives[1].store
+        return self.processes[1].store
 
     async def put(self, key, value=VALUE, node=1):
-        version = await self.lives[node].store.put(self.bucket, key, put_request(value, self.rng))
+        version = await self.processes[node].store.put(
+            self.bucket, key, put_request(value, self.rng)
+        )
         return version.parts[0]
 
     async def read(self, key):
-        return await persist(partial(read_and_verify, self.store, self.bucket, key))
+        return await with_retries(partial(read_and_verify, self.store, self.bucket, key))
 
     async def references(self, *keys):
         found = [await self.store.get(self.bucket, key) for key in keys if await self.read(key)]
@@ -69,7 +71,7 @@ async def scene(rng, trace, *, sets=1, checks=True, limits=LIMITS):
         replaced(RegisterClient, "commit", _stepped),
     ):
         async with trio.open_nursery() as nursery:
-            world = Scene(rng, nursery, plan, trace.say)
+            world = DedupCluster(rng, nursery, plan, trace.log)
             await world.settle()
             nursery.start_soon(world.run_cleanup)
             world.bucket = await create_sharing_bucket(world.store, "sim")

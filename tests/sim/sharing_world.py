@@ -20,7 +20,7 @@ from cluster.register.shared import SpacePart, decode_body_status, is_shared, re
 from tests.sim.away_world import KEYS, SHAPES, AwayWorld
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, part_request, put_request, value_of
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 
 VALUES = ((1, 20_000), (2, 20_000), (3, 150_000))
 KINDS = (
@@ -108,7 +108,7 @@ class SharingWorld(AwayWorld):
     async def _one(self, store) -> None:
         rng = self.rng
         kind, key, value = rng.choice(KINDS), rng.choice(KEYS), rng.choice(VALUES)
-        self.say(kind, key, value)
+        self.log(kind, key, value)
         bucket = await store.get_bucket("sim")
         match kind:
             case "put":
@@ -152,24 +152,24 @@ class SharingWorld(AwayWorld):
         await store.delete_bucket(bucket)
 
     async def drop_brief_bucket(self) -> None:
-        store = self.lives[self.nodes[0]].store
+        store = self.processes[self.nodes[0]].store
 
         async def drop():
             await store.delete_bucket(await store.get_bucket("brief"))
 
         with contextlib.suppress(NotFoundError):
-            await persist(drop)
+            await with_retries(drop)
 
     async def _put(self, store, bucket, key, _value):
         return await store.put(bucket, key, put_request(self.rng.choice(VALUES), self.rng))
 
     async def check(self) -> None:
-        life = self.lives[self.nodes[0]]
-        bucket = await persist(lambda: life.store.get_bucket("sim"))
+        process = self.processes[self.nodes[0]]
+        bucket = await with_retries(lambda: process.store.get_bucket("sim"))
         references = []
         for key in KEYS:
-            await persist(partial(read_and_verify, life.store, bucket, key))
-            found = await self._parts_of(life, life.store.context.key_ref(bucket, key))
+            await with_retries(partial(read_and_verify, process.store, bucket, key))
+            found = await self._parts_of(process, process.store.context.key_ref(bucket, key))
             references += [part for part, _ in found.values()]
         stored = check_space(self, references)
         for part in stored:
@@ -182,20 +182,20 @@ class SharingWorld(AwayWorld):
                 raise ViolationError(f"{part.data_id.hex()}: {len(held)} shards are left")
 
 
-async def scenario(rng, trace, *, turns=10):
+async def scenario(rng, trace, *, step_count=10):
     """Runs clients under faults, waits for garbage collection, and checks the store."""
     async with trio.open_nursery() as nursery:
-        world = SharingWorld(rng, nursery, trace.say, rng.choice(SHAPES))
+        world = SharingWorld(rng, nursery, trace.log, rng.choice(SHAPES))
         await world.settle()
         nursery.start_soon(world.run_cleanup)
-        await create_sharing_bucket(world.lives[world.nodes[0]].store, "sim")
+        await create_sharing_bucket(world.processes[world.nodes[0]].store, "sim")
         async with trio.open_nursery() as faults:
             faults.start_soon(world.chaos)
             if rng.random() < 0.5:
                 faults.start_soon(world.fill_drives)
             async with trio.open_nursery() as clients:
                 for _ in range(rng.randint(2, 4)):
-                    clients.start_soon(world.client, turns)
+                    clients.start_soon(world.client, step_count)
             faults.cancel_scope.cancel()
         await world.end_faults()
         await world.close_uploads()

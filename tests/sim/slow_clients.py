@@ -8,7 +8,7 @@ from cluster.objects.settings import ObjectSettings
 from tests.support.sim.content import Bytes, content
 from tests.support.sim.network import LinkSettings
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, in_a_spread
+from tests.support.sim.scripted import Plan, scripted_scenario
 
 KI, MI = 1 << 10, 1 << 20
 PAUSE = 10  # a socket becomes ready only after much of its buffer has drained
@@ -20,12 +20,13 @@ def run(work, settings=SETTINGS, seed=1, nodes=6):
     """Runs `work` with a store of six drives and a bucket."""
 
     async def with_store(world):
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         bucket = await store.create_bucket("sim", "me", b"")
         await work(store, bucket)
 
     simulate(
-        in_a_spread(Plan(nodes=nodes, links=LINKS, objects=settings), with_store, seed), seed=seed
+        scripted_scenario(Plan(nodes=nodes, links=LINKS, objects=settings), with_store, seed),
+        seed=seed,
     )
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.sim.changing import scenario
-from tests.sim.seeds import see_all
+from tests.sim.seeds import sweep_until_covered
 from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -21,4 +21,4 @@ def test_every_kind_of_change_is_made():
     def seen(world):
         return [*world.changes, *(["cut off"] if world.cut_off else [])]
 
-    see_all(scenario, range(60), kinds, seen, "changing")
+    sweep_until_covered(scenario, range(60), kinds, seen, "changing")

@@ -4,7 +4,12 @@ import attrs
 import pytest
 import trio
 
-from tests.support.sim.bucket_checker import check_buckets, check_refusals, seals, step_bucket
+from tests.support.sim.bucket_checker import (
+    check_buckets,
+    check_refusals,
+    deletion_barriers,
+    step_bucket,
+)
 from tests.support.sim.checkers import (
     FOREVER,
     PREFIX,
@@ -137,7 +142,7 @@ def test_no_key_is_read_or_written_after_its_bucket_is_deleted(later, sound):
     ]
     check_buckets(names)
     keys = [op("put", 1, 1, 2, key=(1, b"k")), op("delete", None, 2, 2.5, key=(1, b"k")), *later]
-    history = [*keys, *seals(names, list(by_key(keys)))]
+    history = [*keys, *deletion_barriers(names, list(by_key(keys)))]
     if sound:
         check_linearizable(history)
     else:
@@ -152,7 +157,7 @@ def test_a_bucket_deletion_must_succeed_if_and_only_if_the_bucket_is_empty():
     ]
     keys = [op("put", 1, 1, 2, key=(1, b"k"))]
     with pytest.raises(ViolationError):
-        check_linearizable([*keys, *seals(names, list(by_key(keys)))])
+        check_linearizable([*keys, *deletion_barriers(names, list(by_key(keys)))])
     names[1].outcome = "refused"
     check_refusals(names, by_key(keys))
     with pytest.raises(ViolationError):
@@ -178,7 +183,7 @@ def test_the_seed_determines_the_trace():
         async def worker(name):
             for _ in range(20):
                 await trio.sleep(rng.random())
-                trace.say(name)
+                trace.log(name)
 
         async with trio.open_nursery() as nursery:
             for name in "abcdef":

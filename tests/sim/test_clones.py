@@ -10,7 +10,7 @@ from cluster.engine.index.incarnations import Incarnations
 from cluster.node import copy_guard
 from cluster.node.join.copy_refusal import find_refusal
 from tests.sim.clones import FATES, CloneWorld, commit_alone, scenario
-from tests.sim.seeds import find_violation, see_all
+from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.cluster import NODES
 from tests.support.sim.mutants import edited
@@ -25,7 +25,7 @@ FIRST, SECOND, THIRD = NODES
 
 @pytest.mark.long
 def test_old_copies_have_no_effect_whatever_happens_to_the_original():
-    see_all(scenario, range(20), FATES, lambda world: world.fates, "clones")
+    sweep_until_covered(scenario, range(20), FATES, lambda world: world.fates, "clones")
 
 
 class ThreeNodes(CloneWorld):

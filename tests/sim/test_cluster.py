@@ -6,7 +6,7 @@ import pytest
 
 from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
 from cluster.membership.monitor import PeerChanged
-from tests.sim.seeds import find_violation, see_all
+from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.support.sim.cluster import FAULTS, LASTING, LINKS, PROFILE, scenario
 from tests.support.sim.extremes import Extremes
 from tests.support.sim.mutants import Forgetful
@@ -42,7 +42,7 @@ def test_the_runs_meet_every_fault_and_most_operations_succeed():
         yield "reset" if world.network.resets else None
 
     wanted = {*links, *FAULTS, *harms, *verdicts, *kinds, "duplicate", "reset"}
-    see_all(scenario, range(WATCHED), wanted, seen, "cluster")
+    sweep_until_covered(scenario, range(WATCHED), wanted, seen, "cluster")
     assert outcomes.count("ok") + outcomes.count("refused") > 0.75 * len(outcomes)
 
 

@@ -35,44 +35,44 @@ def test_clients_of_one_key_make_progress_on_slow_drives_and_networks():
 
 
 async def test_write_locks_are_granted_in_order(autojump_clock):
-    turns, order = WriteLocks(), []
+    step_count, order = WriteLocks(), []
 
     async def write(number):
         await trio.sleep(number)
-        assert await turns.acquire(ROW, 100)
+        assert await step_count.acquire(ROW, 100)
         order.append(number)
         await trio.sleep(10)
-        turns.release(ROW)
+        step_count.release(ROW)
 
     async with trio.open_nursery() as nursery:
         for number in range(5):
             nursery.start_soon(write, number)
     assert order == list(range(5))
-    assert turns.try_acquire(ROW)
+    assert step_count.try_acquire(ROW)
 
 
 async def test_a_waiter_that_times_out_does_not_get_the_lock(autojump_clock):
-    turns = WriteLocks()
-    assert await turns.acquire(ROW, 1)
-    assert not await turns.acquire(ROW, 1)
+    step_count = WriteLocks()
+    assert await step_count.acquire(ROW, 1)
+    assert not await step_count.acquire(ROW, 1)
     with trio.move_on_after(1) as scope:
-        await turns.acquire(ROW, 100)
+        await step_count.acquire(ROW, 100)
     assert scope.cancelled_caught  # a cancelled waiter must not get the lock
-    turns.release(ROW)
-    assert await turns.acquire(ROW, 1)
+    step_count.release(ROW)
+    assert await step_count.acquire(ROW, 1)
 
 
 async def test_a_waiter_that_is_cancelled_as_it_gets_the_lock_passes_it_on(autojump_clock):
     """Both happen in one tick if the same scope also cancels the previous holder."""
-    turns, order = WriteLocks(), []
+    step_count, order = WriteLocks(), []
 
     async def write(number):
-        is_ours = await turns.acquire(ROW, 100)
+        is_ours = await step_count.acquire(ROW, 100)
         order.append((number, is_ours))
         if is_ours:
-            turns.release(ROW)
+            step_count.release(ROW)
 
-    assert await turns.acquire(ROW, 1)
+    assert await step_count.acquire(ROW, 1)
     async with trio.open_nursery() as nursery:
         impatient = trio.CancelScope()
 
@@ -85,6 +85,6 @@ async def test_a_waiter_that_is_cancelled_as_it_gets_the_lock_passes_it_on(autoj
         nursery.start_soon(write, 2)
         await trio.testing.wait_all_tasks_blocked()
         impatient.cancel()
-        turns.release(ROW)
+        step_count.release(ROW)
     assert order == [(2, True)]
-    assert turns.try_acquire(ROW)
+    assert step_count.try_acquire(ROW)

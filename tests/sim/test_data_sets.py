@@ -28,7 +28,7 @@ from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.sim.timed_puts import holders, timed_put
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.sim.content import content, part_request, put_request
-from tests.support.sim.spread import DriveProxy, Plan
+from tests.support.sim.scripted import DriveProxy, Plan
 from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
@@ -51,7 +51,7 @@ def test_bodies_in_another_set_are_read_from_there(size, k, m):
         assert holders(world, part, 0) == []
         for node in world.nodes:
             for name in (at_home, away):
-                await read(world.lives[node].store, bucket, name, size)
+                await read(world.processes[node].store, bucket, name, size)
         world.crash(world.nodes[1])
         await read(store, bucket, away, size)
 
@@ -82,7 +82,7 @@ def test_a_weak_home_set_takes_a_weaker_code_or_refuses_although_another_set_is_
 
 def test_a_new_bucket_leaves_out_a_set_that_is_unused():
     async def work(world):
-        core, (first, second) = world.lives[world.nodes[0]].core, world.layout.partitions
+        core, (first, second) = world.processes[world.nodes[0]].core, world.layout.partitions
         sets = first, replace(second, is_used=False)
         core.agreement._put_in_force(replace(world.layout, partitions=sets))
         assert (await core.store.create_bucket("sim", "me", b"")).placement_sets == (0,)
@@ -171,7 +171,7 @@ def test_a_replacement_drive_queues_the_shards_of_remote_bodies_for_repair():
     limits = Limits(op_ttl_ms=2_000, max_put_ms=5_000)
 
     async def work(world):
-        life = world.lives[world.nodes[0]]
+        process = world.processes[world.nodes[0]]
         store, bucket, key = await bucket_in_the_first_set(world)
         fill_up(world, 0)
         await trio.sleep(2)
@@ -185,13 +185,15 @@ def test_a_replacement_drive_queues_the_shards_of_remote_bodies_for_repair():
         new = MemoryDrive(
             DriveId(b"N" * 16), world.runtime, world.nursery, set_id=1, position=2, limits=limits
         )
-        world.lives[node].core._own()[new.drive_id] = DriveProxy(new, world.lives[node].died)
+        world.processes[node].core._own()[new.drive_id] = DriveProxy(
+            new, world.processes[node].died
+        )
         replace = partial(begin_replacement, target=place, new=DriveRef(new.drive_id, node))
-        await life.core.agreement.propose(life.core.registers, replace)
+        await process.core.agreement.propose(process.core.registers, replace)
         old.vanish()
         with trio.fail_after(60):
-            while not position_at(life.core.layout, place).voting:
-                await life.core.agreement.wait_changed()
+            while not position_at(process.core.layout, place).voting:
+                await process.core.agreement.wait_changed()
         await trio.sleep(10)
         queued_or_repaired = {data_id for data_id, _ in (*new.disk.index.heal, *new.disk.shards)}
         assert queued_or_repaired == {version.parts[0].data_id for version in versions}
@@ -204,7 +206,7 @@ def test_a_replacement_drive_queues_the_shards_of_remote_bodies_for_repair():
 
 def test_keys_in_a_set_that_a_node_does_not_know_yet_are_unavailable():
     async def work(world):
-        store, behind = (world.lives[node] for node in world.nodes[:2])
+        store, behind = (world.processes[node] for node in world.nodes[:2])
         bucket = await store.store.create_bucket("sim", "me", b"")
         context = store.store.context
         key = next(b"%d" % n for n in range(99) if context.key_ref(bucket, b"%d" % n).set_id == 1)

@@ -53,7 +53,7 @@ async def subscribed(rng, trace):
         _,
     ):
         clients, store = world.clients, world.processes[SECOND].store
-        clients.is_unreliable, clients.habits.patience = False, (60,)
+        clients.is_unreliable, clients.client_profile.timeouts = False, (60,)
         await clients.set_up(store)
         yield world, clients, store, clients.buckets["plain"]
         await world.check(store)
@@ -141,7 +141,7 @@ async def a_hot_key_while_a_subscriber_is_down(rng, trace):
             heads = world.drives[1].disk.index.rows.values()
             longest = max(longest, *(len(decode_state(head.state).changes) for head in heads))
         await trio.sleep(1)
-        world.calendar.leap(24)
+        world.calendar.advance_wall_clock(24)
         assert longest < 32
         assert len(clients.done_at[STEADY]) == clients.deliveries == 60
         assert not world.outbox_rows()
@@ -254,7 +254,7 @@ async def a_tombstone_grows_old(rng, trace):
         with stalled_collectors():
             await clients.put(store, bucket, b"key")
             await clients.delete(store, bucket, b"key")
-            world.calendar.leap(1)
+            world.calendar.advance_wall_clock(1)
             await trio.sleep(25)
 
 

@@ -12,7 +12,7 @@ from cluster.objects.write import put
 from tests.sim.reading import read
 from tests.sim.several_sets import bucket_in_the_first_set, fill_up, run
 from tests.support.sim.content import part_request, put_request
-from tests.support.sim.spread import Plan
+from tests.support.sim.scripted import Plan
 
 pytestmark = pytest.mark.sim
 SMALL, LARGE = 1_000, 200_000
@@ -99,7 +99,7 @@ def test_a_minority_of_drives_out_of_space_gets_records_without_inline_bodies():
 
 def test_a_new_bucket_leaves_out_sets_that_take_no_records():
     async def work(world):
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         await fill_set(world, 0)
         bucket = await store.create_bucket("new", "me", b"")
         assert bucket.placement_sets == (1,)

@@ -47,7 +47,7 @@ def test_a_revocation_holds_in_every_gateway_of_the_cluster_when_it_is_acknowled
         directory = world.processes[FIRST].core.directory
         await directory.add_user("ann")
         key = (await directory.access_keys.create("ann")).access_key
-        lookups = [life.core.credentials for life in world.gateways.values()]
+        lookups = [incarnation.core.credentials for incarnation in world.gateways.values()]
         assert all([await one.find(key) for one in lookups])
         await directory.access_keys.remove(key)
         assert not any([await one.find(key) for one in lookups])

@@ -8,7 +8,7 @@ from cluster.objects.context import StoreContext
 from cluster.topology.changes.system_set import choose_system_drives
 from tests.sim import growing
 from tests.sim.growing import scenario
-from tests.sim.seeds import find_violation, see_all
+from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.support.sim.run import simulate
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -23,7 +23,7 @@ def test_the_same_seed_gives_the_same_trace():
 @pytest.mark.long  # a search through random runs
 def test_every_step_is_taken():
     steps = {"join", "pool", "move", "switch", "system"}
-    see_all(scenario, range(12), steps, lambda world: world.changes, "growing")
+    sweep_until_covered(scenario, range(12), steps, lambda world: world.changes, "growing")
 
 
 @pytest.mark.long  # test_takeovers.py shows the same at once

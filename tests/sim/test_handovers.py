@@ -109,7 +109,7 @@ async def write_to_a_deleted_bucket(rng, trace, *, is_fence_dropped):
         await world.store.delete_bucket(bucket)
         while is_fence_dropped and bucket.bucket_id in old.disk.index.control().fences:
             await trio.sleep(2)
-            world.calendar.leap(1)
+            world.calendar.advance_wall_clock(1)
         await world.begin_move(old)
         await world.until_left(old)
         with suppress(NotFoundError, StaleBucketError):
@@ -125,8 +125,8 @@ async def still_bucket_during_growth(rng, trace):
         while world.unfinished():
             await trio.sleep(0.1)
             with suppress(ClusterError):
-                await world.check_still(world.store, [])
-        await world.check_still(world.store, STILL)
+                await world.check_static_bucket(world.store, [])
+        await world.check_static_bucket(world.store, STILL)
 
 
 async def listing_without_a_partition(rng, trace):
@@ -136,7 +136,7 @@ async def listing_without_a_partition(rng, trace):
         await world.until_moved()
         world.hosted[1].faults.hung = True
         with suppress(ClusterError):
-            await world.check_still(world.store, [])
+            await world.check_static_bucket(world.store, [])
             pytest.fail("the listing needs both drives")
 
 
@@ -261,7 +261,7 @@ async def queues_that_move(rng, trace):
     """Changes wait in their queues while the set is split, and while all its partitions go to other drives."""
     async with moves(rng, trace, 1, 0, base=QuietFeed) as (world, _):
         clients, old = world.clients, world.hosted[0]
-        clients.habits.patience = (10,)
+        clients.client_profile.timeouts = (10,)
         await clients.set_up(world.store)
         for number in range(6):
             await clients.put(world.store, clients.buckets["plain"], b"%d" % number)

@@ -11,7 +11,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.register.age_rule import Limits
 from tests.sim.quiet_moves import fill
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, in_a_spread
+from tests.support.sim.scripted import Plan, scripted_scenario
 
 pytestmark = [pytest.mark.sim, pytest.mark.long]
 LIMITS = Limits(op_ttl_ms=20_000)
@@ -27,7 +27,7 @@ def test_an_idle_cluster_commits_nothing_until_its_window_opens():
             await trio.sleep(seconds)
             return before != [drive.watermark for drive in world.bare[0]]
 
-        core = world.lives[1].core
+        core = world.processes[1].core
         window = ScrubWindow(127, (core.runtime.wall_ms() // 60_000 + 8) % 1440, 60)
         await core.background.change(partial(replace, scrub_window=window))
         await fill(world, 30, 20_000)
@@ -35,4 +35,4 @@ def test_an_idle_cluster_commits_nothing_until_its_window_opens():
         assert not await commits_within(200)
         assert await commits_within(150)
 
-    simulate(in_a_spread(Plan(limits=LIMITS, healing=HEALING), work, 1), seed=1)
+    simulate(scripted_scenario(Plan(limits=LIMITS, healing=HEALING), work, 1), seed=1)

@@ -11,7 +11,7 @@ from cluster.metadata.scan import Scanner
 from tests.support.sim.content import put_request
 from tests.support.sim.network import LinkSettings
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, in_a_spread
+from tests.support.sim.scripted import Plan, scripted_scenario
 
 pytestmark = pytest.mark.sim
 SETS = 8
@@ -21,10 +21,10 @@ def run(work, sets=SETS):
     plan = Plan(profile=Profile(2, 1), sets=sets, links=LinkSettings(delay=0.01, jitter=0.0))
 
     async def with_bucket(world):
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         await work(store, await store.create_bucket("sim", "me", b""))
 
-    simulate(in_a_spread(plan, with_bucket, 1), seed=1)
+    simulate(scripted_scenario(plan, with_bucket, 1), seed=1)
 
 
 async def fill(store, bucket, keys):

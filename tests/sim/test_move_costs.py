@@ -14,7 +14,7 @@ from cluster.register.anti_entropy import Sync, SyncPage
 from cluster.register.messages import Scan
 from tests.sim.quiet_moves import fill
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, in_a_spread
+from tests.support.sim.scripted import Plan, scripted_scenario
 
 pytestmark = pytest.mark.sim
 
@@ -29,9 +29,9 @@ def observe_replies(world, note):
         drive.submit = partial(submit, drive, drive.submit)
 
 
-async def wait_until(is_so):
+async def wait_until(is_reached):
     with trio.fail_after(60):
-        while not is_so():  # noqa: ASYNC110 - a simulator may poll
+        while not is_reached():  # noqa: ASYNC110 - a simulator may poll
             await trio.sleep(0.1)
 
 
@@ -46,19 +46,19 @@ def test_a_page_of_a_listing_asks_each_of_24_drives_at_most_once():
         while len(keys) < 60:
             asked.clear()
             start = keys[-1] + b"\0" if keys else b""
-            page = await world.lives[2].store.list(
+            page = await world.processes[2].store.list(
                 bucket, prefix=b"", delimiter=b"", start=start, limit=20
             )
             keys += [one.key for one in page.entries]
             assert set(asked.values()) == {1}
         assert keys == [b"%03d" % number for number in range(60)]
 
-    simulate(in_a_spread(Plan(first_drives=24), work, 1), seed=1)
+    simulate(scripted_scenario(Plan(first_drives=24), work, 1), seed=1)
 
 
 def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
     async def work(world):
-        core, passes, moved = world.lives[1].core, Counter(), Counter()
+        core, passes, moved = world.processes[1].core, Counter(), Counter()
         await core.background.change(partial(replace, is_paused=True))
         await fill(world, 60, 10)
 
@@ -75,28 +75,28 @@ def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
         assert set(passes.values()) == {1}
 
     plan = Plan(nodes=1, first_drives=6, new_drives=1, grow_after_seconds=1)
-    simulate(in_a_spread(plan, work, 1), seed=1)
+    simulate(scripted_scenario(plan, work, 1), seed=1)
 
 
 @pytest.mark.long
 def test_every_node_reports_the_progress_and_the_end_of_a_move():
     async def work(world):
-        core, seen = world.lives[3].core, []
+        core, seen = world.processes[3].core, []
 
-        async def look():
+        async def observe():
             return describe_moves(core, await read_move_progress(core))
 
         await core.background.change(partial(replace, is_paused=True))
         await fill(world, 40, 400_000)
         await wait_until(lambda: core.layout.has_moves)
         await trio.sleep(12)
-        paused = await look()
+        paused = await observe()
         assert (paused.moved_bytes, paused.seconds_left) == (0, None)
         assert paused.waits_because == "background work is paused"
         assert paused.left_bytes == pytest.approx(40 * 100_000 * 6 / 3, rel=0.15)
         await core.background.change(partial(replace, is_paused=False, mib_per_second=0.05))
         with trio.fail_after(150):
-            while (moves := await look()) is not None:
+            while (moves := await observe()) is not None:
                 seen.append((trio.current_time(), moves))
                 await trio.sleep(5)
         done = [moves.moved_bytes for _, moves in seen]
@@ -106,12 +106,12 @@ def test_every_node_reports_the_progress_and_the_end_of_a_move():
         assert halfway.seconds_left == pytest.approx(trio.current_time() - time, rel=0.5)
 
     plan = Plan(first_drives=6, new_drives=3, grow_after_seconds=1)
-    simulate(in_a_spread(plan, work, 1), seed=1)
+    simulate(scripted_scenario(plan, work, 1), seed=1)
 
 
 def test_a_drive_that_would_shrink_the_store_is_used_only_on_request():
     async def work(world):
-        core, small = world.lives[1].core, world.bare[0][-1]
+        core, small = world.processes[1].core, world.bare[0][-1]
         status, usage = small.status, DriveUsage(total=1 << 30, free=1 << 29, available=1 << 29)
 
         async def report_little():
@@ -119,7 +119,7 @@ def test_a_drive_that_would_shrink_the_store_is_used_only_on_request():
 
         small.status = report_little
         await trio.sleep(15)
-        assert "layout apply" in (await read_move_progress(world.lives[2].core)).refusal
+        assert "layout apply" in (await read_move_progress(world.processes[2].core)).refusal
         assert small.drive_id not in core.layout.entries
         await core.rebalancer.list_drives()
         await trio.sleep(7)
@@ -130,4 +130,4 @@ def test_a_drive_that_would_shrink_the_store_is_used_only_on_request():
         profile=Profile(1, 1), machines=("a", "a", "b"), first_drives=2,
         new_drives=1, grow_after_seconds=1,
     )  # fmt: skip
-    simulate(in_a_spread(plan, work, 1), seed=1)
+    simulate(scripted_scenario(plan, work, 1), seed=1)

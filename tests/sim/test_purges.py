@@ -40,8 +40,8 @@ async def delete_and_purge(world, name):
     core, rows = world.processes[FIRST].core, world.drives[0].disk.index.rows
     await core.store.delete_bucket(await core.store.get_bucket(name))
     await trio.sleep(1)
-    world.oracle.look()
-    world.calendar.leap(1)
+    world.oracle.check_invariants()
+    world.calendar.advance_wall_clock(1)
     await until(lambda: record_ref(core.registers, name).row not in rows)
 
 
@@ -53,9 +53,9 @@ async def purge_before_a_drive_joins(rng, trace):
         await world.processes[FIRST].core.store.create_bucket("late", "root", b"")
         await delete_and_purge(world, "late")
         await begin_change(world, [new])
-        world.oracle.look()
+        world.oracle.check_invariants()
         await until(lambda: world.system_drives() == [new])
-        world.oracle.look()
+        world.oracle.check_invariants()
 
 
 def test_a_purge_needs_no_drive_that_joins_after_it():
@@ -72,7 +72,7 @@ async def purge_while_a_drive_joins(rng, trace):
         await world.cut_off_third()
         await begin_change(world, [old, other, away])
         await delete_and_purge(world, "late")
-        world.oracle.look()
+        world.oracle.check_invariants()
 
 
 def test_a_purge_without_a_drive_that_is_joining_is_caught():
@@ -102,7 +102,7 @@ async def drive_that_returns(rng, trace, *, hears_that_it_left):
         if record_ref(core.registers, "sim").row in rows:
             raise ViolationError("I31: the record of a bucket has outlived its tombstone")
         assert record_ref(core.registers, "kept").row in rows
-        world.oracle.look()
+        world.oracle.check_invariants()
 
 
 async def delete_nothing(_):

@@ -95,7 +95,7 @@ def test_a_node_that_fails_in_the_middle_is_left_out_within_the_straggler_deadli
         if fault == "stuck":
             await trio.sleep(2)
             assert repair(world)[4] == 1
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         await read(store, await store.get_bucket("sim"), size=size)
 
     run(work)
@@ -115,7 +115,7 @@ def test_a_slow_node_gets_its_shard_after_the_acknowledgement(size):
         await trio.sleep(SETTINGS.straggler_feed_seconds / 3)
         assert holders(world, part) == [0, 1, 2, 3, 4, 5]
         assert repair(world) == [0] * 6
-        assert world.lives[world.nodes[0]].store.context.buffers.used == 0
+        assert world.processes[world.nodes[0]].store.context.buffers.used == 0
 
     run(work)
 
@@ -126,7 +126,7 @@ def test_the_transfer_to_a_very_slow_node_is_abandoned():
         await timed_put(world, SMALL)
         slow_down(world, world.nodes[4], 20.0)
         _, part = await timed_put(world, 6 * MI)
-        buffers = world.lives[world.nodes[0]].store.context.buffers
+        buffers = world.processes[world.nodes[0]].store.context.buffers
         assert buffers.used > 0
         await trio.sleep(SETTINGS.straggler_feed_seconds + 1)
         assert holders(world, part) == [0, 1, 2, 3, 5]
@@ -140,7 +140,7 @@ def test_memory_that_others_need_is_not_kept_for_stragglers():
     async def work(world):
         await timed_put(world, SMALL)
         slow_down(world, world.nodes[4], 20.0)
-        buffers = world.lives[world.nodes[0]].store.context.buffers
+        buffers = world.processes[world.nodes[0]].store.context.buffers
         for number in range(6):
             took, _ = await timed_put(world, 6 * MI, key=b"%d" % number)
             assert took < 2.5
@@ -289,7 +289,7 @@ def test_the_acknowledgement_may_wait_until_a_node_can_be_lost(ack, seconds):
             assert part.staged == 0b111111
             assert took > seconds
             world.crash(world.nodes[0])
-            store = world.lives[world.nodes[1]].store
+            store = world.processes[world.nodes[1]].store
             await read(store, await store.get_bucket("sim"), size=200_000)
         else:
             assert part.staged.bit_count() == 5

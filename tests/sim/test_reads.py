@@ -12,7 +12,7 @@ from tests.sim.reading import SIZE, read
 from tests.support.sim.content import put_request
 from tests.support.sim.network import LinkSettings
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, Spread, in_a_spread
+from tests.support.sim.scripted import Plan, ScriptedCluster, scripted_scenario
 
 pytestmark = pytest.mark.sim
 HEDGED, PLAIN = ObjectSettings(), ObjectSettings(hedge_share=0.0)
@@ -36,8 +36,8 @@ class ReadCounter:
         return is_allowed
 
 
-async def timed_reads(world: Spread, count: int) -> list[float]:
-    store = world.lives[world.nodes[0]].store
+async def timed_reads(world: ScriptedCluster, count: int) -> list[float]:
+    store = world.processes[world.nodes[0]].store
     bucket = await store.create_bucket("sim", "me", b"")
     await store.put(bucket, b"key", put_request((1, SIZE), Random(1)))
     await trio.sleep(2)
@@ -52,7 +52,7 @@ async def timed(store, bucket) -> float:
     return took
 
 
-def count_reads(world: Spread) -> dict[bytes, int]:
+def count_reads(world: ScriptedCluster) -> dict[bytes, int]:
     counts = {}
     for drive in world.bare[0]:
         counts[drive.drive_id] = 0
@@ -67,7 +67,7 @@ def count_reads(world: Spread) -> dict[bytes, int]:
 
 
 def run(work, plan=None, seed=1):
-    simulate(in_a_spread(plan or Plan(), work, seed), seed=seed)
+    simulate(scripted_scenario(plan or Plan(), work, seed), seed=seed)
 
 
 def test_a_reader_asks_its_own_drives_and_then_the_nearest():
@@ -88,7 +88,7 @@ def test_near_data_is_read_before_local_parity():
     async def work(world):
         await trio.sleep(10)
         counts = count_reads(world)
-        store = world.lives[world.nodes[5]].store  # without drives of the set's first five
+        store = world.processes[world.nodes[5]].store  # without drives of the set's first five
         bucket = await store.create_bucket("sim", "me", b"")
         await store.put(bucket, b"key", put_request((1, SIZE), Random(1)))
         await read(store, bucket)
@@ -102,7 +102,7 @@ def test_a_stream_from_distant_nodes_gets_several_chunks_in_each_round_trip():
     round_trip, chunks = 0.02, 9
 
     async def work(world):
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         bucket = await store.create_bucket("sim", "me", b"")
         size = chunks * store.context.layout().chunk
         await store.put(bucket, b"key", put_request((1, size), Random(1)))
@@ -127,7 +127,7 @@ def test_a_node_that_becomes_slow_does_not_make_reads_slow(objects):
     async def work(world):
         before = await timed_reads(world, 20)
         slow_disks(world, world.nodes[1], 1.0)
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         bucket = await store.get_bucket("sim")
         reads = ReadCounter(store.context.read_times)
         after = [await timed(store, bucket) for _ in range(100)]
@@ -146,7 +146,7 @@ def test_reads_prefer_remote_drives_to_a_slow_local_one():
     async def work(world):
         await timed_reads(world, 20)
         slow_disks(world, world.nodes[0], 1.0)
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         bucket = await store.get_bucket("sim")
         after = [await timed(store, bucket) for _ in range(50)]
         assert sorted(after)[45] < 0.05
@@ -157,7 +157,7 @@ def test_reads_prefer_remote_drives_to_a_slow_local_one():
 def test_hedged_reads_stay_within_their_budget_when_all_drives_are_slow():
     async def work(world):
         await timed_reads(world, 20)
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         bucket = await store.get_bucket("sim")
         reads = ReadCounter(store.context.read_times)
         for node in world.nodes:
@@ -172,7 +172,7 @@ def test_hedged_reads_stay_within_their_budget_when_all_drives_are_slow():
 
 def test_a_damaged_and_a_missing_shard_are_replaced_at_once():
     async def work(world):
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         bucket = await store.create_bucket("sim", "me", b"")
         version = await store.put(bucket, b"key", put_request((1, SIZE), Random(1)))
         data_id = version.parts[0].data_id
@@ -189,7 +189,7 @@ def test_a_set_without_parity_has_nothing_to_hedge_with():
     async def work(world):
         await timed_reads(world, 3)
         slow_disks(world, world.nodes[1], 0.5)
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         assert await timed(store, await store.get_bucket("sim")) > 0.2
 
     run(work, Plan(profile=Profile(3, 0), machines=("one",) * 3))
@@ -197,7 +197,7 @@ def test_a_set_without_parity_has_nothing_to_hedge_with():
 
 def test_the_arguments_of_a_listing_may_be_longer_than_any_key():
     async def work(world):
-        store, long = world.lives[world.nodes[0]].store, b"k" * 2000
+        store, long = world.processes[world.nodes[0]].store, b"k" * 2000
         bucket = await store.create_bucket("sim", "me", b"")
         for key in (long[:1024], b"z"):
             await store.put(bucket, key, put_request((1, 10), Random(1)))

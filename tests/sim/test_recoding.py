@@ -29,7 +29,7 @@ from cluster.topology.changes.drive_list import set_drive_state
 from s3.buckets.key_pages import KeyPages
 from tests.sim import recoding
 from tests.sim.quiet_moves import LARGE, QuietMoves, missed_by, moves, put_upload, refused, without
-from tests.sim.seeds import find_violation, see_all
+from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.objects.local_store import read_all
 from tests.support.sim.checkers import ViolationError
@@ -157,7 +157,7 @@ async def body_that_cannot_be_read(rng, trace):
         for key in (b"good", b"lost"):
             version = await world.store.put(bucket, key, put_request(LARGE, rng))
         (drive,) = world.hosted
-        world.oracle.look = lambda: None  # it would report the loss
+        world.oracle.check_invariants = lambda: None  # it would report the loss
         del drive.disk.shards[version.parts[0].data_id, 0]
         await world.begin_change(2, 1)
         await world.until(lambda: sum(one.outdated_rows.stuck for one in world.hosted) == 1)
@@ -183,7 +183,7 @@ async def rows_that_no_drive_can_supply(rng, trace):
         for key, value in ((b"corrupt", LARGE), (b"good", LARGE), (b"inline", (1, 100))):
             await store.put(bucket, key, put_request(value, rng))
         await trio.sleep(5)
-        world.oracle.look = lambda: None  # it would report the losses
+        world.oracle.check_invariants = lambda: None  # it would report the losses
         index, row = old.disk.index, partial(object_row, bucket.bucket_id)
         index.corrupt.add(row(b"corrupt"))
         bodies = unpack_bodies(index.rows[row(b"inline")].bodies)
@@ -228,7 +228,7 @@ async def damage_beside_a_dead_drive(rng, trace):
         for key in (b"good", b"bad"):
             version = await world.store.put(bucket, key, put_request(LARGE, rng))
         await trio.sleep(5)
-        world.oracle.look = lambda: None  # it would report the loss
+        world.oracle.check_invariants = lambda: None  # it would report the loss
         damaged, dead = world.drives_at(0, 1)
         del damaged.disk.shards[version.parts[0].data_id, 0]
         dead.fail("it has died")
@@ -284,7 +284,7 @@ async def shard_that_does_not_fit(rng, trace):
     async with changing(rng, trace, 1, 0) as (world, bucket):
         await world.store.put(bucket, b"key", put_request(LARGE, rng))
 
-        def with_little_room(usual):
+        def with_little_space(usual):
             def open_stage(self, *arguments, **options):
                 if self.drive_id == world.hosted[0].drive_id:
                     raise DriveFullError("the object does not fit")
@@ -292,7 +292,7 @@ async def shard_that_does_not_fit(rng, trace):
 
             return open_stage
 
-        with replaced(MemoryDrive, "open_stage", with_little_room):
+        with replaced(MemoryDrive, "open_stage", with_little_space):
             await world.begin_change(2, 1)
             await world.until(lambda: sum(one.outdated_rows.stuck for one in world.hosted) == 1)
             await trio.sleep(10)
@@ -488,7 +488,9 @@ def test_the_mutant_is_caught(name):
 @pytest.mark.long
 def test_the_seeds_show_every_step_and_a_reversal():
     wanted = {"wider", "narrower", "verifying", "narrowing", "reverse", "kill"}
-    see_all(recoding.scenario, range(80), wanted, lambda world: world.changes, "recoding")
+    sweep_until_covered(
+        recoding.scenario, range(80), wanted, lambda world: world.changes, "recoding"
+    )
 
 
 def test_the_mutants_still_apply_to_the_code():

@@ -26,7 +26,7 @@ from tests.sim.seeds import find_violation
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import put_request
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan
+from tests.support.sim.scripted import Plan
 from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
@@ -61,7 +61,7 @@ def test_a_majority_of_the_survivors_is_no_read_quorum(monkeypatch):
 @asynccontextmanager
 async def filled_world(rng, trace, plan):
     async with trio.open_nursery() as nursery:
-        world = Recovering(rng, nursery, plan, trace.say)
+        world = Recovering(rng, nursery, plan, trace.log)
         await world.open()
         for key in KEYS:
             assert await world.write(key, sizes=(100,))
@@ -79,7 +79,7 @@ async def old_members_return(rng, trace):
         await world.recover()
         forced = survivor.core.layout
         for number, key in enumerate(KEYS):
-            assert await world.write(key, sizes=(100,), life=survivor)
+            assert await world.write(key, sizes=(100,), process=survivor)
             await old[0].store.put(world.bucket, key, put_request((1000 + number, 100), rng))
         for name in "abc":
             change = partial(change_node, node=old[0].node, name=name)
@@ -93,7 +93,7 @@ async def old_members_return(rng, trace):
                 await world.check(key, survivor)
             world.crash(survivor.node)
             survivor = world.start(survivor.node)
-        assert all(life.core.excluded.is_set() for life in old)
+        assert all(process.core.excluded.is_set() for process in old)
         assert not survivor.core.excluded.is_set()
 
 
@@ -188,7 +188,7 @@ def test_no_garbage_is_collected_until_the_operator_resumes_it():
 async def buckets_were_undone(rng, trace, others=0):
     """The only surviving system drive has missed two changes of buckets whose fences other survivors have."""
     async with filled_world(rng, trace, Plan()) as world:
-        store = world.lives[2].store
+        store = world.processes[2].store
         doomed = await store.create_bucket("doomed", "root", b"")
         for number in range(others):
             await store.create_bucket(f"a{number}", "root", b"")

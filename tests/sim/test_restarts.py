@@ -11,7 +11,7 @@ from cluster.objects.stop_notices import NOTICE_SECONDS
 from tests.sim.reading import read
 from tests.sim.timed_puts import SIX, THREE, run
 from tests.support.sim.content import Bytes, content, put_request
-from tests.support.sim.spread import Spread
+from tests.support.sim.scripted import ScriptedCluster
 from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
@@ -19,31 +19,31 @@ SIZE, LARGE = 20_000, 5 << 20
 TWO_SETS = attrs.evolve(THREE, sets=2)
 
 
-def core_of(world: Spread, node):
-    return world.lives[node].core
+def core_of(world: ScriptedCluster, node):
+    return world.processes[node].core
 
 
-async def enter(world: Spread, node) -> None:
+async def enter(world: ScriptedCluster, node) -> None:
     """Enters maintenance, as `node maintenance on --wait` does."""
     with trio.fail_after(120):
         while await core_of(world, node).maintenance.enter() is not None:  # noqa: ASYNC110
             await trio.sleep(world.rng.uniform(0.5, 1.5))
 
 
-async def restart(world: Spread, node) -> None:
+async def restart(world: ScriptedCluster, node) -> None:
     world.start(node)
     await world.settle()
 
 
 class Client:
-    """Writes and reads through the nodes in `through`. Any error ends the test."""
+    """Writes and reads through the nodes in `coordinators`. Any error ends the test."""
 
-    def __init__(self, world: Spread) -> None:
-        self.world, self.through, self.keys = world, list(world.nodes), []
+    def __init__(self, world: ScriptedCluster) -> None:
+        self.world, self.coordinators, self.keys = world, list(world.nodes), []
 
     @property
     def store(self):
-        return self.world.lives[self.world.rng.choice(self.through)].store
+        return self.world.processes[self.world.rng.choice(self.coordinators)].store
 
     async def begin(self) -> "Client":
         self.bucket = await self.store.create_bucket("sim", "me", b"")
@@ -66,7 +66,7 @@ class Client:
 
     async def leave(self, node) -> None:
         """Goes to the other nodes, as a load balancer does."""
-        self.through = [other for other in self.world.nodes if other != node]
+        self.coordinators = [other for other in self.world.nodes if other != node]
         await trio.sleep(0.5)
 
 
@@ -118,7 +118,7 @@ def test_a_node_that_has_returned_keeps_the_gate_shut_until_it_has_its_shards(is
             while await core_of(world, third).stop_gate.check([second]):  # noqa: ASYNC110
                 await trio.sleep(0.1)
         world.crash(second)
-        client.through = [third]
+        client.coordinators = [third]
         await client.read_all()
 
     run(work, TWO_SETS if is_remote else THREE)
@@ -169,7 +169,7 @@ def test_a_node_that_stops_waits_for_large_uploads_of_other_nodes(how):
         first, second, _ = world.nodes
         client = await Client(world).begin()
         request = put_request((1, LARGE), Random(1), source=SlowBytes(content((1, LARGE))))
-        store = world.lives[first].store
+        store = world.processes[first].store
         async with trio.open_nursery() as nursery:
             nursery.start_soon(store.put, client.bucket, b"large", request)
             await trio.sleep(2)
@@ -187,7 +187,7 @@ def test_new_objects_do_without_a_node_only_while_it_is_in_maintenance():
         client = await Client(world).begin()
         await enter(world, node)
         await trio.sleep(3 * NOTICE_SECONDS)
-        for client.through in ([one] for one in world.nodes):
+        for client.coordinators in ([one] for one in world.nodes):
             assert (await client.put()).staged == 0b110110
         await core_of(world, node).maintenance.leave()
         assert (await client.put()).staged == 0b111111

@@ -12,7 +12,7 @@ from cluster.layout.partitions import DriveRef
 from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
 from tests.sim.returning import scenario
-from tests.sim.seeds import find_violation, see_all
+from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.support.drives.memory import drive as memory_drive
 from tests.support.objects import local_store
 from tests.support.sim.checkers import ViolationError
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.sim
 
 @pytest.mark.long
 def test_histories_stay_linearizable_while_any_number_of_drives_fail_and_return():
-    see_all(
+    sweep_until_covered(
         scenario, range(20), {"all returned"},
         lambda world: ["all returned"] * (world.returned >= len(world.drives)), "returning",
     )  # fmt: skip

@@ -33,7 +33,7 @@ def in_world(**options):
                     await world.settle()
                     key = await world.new_key()
                     for node in NODES:
-                        assert await world.look(node, key)
+                        assert await world.accepts(node, key)
                     await test(world, key)
                     nursery.cancel_scope.cancel()
 
@@ -55,7 +55,7 @@ def isolate(world, node):
 async def test_a_disabled_key_is_refused_everywhere_at_once_where_the_push_arrives(world, key):
     await world.operate(1, key, disabled=True)
     for node in NODES:
-        assert await world.look(node, key) is False
+        assert await world.accepts(node, key) is False
 
 
 @in_world(push=False)
@@ -63,15 +63,15 @@ async def test_a_disabled_key_is_refused_everywhere_after_the_lease_where_the_pu
     world, key
 ):
     for node in NODES:
-        assert await world.look(node, key)
+        assert await world.accepts(node, key)
     began = trio.current_time()
     await world.operate(1, key, disabled=True)
     acknowledged = trio.current_time()
-    assert await world.look(2, key)  # the node was not notified, and its lease has not expired
+    assert await world.accepts(2, key)  # the node was not notified, and its lease has not expired
     assert acknowledged - began < 1
     await trio.sleep(acknowledged + 2.0 - trio.current_time() + 1e-6)
     for node in NODES:
-        assert await world.look(node, key) is False
+        assert await world.accepts(node, key) is False
     world.check_lookups()
 
 
@@ -80,10 +80,10 @@ async def test_a_node_that_is_cut_off_lets_known_keys_in_for_the_outage_and_not_
     read = trio.current_time()
     isolate(world, 3)
     await world.operate(1, key, disabled=True)
-    assert await world.look(2, key) is False
+    assert await world.accepts(2, key) is False
     let_in, cannot_say = 0, 0
     while trio.current_time() < read + 20:
-        answer = await world.look(3, key)
+        answer = await world.accepts(3, key)
         if answer is None:
             cannot_say += 1
             assert trio.current_time() > read + 7
@@ -95,7 +95,7 @@ async def test_a_node_that_is_cut_off_lets_known_keys_in_for_the_outage_and_not_
     assert cannot_say
     world.network.heal()
     await trio.sleep(5)
-    assert await world.look(3, key) is False
+    assert await world.accepts(3, key) is False
 
 
 @in_world(outage=0.0)
@@ -105,7 +105,7 @@ async def test_without_a_bridge_a_node_that_is_cut_off_obeys_the_lease_by_saying
     isolate(world, 3)
     await world.operate(1, key, disabled=True)
     await trio.sleep(2.0)
-    assert await world.look(3, key) is None
+    assert await world.accepts(3, key) is None
     world.check_lookups()
 
 
@@ -118,7 +118,7 @@ async def test_a_node_that_is_cut_off_can_change_nothing(world, key):
     world.network.heal()
     await trio.sleep(10)
     for node in NODES:
-        assert await world.look(node, key)
+        assert await world.accepts(node, key)
 
 
 @pytest.mark.long  # a search through random runs
@@ -186,7 +186,7 @@ def test_without_a_safeguard_the_checker_notices(mutant):
 async def test_a_lease_that_never_runs_out_is_noticed(world, key):
     await world.operate(1, key, disabled=True)
     await trio.sleep(2.1)
-    assert await world.look(2, key)
+    assert await world.accepts(2, key)
     with pytest.raises(ViolationError):
         world.check_lookups()
 
@@ -195,7 +195,7 @@ async def test_a_lease_that_never_runs_out_is_noticed(world, key):
 async def test_a_node_that_takes_silence_for_absence_is_noticed(world, key):
     isolate(world, 3)
     await trio.sleep(5)
-    assert await world.look(3, key) is False
+    assert await world.accepts(3, key) is False
     with pytest.raises(ViolationError):
         world.check_lookups()
 
@@ -207,7 +207,7 @@ async def slow_answer(world, key):
         world.network.block(other, 3)
     asked = trio.current_time()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(world.look, 3, key)
+        nursery.start_soon(world.accepts, 3, key)
         await trio.sleep(0.1)
         await world.operate(1, key, disabled=True)
         acknowledged = trio.current_time()
@@ -216,7 +216,7 @@ async def slow_answer(world, key):
     assert world.lookups[-1].end > asked + 0.7
     assert not world.lookups[-1].disabled  # which was true when it asked
     await trio.sleep(acknowledged + 2.1 - trio.current_time())
-    await world.look(3, key)
+    await world.accepts(3, key)
     world.check_lookups()
 
 

@@ -53,10 +53,10 @@ async def deleted_while_a_node_is_away(rng, trace):
             world.network.partition(other, NODES[2])
         await trio.sleep(5)
         await store.delete(bucket, b"key")
-        world.oracle.look()
-        world.calendar.leap(1)
+        world.oracle.check_invariants()
+        world.calendar.advance_wall_clock(1)
         await trio.sleep(20)
-        world.oracle.look()
+        world.oracle.check_invariants()
 
 
 @pytest.mark.long

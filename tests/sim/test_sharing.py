@@ -83,7 +83,7 @@ async def races(rng, trace, *, is_copy=False, pauses=None):
 
         async def race(deleted, written):
             value = next(numbers), SIZE
-            key, registers = b"%d" % value[0], world.lives[2].core.registers
+            key, registers = b"%d" % value[0], world.processes[2].core.registers
             old = await world.put(b"old", value)
             await world.store.delete(world.bucket, b"old")
             await referrers.remove_referrer(registers, old.shared, old.data_id)
@@ -138,7 +138,7 @@ async def crashes(rng, trace, *, kind):
                 await work()
                 await world.store.delete(world.bucket, key)
                 await trio.sleep(2.5)  # until the check is due
-                work = world.lives[2].core.reference_checks.release
+                work = world.processes[2].core.reference_checks.release
             operation = Steps(world.nursery, work)
             await operation.advance(steps)
             has_ended = operation.is_done
@@ -149,7 +149,7 @@ async def crashes(rng, trace, *, kind):
             keys.append(key)
             if kind == "release":
                 await trio.sleep(2)  # until its drive accepts the ballots of all nodes again
-                await world.lives[2].core.reference_checks.release()
+                await world.processes[2].core.reference_checks.release()
             if has_ended:
                 break
         assert steps >= {"new": 5, "duplicate": 4, "release": 10}[kind]
@@ -279,7 +279,7 @@ def test_a_shared_body_is_repaired_and_moved():
             del drive.disk.index.shards[stored.data_id, 0]
             drive.drop_caches()
             for node in world.nodes:  # one of them asks that drive, and reports the shard
-                await read_and_verify(world.lives[node].store, world.bucket, b"a")
+                await read_and_verify(world.processes[node].store, world.bucket, b"a")
             await trio.sleep(5)
             assert drive.disk.holds(stored.data_id, 0)
             await move_body(context, referrers.body_ref(body), version, 1 - body.set_id)

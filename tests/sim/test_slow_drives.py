@@ -20,7 +20,7 @@ from tests.support.s3.client import Client
 from tests.support.sim.content import put_request
 from tests.support.sim.mutants import replaced
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, in_a_spread
+from tests.support.sim.scripted import Plan, scripted_scenario
 
 pytestmark = pytest.mark.sim
 KEYS = [b"%02d/%d" % (prefix, number) for prefix in range(30) for number in range(2)]
@@ -30,7 +30,7 @@ def run(work, keys=KEYS, **plan):
     """Runs `work(world, store, bucket)` when the bucket has these keys, and no cache has them."""
 
     async def main(world):
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         bucket = await store.create_bucket("sim", "me", b"")
         await run_for_each(keys, partial(put, store, bucket), 64)
         await trio.sleep(0.1)
@@ -41,13 +41,14 @@ def run(work, keys=KEYS, **plan):
         await work(world, store, bucket)
 
     simulate(
-        in_a_spread(Plan(registers=RegisterSettings(slow_seconds=60), **plan), main, 1), seed=1
+        scripted_scenario(Plan(registers=RegisterSettings(slow_seconds=60), **plan), main, 1),
+        seed=1,
     )
 
 
 def drop_caches(world):
-    for life in world.lives.values():
-        life.core.drop_caches()
+    for process in world.processes.values():
+        process.core.drop_caches()
 
 
 def set_faults(drives, **faults):
@@ -94,7 +95,7 @@ def test_every_kind_of_request_waits_for_disks_that_spin_up(nodes):
             partial(store.complete_upload, bucket, b"parts", upload, choices, lambda *_: summary),
             partial(store.create_bucket, "third", "me", b""),
             partial(store.delete_bucket, empty),
-            partial(world.lives[world.nodes[-1]].core.credentials.find_providers),
+            partial(world.processes[world.nodes[-1]].core.credentials.find_providers),
         )
 
     run(work, KEYS[:2], nodes=nodes)

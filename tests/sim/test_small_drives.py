@@ -12,7 +12,7 @@ from tests.sim.quiet_moves import put_upload
 from tests.sim.reading import read
 from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.sim.timed_puts import timed_put
-from tests.support.sim.spread import Plan
+from tests.support.sim.scripted import Plan
 
 pytestmark = pytest.mark.sim
 STREAMED = 4_500_000  # more than a chunk: it cannot be coded again once it is under way
@@ -34,7 +34,7 @@ def refuse_shards(drive):
 async def read_without_the_second_node(world, size, key=b"key"):
     await trio.sleep(2)  # for late shards
     world.crash(world.nodes[1])
-    store = world.lives[world.nodes[0]].store
+    store = world.processes[world.nodes[0]].store
     await read(store, await store.get_bucket("sim"), key, size)
 
 
@@ -73,7 +73,7 @@ def test_a_drive_that_fills_up_in_the_middle_of_a_put_fails_it_and_the_next_one_
     async def work(world):
         with pytest.raises(StorageFullError, match="1 of 6 drives are out of space"):
             await timed_put(world, 4 * STREAMED, happens=lambda: fill_up(world, 0, 1))
-        store = world.lives[world.nodes[0]].store
+        store = world.processes[world.nodes[0]].store
         with pytest.raises(NotFoundError):
             await store.get(await store.get_bucket("sim"), b"key")
         await timed_put(world, STREAMED)

@@ -24,7 +24,7 @@ from tests.sim.background_work import run_cleanup
 from tests.sim.reading import read
 from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.support.sim.content import content, part_request, put_request
-from tests.support.sim.spread import Plan
+from tests.support.sim.scripted import Plan
 from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
@@ -37,7 +37,7 @@ QUICKLY = HealingSettings(
 
 async def bucket_of_before_the_pool(world, store):
     """Creates a bucket whose registers are all in the first set."""
-    agreement = world.lives[world.nodes[0]].core.agreement
+    agreement = world.processes[world.nodes[0]].core.agreement
     agreement._put_in_force(
         msgspec.structs.replace(world.layout, partitions=world.layout.partitions[:1])
     )
@@ -49,20 +49,20 @@ async def bucket_of_before_the_pool(world, store):
 async def object_of_a_long_list_away(world):
     """Stores an object with remote bodies and a separate part list. Returns store and bucket."""
     world.nursery.start_soon(run_cleanup, world)
-    life = world.lives[world.nodes[0]]
-    bucket = await bucket_of_before_the_pool(world, life.store)
+    process = world.processes[world.nodes[0]]
+    bucket = await bucket_of_before_the_pool(world, process.store)
     fill_up(world, 0)
     await trio.sleep(2)
-    upload = await life.store.create_upload(bucket, b"key", b"")
+    upload = await process.store.create_upload(bucket, b"key", b"")
     choices = []
     for number in range(1, 19):
         piece = part_request(content((number, 9_000)), Random(1))
-        part = await life.store.put_part(bucket, b"key", upload, number, piece)
+        part = await process.store.put_part(bucket, b"key", upload, number, piece)
         assert part.set_id == 1
         choices.append(PartChoice(number=number, etag=part.etag))
     summary = BodySummary(etag="v", attributes=b"")
-    await life.store.complete_upload(bucket, b"key", upload, choices, lambda _, __: summary)
-    return life.store, bucket
+    await process.store.complete_upload(bucket, b"key", upload, choices, lambda _, __: summary)
+    return process.store, bucket
 
 
 def is_empty(world, set_id):
@@ -73,7 +73,7 @@ def test_a_reference_check_for_an_unknown_set_is_postponed():
     """Reference checks come from other nodes, so invalid ones must be harmless."""
 
     async def work(world):
-        drive, worker = world.bare[1][0], world.lives[world.nodes[0]].core.reference_checks
+        drive, worker = world.bare[1][0], world.processes[world.nodes[0]].core.reference_checks
         owner = b"b" * 16 + b"okey"
         check = ReferenceCheck(bytes(16), 1, 99, owner, bytes(16), b"", False, False, 1)
         await drive.check_references(
@@ -134,7 +134,7 @@ def test_a_repair_entry_for_an_unreferenced_body_is_dropped_even_if_only_one_dri
     """Each drive lacks the body, but only one accepted a state that names it. That state was never chosen."""
 
     async def work(world):
-        await world.lives[world.nodes[0]].store.create_bucket("sim", "me", b"")
+        await world.processes[world.nodes[0]].store.create_bucket("sim", "me", b"")
         drive, owner = world.bare[0][1], b"b" * 16 + b"okey"
         data_id = (1000).to_bytes(6, "big") + bytes(10)
         drive._rows.add_lacking(data_id, owner, 1)
@@ -176,17 +176,17 @@ def test_an_unreferenced_remote_body_is_collected_after_its_bucket_is_deleted():
     limits = Limits(op_ttl_ms=1_000, max_put_ms=1_000)
 
     async def work(world):
-        life = world.lives[world.nodes[0]]
-        bucket = await bucket_of_before_the_pool(world, life.store)
+        process = world.processes[world.nodes[0]]
+        bucket = await bucket_of_before_the_pool(world, process.store)
         drive = world.bare[1][0]
         header = ShardHeader(
-            data_id=life.store.context.draw_data_id(), owner=object_row(bucket.bucket_id, b"key"), position=0,
+            data_id=process.store.context.draw_data_id(), owner=object_row(bucket.bucket_id, b"key"), position=0,
             k=4, m=2, block=8192, codec=CODEC, home=0,
         )  # fmt: skip
         stage = drive.open_stage(header, 0)
         await stage.write([memoryview(b"block")])
         await stage.close(bytes(16))
-        await life.store.delete_bucket(bucket)
+        await process.store.delete_bucket(bucket)
         await trio.sleep(10)
         await drive.collect()
         await trio.sleep(world.plan.grace_ms / 1000)
@@ -213,7 +213,7 @@ def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage
             return await fence_set(members, fence, watch)
 
         world.nursery.start_soon(run_cleanup, world)
-        stores = [world.lives[node].store for node in world.nodes]
+        stores = [world.processes[node].store for node in world.nodes]
         bucket = await stores[0].create_bucket("sim", "me", b"")
         alive = await stores[0].create_bucket("alive", "me", b"")
         for number in range(8):
@@ -251,7 +251,7 @@ def test_stale_bucket_records_are_refused_after_their_fences_are_removed():
 
     async def work(world):
         world.nursery.start_soon(run_cleanup, world)
-        stores = [world.lives[node].store for node in world.nodes]
+        stores = [world.processes[node].store for node in world.nodes]
         standing = await stores[0].create_bucket("standing", "me", b"")
         old = [await stores[0].create_bucket(f"old-{number}", "me", b"") for number in range(9)]
         for bucket in (standing, *old):

@@ -17,7 +17,7 @@ from ext.tier.registry import TIERS, TierEntry, TierSettings
 from s3.buckets.lifecycle import parse_lifecycle
 from s3.buckets.settings import change_settings
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, in_a_spread
+from tests.support.sim.scripted import Plan, scripted_scenario
 from tests.support.tier.processes import transition_rule
 
 PLAN = Plan(profile=Profile(1, 0), nodes=1)
@@ -29,7 +29,7 @@ async def add_cold(core):
 
 
 async def prepare(world):
-    core = world.lives[world.nodes[0]].core
+    core = world.processes[world.nodes[0]].core
     await add_cold(core)
     return core, [await core.store.create_bucket(f"bucket-{n}", "root", b"") for n in range(30)]
 
@@ -53,7 +53,7 @@ def test_a_request_that_joins_reports_the_state_of_the_tier_on_any_node(monkeypa
         assert (await first.remove_tier(context, RemoveTier("COLD", join=True))).is_finished
         assert await list_tiers(core) == []
 
-    simulate(in_a_spread(PLAN, work, 1), seed=1)
+    simulate(scripted_scenario(PLAN, work, 1), seed=1)
 
 
 def test_a_rule_that_is_added_during_the_removal_keeps_the_tier():
@@ -71,7 +71,7 @@ def test_a_rule_that_is_added_during_the_removal_keeps_the_tier():
                 await remove_tier(core, "COLD", force=False)
         assert [one.is_being_removed for one in await list_tiers(core)] == [False]
 
-    simulate(in_a_spread(PLAN, work, 1), seed=1)
+    simulate(scripted_scenario(PLAN, work, 1), seed=1)
 
 
 def test_an_interrupted_removal_is_shown_with_its_way_out_and_can_be_repeated(capsys):
@@ -86,4 +86,4 @@ def test_an_interrupted_removal_is_shown_with_its_way_out_and_can_be_repeated(ca
         await remove_tier(core, "COLD", force=False)
         assert await list_tiers(core) == []
 
-    simulate(in_a_spread(PLAN, work, 1), seed=1)
+    simulate(scripted_scenario(PLAN, work, 1), seed=1)

@@ -16,14 +16,14 @@ from cluster.register import tiering
 from cluster.register.keys import is_object, is_spill
 from cluster.register.messages import Accept, Failed
 from cluster.register.tiering import TaskQueue
-from tests.sim.seeds import find_violation, see_all
+from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.sim.tier_world import id_of, scenario, tier_world
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.sim.content import content, value_of
 from tests.support.sim.mutants import edited, replaced
 from tests.support.sim.run import simulate
 from tests.support.sim.tier_storage import TIERS, SimStorage
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 
 pytestmark = pytest.mark.sim
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.sim
 @pytest.mark.long  # a search through random runs
 def test_the_seeds_cover_every_tier_operation():
     wanted = {"tier", "STARTED", "EXTENDED", "IN_PROGRESS", "read", "delete", "hide"}
-    see_all(scenario, range(40), wanted, lambda world: world.done, "tiers")
+    sweep_until_covered(scenario, range(40), wanted, lambda world: world.done, "tiers")
 
 
 async def current(world, bucket, key, version):
@@ -81,19 +81,19 @@ async def crash_at_each_step(rng, trace, *, parts):
         with replaced(MemoryDrive, "submit", lambda usual: lambda *args: submit(usual, *args)):
             for steps in count(1):
                 key = b"%d" % steps
-                version = await persist(partial(world.write, world.store, bucket, key, parts))
-                life, left, has_ended = world.lives[node], steps, trio.Event()
+                version = await with_retries(partial(world.write, world.store, bucket, key, parts))
+                process, left, has_ended = world.processes[node], steps, trio.Event()
 
-                async def run(life=life, key=key, version=version, has_ended=has_ended):
+                async def run(process=process, key=key, version=version, has_ended=has_ended):
                     with suppress(ClusterError):
-                        await whole_life(world, life.store, bucket, key, version)
+                        await whole_life(world, process.store, bucket, key, version)
                         has_ended.set()
 
                 world.nursery.start_soon(run)
                 with trio.fail_after(30):
-                    while not (has_ended.is_set() or life.died.is_set()):  # noqa: ASYNC110
+                    while not (has_ended.is_set() or process.died.is_set()):  # noqa: ASYNC110
                         await trio.sleep(0.1)
-                if not life.died.is_set():
+                if not process.died.is_set():
                     assert steps > 40
                     break
                 world.start(node)
@@ -304,7 +304,7 @@ def test_each_step_is_in_the_change_feed():
             subscribed = await world.store.change_bucket(bucket, lambda same: same, subscribe)
             await whole_life(world, world.store, subscribed, b"key", version)
             await trio.sleep(2)
-            changes = await world.lives[world.nodes[0]].core.feed.peek("sim", 100)
+            changes = await world.processes[world.nodes[0]].core.feed.peek("sim", 100)
             causes = [one.cause for one in sorted(set(changes), key=lambda one: one.sequencer)]
             assert causes == ["moved", "requested", "restored", "expired", "moved", ""]
 

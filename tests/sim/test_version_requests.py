@@ -8,7 +8,7 @@ from cluster.objects.spill import listing as spilled_listing, registers as spill
 from cluster.objects.write import attributes
 from cluster.register import spill
 from s3.ops import acl, copying, delete_objects, object_lock, updates
-from tests.sim.seeds import find_violation, see_all
+from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.sim.version_requests import scenario
 from tests.support.sim.mutants import edited
 from tests.support.sim.run import simulate
@@ -61,7 +61,7 @@ def test_every_kind_of_operation_succeeds():
         (Remove, Outcome.REFUSED),
         ("retention", Outcome.REFUSED),
     }
-    see_all(scenario, range(50), wanted, seen, "requests")
+    sweep_until_covered(scenario, range(50), wanted, seen, "requests")
 
 
 @pytest.mark.long

@@ -13,7 +13,7 @@ from tests.sim.worlds import CURRENT, RESHAPED, VERSION_1, WORLDS
 from tests.support.objects.local_store import open_store
 from tests.support.sim.mutants import replaced
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, Spread, in_a_spread
+from tests.support.sim.scripted import Plan, ScriptedCluster, scripted_scenario
 
 pytestmark = pytest.mark.sim
 BATCH_SECONDS = 20  # so that the workers finish at about the same time
@@ -89,7 +89,7 @@ def test_stores_of_version_1_get_at_most_a_tenth_of_the_time():
 
 
 def test_scripted_clusters_have_the_current_level():
-    scenario = in_a_spread(Plan(), Spread.run_cleanup, 0)
+    scenario = scripted_scenario(Plan(), ScriptedCluster.run_cleanup, 0)
     assert find_first_layout(scenario, 0).feature_level == SUPPORTED_LEVEL
 
 

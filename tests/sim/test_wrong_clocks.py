@@ -115,7 +115,7 @@ def test_the_drives_of_an_idle_store_keep_the_time_of_a_peer_that_started_in_the
         await world.settle()
         await world.processes[THIRD].store.put(bucket, b"key", put_request((1, 10), Random(1)))
         await trio.sleep(0.1)
-        world.calendar.leap(100)
+        world.calendar.advance_wall_clock(100)
         now_ms = world.processes[THIRD].core.clock.tick().hlc
         for drive in world.drives:
             assert abs(drive.reference_checks._clock.hybrid_ms() - now_ms) < HOUR_MS

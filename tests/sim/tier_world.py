@@ -26,7 +26,7 @@ from tests.support.sim.content import content, part_request, put_request, tag_of
 from tests.support.sim.mutants import replaced
 from tests.support.sim.shapes import Shape
 from tests.support.sim.tier_storage import FOREIGN, TIERS, SimStorage, SimTiers
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 
 KEYS = (b"a", b"b")
 TRANSFER = TransferSettings(block=8192, seconds=3.0, slowest_rate=1 << 30)
@@ -38,18 +38,18 @@ SMALLEST = Shape()
 class TierWorld(AwayWorld):
     """The nodes and faults of AwayWorld, with tiers and their workers."""
 
-    def __init__(self, rng, nursery, say, shape) -> None:
+    def __init__(self, rng, nursery, log, shape) -> None:
         self.tiers = SimTiers()
         self.only_worker = (
             None  # the node that runs the tasks; by default, all nodes run all of them
         )
         self.done: list[str] = []
-        super().__init__(rng, nursery, say, shape)
+        super().__init__(rng, nursery, log, shape)
 
     def start(self, node):
-        life = super().start(node)
-        context = life.store.context
-        context.tiers.connect(SimStorage(self.tiers, life.died))
+        process = super().start(node)
+        context = process.store.context
+        context.tiers.connect(SimStorage(self.tiers, process.died))
 
         async def list_tiers():
             return TIERS if self.only_worker in {None, node} else ()
@@ -73,15 +73,15 @@ class TierWorld(AwayWorld):
         async def work():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(worker.run)
-                await life.died.wait()
+                await process.died.wait()
                 nursery.cancel_scope.cancel()
 
         self.nursery.start_soon(work)
-        return life
+        return process
 
     @property
     def store(self):
-        return self.lives[self.nodes[0]].store
+        return self.processes[self.nodes[0]].store
 
     # -- what clients and the lifecycle scan do
 
@@ -139,7 +139,7 @@ class TierWorld(AwayWorld):
         rng, bucket = self.rng, await store.get_bucket("sim")
         kind = rng.choice(["put", "upload", "hide", "delete", "read", *["tier", "restore"] * 3])
         key, found = rng.choice(KEYS), await self.versions(store, bucket)
-        self.say(kind, key)
+        self.log(kind, key)
         if kind in {"put", "upload"} or not found:
             parts = 0 if kind == "put" else rng.choice([2, 18])
             await self.write(store, bucket, key, parts, rng.choice([100, 20_000, 70_000]))
@@ -165,7 +165,7 @@ class TierWorld(AwayWorld):
         while True:
             await trio.sleep(self.rng.uniform(1, 6))
             fault = self.rng.choice(["is_down", "corrupts", "loses_answers"])
-            self.say("tier", fault)
+            self.log("tier", fault)
             setattr(self.tiers, fault, True)
             await trio.sleep(self.rng.choice([0.02, 0.5, 2]))
             setattr(self.tiers, fault, False)
@@ -182,14 +182,14 @@ class TierWorld(AwayWorld):
             await trio.sleep(3)
             found = [
                 (bucket, *pair)
-                for bucket in await persist(self.store.list_buckets)
-                for pair in await persist(partial(self.versions, self.store, bucket))
+                for bucket in await with_retries(self.store.list_buckets)
+                for pair in await with_retries(partial(self.versions, self.store, bucket))
             ]
-            problem = await persist(partial(self._find_leftovers, found))
+            problem = await with_retries(partial(self._find_leftovers, found))
             if not problem:
                 break
         for bucket, key, version in found:
-            await persist(partial(self.read, self.store, bucket, key, version))
+            await with_retries(partial(self.read, self.store, bucket, key, version))
         if problem:
             raise ViolationError(problem)
 
@@ -229,17 +229,17 @@ async def tier_world(rng, trace, versioning=Versioning.ENABLED, *, spills=False,
             stack.enter_context(replaced(spill, "MOST_VERSIONS", lambda _: 2))
             stack.enter_context(replaced(spill, "KEPT_VERSIONS", lambda _: 1))
         async with trio.open_nursery() as nursery:
-            world = TierWorld(rng, nursery, trace.say, shape)
+            world = TierWorld(rng, nursery, trace.log, shape)
             await world.settle()
             nursery.start_soon(world.run_cleanup)
             create = partial(world.store.create_bucket, "sim", "root", b"", versioning)
-            yield world, await persist(create)
+            yield world, await with_retries(create)
             await world.end_faults()
             await world.check()
             nursery.cancel_scope.cancel()
 
 
-async def scenario(rng, trace, *, turns=12):
+async def scenario(rng, trace, *, step_count=12):
     """Runs clients under faults, sometimes deletes the bucket, and then checks the store."""
     versioning = rng.choice([Versioning.UNVERSIONED, Versioning.ENABLED, Versioning.ENABLED])
     spills, shape = rng.random() < 0.5, rng.choice(SHAPES)
@@ -253,13 +253,13 @@ async def scenario(rng, trace, *, turns=12):
                 faults.start_soon(fault)
             async with trio.open_nursery() as clients:
                 for _ in range(rng.randint(2, 4)):
-                    clients.start_soon(world.client, turns)
+                    clients.start_soon(world.client, step_count)
             faults.cancel_scope.cancel()
         await world.end_faults()
         await trio.sleep(5)  # requests of dead processes have ended
         await world.close_uploads()
         if rng.random() < 0.25:
-            await persist(partial(_delete_bucket, world, bucket))
+            await with_retries(partial(_delete_bucket, world, bucket))
     return world
 
 

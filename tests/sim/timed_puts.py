@@ -9,7 +9,7 @@ from cluster.base.errors import NotFoundError
 from tests.support.sim.content import Bytes, put_request
 from tests.support.sim.network import LinkSettings
 from tests.support.sim.run import simulate
-from tests.support.sim.spread import Plan, Spread, in_a_spread
+from tests.support.sim.scripted import Plan, ScriptedCluster, scripted_scenario
 
 LINKS = LinkSettings(jitter=0.0, bandwidth=1e9)
 # one drive on each node, so k + 1 shards are possible without one node
@@ -18,7 +18,7 @@ THREE = Plan(nodes=3, links=LINKS)
 
 
 def run(work, plan=SIX, seed=1):
-    simulate(in_a_spread(plan, work, seed), seed=seed)
+    simulate(scripted_scenario(plan, work, seed), seed=seed)
 
 
 class Sender(Bytes):
@@ -35,8 +35,8 @@ class Sender(Bytes):
         return await super().readinto(buffer)
 
 
-async def timed_put(world: Spread, size, *, happens=None, key=b"key"):
-    store = world.lives[world.nodes[0]].store
+async def timed_put(world: ScriptedCluster, size, *, happens=None, key=b"key"):
+    store = world.processes[world.nodes[0]].store
     try:
         bucket = await store.get_bucket("sim")
     except NotFoundError:

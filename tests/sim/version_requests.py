@@ -54,16 +54,16 @@ async def send_until_answered(store, request):
 class RequestClients:
     """An adapter that lets a world use the workload as its clients."""
 
-    def __init__(self, rng, trace, habits):
-        self.rng, self.trace, self.habits = rng, trace, habits
+    def __init__(self, rng, trace, client_profile):
+        self.rng, self.trace, self.client_profile = rng, trace, client_profile
         self.workload = Workload(rng, depth=max(8, 2 * spill.MOST_VERSIONS))
 
-    async def turn(self, store, name):
+    async def run_step(self, store, name):
         async def impatient(request):
             reply = HttpReply()
             with trio.move_on_after(self.rng.choice(PATIENCE)):
                 reply = await send(store, request)
-            self.trace.say(name, request.method, request.query, reply.status)
+            self.trace.log(name, request.method, request.query, reply.status)
             return reply
 
         await self.workload.step(impatient)
@@ -113,9 +113,9 @@ def records(rng):
     return short_records(rng) if rng.random() < 0.8 else nullcontext()
 
 
-async def run_clients(world, any_store, turns):
+async def run_clients(world, any_store, step_count):
     """Runs all clients to completion under faults and pauses, and then ends the faults."""
-    world.clients.habits.turns = turns
+    world.clients.client_profile.step_count = step_count
     with pauses(world.rng):
         async with trio.open_nursery() as faults:
             faults.start_soon(world.chaos)
@@ -127,14 +127,14 @@ async def run_clients(world, any_store, turns):
     world.end_faults()
 
 
-async def scenario(rng, trace, *, turns=30):
+async def scenario(rng, trace, *, step_count=30):
     """Runs the workload on one node with several coordinators."""
     with records(rng):
         async with trio.open_nursery() as nursery:
             world = RequestNode(rng, nursery, trace)
             stores = [world.coordinator(nursery) for _ in range(rng.randint(1, 3))]
             await send_until_answered(stores[0], CREATE_BUCKET)
-            await run_clients(world, lambda: rng.choice(stores), turns)
+            await run_clients(world, lambda: rng.choice(stores), step_count)
             await trio.sleep(2)
             await world.clients.check(stores[0])
             world.check_storage()
@@ -142,7 +142,7 @@ async def scenario(rng, trace, *, turns=30):
     return world
 
 
-async def cluster_scenario(rng, trace, *, turns=30):
+async def cluster_scenario(rng, trace, *, step_count=30):
     """Runs the workload on a cluster."""
     with records(rng):
         async with trio.open_nursery() as nursery:
@@ -156,9 +156,11 @@ async def cluster_scenario(rng, trace, *, turns=30):
             world.network.use(LinkSettings())
             await send_until_answered(any_store(), CREATE_BUCKET)
             world.network.use(LINKS[world.links])
-            await run_clients(world, any_store, turns)
+            await run_clients(world, any_store, step_count)
             await world.settle()
-            world.calendar.leap(100)  # makes unreferenced data old enough to be collected
+            world.calendar.advance_wall_clock(
+                100
+            )  # makes unreferenced data old enough to be collected
             with trio.move_on_after(12):
                 await world.collect()
             await world.clients.check(any_store())

@@ -32,7 +32,7 @@ from tests.support.sim.cluster import LINKS, NODES, ClusterWorld
 from tests.support.sim.content import content, part_request, put_request, tag_of
 from tests.support.sim.network import LinkSettings
 from tests.support.sim.single_node import SingleNode
-from tests.support.sim.world import persist
+from tests.support.sim.world import with_retries
 
 SIZES = (0, 1, 100, 4096, 4097, 20_000, 70_000, 300_000)
 KEYS = (b"a", b"b/1", b"c")
@@ -60,8 +60,8 @@ class DropsLearns:
 class VersionClients:
     """The clients of a versioned bucket, and their history."""
 
-    def __init__(self, rng, trace, habits):
-        self.rng, self.trace, self.habits = rng, trace, habits
+    def __init__(self, rng, trace, client_profile):
+        self.rng, self.trace, self.client_profile = rng, trace, client_profile
         self.numbers = count(1)
         self.history = {key: [] for key in KEYS}
         self.observed = Observations()
@@ -89,15 +89,15 @@ class VersionClients:
             await store.set_versioning(bucket, mode)
             change.acknowledged = trio.current_time()
         except ClusterError as error:
-            self.trace.say("mode", mode, type(error).__name__)
-        self.trace.say("mode", mode, change.acknowledged)
+            self.trace.log("mode", mode, type(error).__name__)
+        self.trace.log("mode", mode, change.acknowledged)
 
-    async def turn(self, store, name):
+    async def run_step(self, store, name):
         """Runs one random step of a client."""
         try:
             bucket = await store.get_bucket("sim")
         except ClusterError as error:
-            self.trace.say(name, type(error).__name__)
+            self.trace.log(name, type(error).__name__)
             return
         if self.rng.random() < 0.12:
             await self.list_page(store, bucket)
@@ -119,9 +119,9 @@ class VersionClients:
             op.outcome = Outcome.UNKNOWN
         except ClusterError as error:
             op.outcome = Outcome.FAILED
-            self.trace.say(name, type(error).__name__)
+            self.trace.log(name, type(error).__name__)
         op.end = trio.current_time()
-        self.trace.say(name, kind, key, op.outcome)
+        self.trace.log(name, kind, key, op.outcome)
 
     def draw(self, kind, key):
         """Returns an operation of this kind that starts now."""
@@ -167,7 +167,7 @@ class VersionClients:
                 )
                 op.version_ids = (version_text(done.version_id),)
             case Read():
-                op.found = await self.look(store, bucket, key, op.version_id)
+                op.found = await self.observe(store, bucket, key, op.version_id)
             case ListedVersions():
                 op.entries = await self.listed(store, bucket, key)
 
@@ -177,7 +177,7 @@ class VersionClients:
             self.ids[key].append(version_id)
         return version_id
 
-    async def look(self, store, bucket, key, version_id):
+    async def observe(self, store, bucket, key, version_id):
         """Verifies a version's bytes. Returns its id, content and tags, or None if it is absent."""
         try:
             found = await store.get(bucket, key, version_id and parse_version_id(version_id))
@@ -254,21 +254,21 @@ class VersionClients:
 
     async def check(self, store):
         """Checks that all remaining versions are readable, and that the history is linearizable."""
-        bucket = await persist(lambda: store.get_bucket("sim"))
+        bucket = await with_retries(lambda: store.get_bucket("sim"))
         for key in KEYS:
             listing = await self.record(
                 key, ListedVersions, "entries", partial(self.listed, store, bucket, key)
             )
             for name, _ in listing.entries:
-                look = partial(self.look, store, bucket, key, name)
-                await self.record(key, partial(Read, version_id=name), "found", look)
+                observe = partial(self.observe, store, bucket, key, name)
+                await self.record(key, partial(Read, version_id=name), "found", observe)
         check_versions(self.history, self.changes)
 
     async def record(self, key, kind, field, read):
         """Adds a read to the history that must succeed within seconds. Its result is the operation's `field`."""
         start = trio.current_time()
         with trio.fail_after(5):
-            result = {field: await persist(read)}
+            result = {field: await with_retries(read)}
         op = kind(start=start, end=trio.current_time(), outcome=Outcome.OK, **result)
         self.history[key].append(op)
         return op
@@ -307,7 +307,7 @@ class VersionedCluster(ClusterWorld):
         self.check_storage()
 
 
-async def scenario(rng, trace, *, turns=14):
+async def scenario(rng, trace, *, step_count=14):
     """Runs clients and mode changes on one node under faults, and then checks the store."""
     async with trio.open_nursery() as nursery:
         world = VersionedNode(rng, nursery, trace)
@@ -315,7 +315,9 @@ async def scenario(rng, trace, *, turns=14):
         await stores[0].create_bucket("sim", "root", b"")
         with trio.CancelScope() as faults:
             async with trio.open_nursery() as clients:
-                clients.start_soon(run_clients, world, faults, lambda: rng.choice(stores), turns)
+                clients.start_soon(
+                    run_clients, world, faults, lambda: rng.choice(stores), step_count
+                )
                 clients.start_soon(world.chaos)
                 clients.start_soon(world.collect)
         world.end_faults()
@@ -325,11 +327,11 @@ async def scenario(rng, trace, *, turns=14):
     return world
 
 
-async def cluster_scenario(rng, trace, *, turns=14):
+async def cluster_scenario(rng, trace, *, step_count=14):
     """Runs clients and mode changes on a cluster under faults, and then checks the store."""
     async with trio.open_nursery() as nursery:
         world = VersionedCluster(rng, nursery, trace)
-        trace.say("links", world.links)
+        trace.log("links", world.links)
 
         def any_store():
             return world.processes[rng.choice(NODES)].store
@@ -342,16 +344,16 @@ async def cluster_scenario(rng, trace, *, turns=14):
 
         # Some seeds give a write less time than two round trips of their links take.
         world.network.use(LinkSettings())
-        await persist(create)
+        await with_retries(create)
         world.network.use(LINKS[world.links])
         with trio.CancelScope() as faults:
             async with trio.open_nursery() as clients:
-                clients.start_soon(run_clients, world, faults, any_store, turns)
+                clients.start_soon(run_clients, world, faults, any_store, step_count)
                 clients.start_soon(world.chaos)
                 clients.start_soon(world.collect)
         world.end_faults()
         await world.settle()
-        world.calendar.leap(100)  # makes unreferenced data old enough to be collected
+        world.calendar.advance_wall_clock(100)  # makes unreferenced data old enough to be collected
         with trio.move_on_after(12):
             await world.collect()
         await world.check(any_store())
@@ -382,11 +384,11 @@ async def spill_cluster_scenario(rng, trace):
         return await cluster_scenario(rng, trace)
 
 
-async def run_clients(world, faults, any_store, turns):
+async def run_clients(world, faults, any_store, step_count):
     """Runs the clients and the administrator to completion, and then cancels the faults."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(world.clients.administrator, any_store)
-        world.clients.habits.turns = turns
+        world.clients.client_profile.step_count = step_count
         for number in range(world.rng.randint(2, 4)):
             nursery.start_soon(world.client, any_store(), f"client-{number}")
     faults.cancel()

@@ -29,7 +29,7 @@ class WrongClocksWorld(ClusterWorld):
                 drive.crash()  # opens it again
 
     def set_clocks(self, nodes, error_ms):
-        self.trace.say("clocks", error_ms, *nodes)
+        self.trace.log("clocks", error_ms, *nodes)
         for node in nodes:
             self.processes[node].runtime.jumped_ms += error_ms - self.errors_ms[node]
             self.errors_ms[node] = error_ms
@@ -64,11 +64,11 @@ async def scenario(rng, trace):
     async with trio.open_nursery() as nursery:
         world = WrongClocksWorld(rng, nursery, trace)
         world.checks_space, world.damages_drives = True, False
-        trace.say("extremes", *world.extremes.turned)
+        trace.log("extremes", *world.extremes.turned)
         with world.extremes.applied():
             await world.settle()
             faults = [world.mislead_clocks, *[world.chaos] * rng.choice([0, 1])]
-            await world.run_workload(*faults, world.collect, world.look)
+            await world.run_workload(*faults, world.collect, world.check_periodically)
             world.set_clocks(world.nodes, 0)
             if rng.random() < 0.5:
                 await world.restart(world.nodes)

@@ -19,7 +19,7 @@ from ext.tier.definitions import add_tier
 from ext.tier.storage import RemoteTiers
 from tests.support.e2e.cluster import free_port
 from tests.support.sim import run
-from tests.support.sim.spread import Plan, Spread
+from tests.support.sim.scripted import Plan, ScriptedCluster
 from tests.support.sim.tier_storage import SimStorage, SimTiers
 from tests.support.tier.processes import ask, list_keys
 
@@ -70,8 +70,8 @@ async def real_tier(remote, monkeypatch):
     monkeypatch.setattr(run, "EPOCH_MS", int((time.time() - trio.current_time()) * 1000))
     ask(remote, "PUT", "/contract")
     async with trio.open_nursery() as nursery:
-        world = Spread(random.Random(1), nursery, Plan(profile=Profile(1, 0), nodes=1))
-        core = world.lives[world.nodes[0]].core
+        world = ScriptedCluster(random.Random(1), nursery, Plan(profile=Profile(1, 0), nodes=1))
+        core = world.processes[world.nodes[0]].core
         core.vault.open(bytes(32))
 
         async def connect(url):

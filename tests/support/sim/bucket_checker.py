@@ -44,7 +44,7 @@ def check_buckets(history: Sequence[Op]) -> None:
     check_linearizable(history, step_bucket)
 
 
-def seals(history: Sequence[Op], keys: Sequence[tuple[int, bytes]]) -> list[Op]:
+def deletion_barriers(history: Sequence[Op], keys: Sequence[tuple[int, bytes]]) -> list[Op]:
     """Returns a "seal" operation for each key of a bucket that is known to be deleted.
 
     It spans the interval in which the deletion can have taken effect.
@@ -52,7 +52,7 @@ def seals(history: Sequence[Op], keys: Sequence[tuple[int, bytes]]) -> list[Op]:
     found = []
     for ops in by_key(history).values():
         for incarnation in {op.expected for op in ops if op.kind == "delete"}:
-            span = _going(ops, incarnation)
+            span = _deletion_interval(ops, incarnation)
             if span is not None:
                 found += [
                     Op(kind="seal", key=key, start=span[0], end=span[1], outcome="ok")
@@ -62,7 +62,7 @@ def seals(history: Sequence[Op], keys: Sequence[tuple[int, bytes]]) -> list[Op]:
     return found
 
 
-def _going(ops: Sequence[Op], incarnation: int) -> tuple[float, float] | None:
+def _deletion_interval(ops: Sequence[Op], incarnation: int) -> tuple[float, float] | None:
     deletes = [op for op in ops if op.kind == "delete" and op.expected == incarnation]
     start = min((op.start for op in deletes if op.outcome in {"ok", "unknown"}), default=FOREVER)
     known = min(

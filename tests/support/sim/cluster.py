@@ -17,7 +17,7 @@ from tests.support.sim.extremes import Extremes, LossyDriveProxy
 from tests.support.sim.network import LinkSettings, SimNetwork, SimTransport
 from tests.support.sim.oracle import holdings_of
 from tests.support.sim.partition_oracle import PartitionOracle
-from tests.support.sim.run import Calendar, SimRuntime
+from tests.support.sim.run import SimRuntime, WallClockOffset
 from tests.support.sim.shapes import CLUSTERS, draw_shape
 from tests.support.sim.workload import WorkloadProfile
 from tests.support.sim.world import World, is_damaged
@@ -140,8 +140,8 @@ class LocalDriveProxy:
 
 
 class LocalStage:
-    def __init__(self, face: LocalDriveProxy, stage) -> None:
-        self._face, self._stage = face, stage
+    def __init__(self, drive_proxy: LocalDriveProxy, stage) -> None:
+        self._face, self._stage = drive_proxy, stage
 
     async def write(self, blocks):
         self._face._check()
@@ -169,7 +169,7 @@ class ClusterWorld(World):
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None) -> None:
         self.rng, self.trace, self._nursery = rng, trace, nursery
-        self.calendar = Calendar()
+        self.calendar = WallClockOffset()
         self.runtime = SimRuntime(Random(rng.getrandbits(64)), calendar=self.calendar)
         self.extremes = Extremes.draw(
             rng, round_seconds=1.0, hedge_seconds=0.05, grace_ms=5_000, shares=self.shares,
@@ -191,8 +191,10 @@ class ClusterWorld(World):
         watched = [
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
-        self.faces = [LossyDriveProxy(drive, rng, self.extremes.drop_replies) for drive in watched]
-        self.hosted = list(self.faces)  # includes drives without a position in the layout
+        self.drive_proxies = [
+            LossyDriveProxy(drive, rng, self.extremes.drop_replies) for drive in watched
+        ]
+        self.hosted = list(self.drive_proxies)  # includes drives without a position in the layout
         formed = self.shape.form(CLUSTER, self.drives, self.profile, level=self.feature_level)
         self.layout = replace(formed, block=self.extremes.block, chunk=self.extremes.chunk)
         self.links = rng.choice(sorted(LINKS))
@@ -200,16 +202,16 @@ class ClusterWorld(World):
             Random(rng.getrandbits(64)),
             nursery,
             LINKS[self.links],
-            trace.say,
+            trace.log,
         )
-        habits = WorkloadProfile.draw(
+        client_profile = WorkloadProfile.draw(
             rng,
             self.profile.k,
             self.extremes.block,
             self.extremes.chunk,
             (0, 0.001, 0.01, 0.1, 0.5),
         )
-        self.clients = self.make_clients(rng, trace, habits)
+        self.clients = self.make_clients(rng, trace, client_profile)
         self.clients.acknowledged = self.oracle.acknowledged
         self.processes: dict[NodeId, Process] = {}
         for node in self.nodes:
@@ -225,7 +227,7 @@ class ClusterWorld(World):
         return self.nodes[drive.drive_id[0] % len(self.nodes)]
 
     def start(self, node: NodeId) -> None:
-        self.trace.say("start", node)
+        self.trace.log("start", node)
         self.processes[node] = Process(self, node, self._nursery)
         self._nursery.start_soon(self.processes[node].run)
 
@@ -241,9 +243,9 @@ class ClusterWorld(World):
 
     async def client(self, _, name):
         """Runs one client, which sends each operation to a random node."""
-        for _ in range(self.clients.habits.turns):
-            await trio.sleep(self.rng.choice(self.clients.habits.pauses))
-            await self.through(self.pick(), name)
+        for _ in range(self.clients.client_profile.step_count):
+            await trio.sleep(self.rng.choice(self.clients.client_profile.pauses))
+            await self.run_step_on(self.pick(), name)
 
     async def run_workload(self, *around) -> None:
         """Runs all clients to completion alongside the tasks `around`, and then ends the faults."""
@@ -251,7 +253,7 @@ class ClusterWorld(World):
             for task in around:
                 nursery.start_soon(task)
             async with trio.open_nursery() as clients:
-                for number in range(self.clients.habits.clients):
+                for number in range(self.clients.client_profile.clients):
                     clients.start_soon(self.client, None, f"client-{number}")
             nursery.cancel_scope.cancel()
         self.end_faults()
@@ -265,14 +267,14 @@ class ClusterWorld(World):
         """Returns the process of the node that serves the next request."""
         return self.processes[node]
 
-    async def through(self, node: NodeId, name: str) -> None:
+    async def run_step_on(self, node: NodeId, name: str) -> None:
         """Runs one step of a client on a node. If the node crashes, the outcome is unknown."""
         process, done = self.coordinator_of(node), trio.Event()
         if process.died.is_set():
             return
 
         async def work():
-            await self.clients.turn(process.store, f"{name}@{node}")
+            await self.clients.run_step(process.store, f"{name}@{node}")
             done.set()
 
         async def until_dead():
@@ -291,7 +293,7 @@ class ClusterWorld(World):
             await trio.sleep(self.rng.uniform(0.05, 2))
             fault = self.rng.choice(FAULTS)
             node = self.rng.choice(self.nodes)
-            self.trace.say("fault", fault, node)
+            self.trace.log("fault", fault, node)
             match fault:
                 case "crash":
                     await self.crash(node)
@@ -329,7 +331,7 @@ class ClusterWorld(World):
                 drive.lost_row = drive.damaged = False
         drive, what = self.rng.choice(self.drives), self.rng.choice(LASTING)
         if not any(is_damaged(other) for other in self.drives):
-            self.trace.say("harm", what, drive.drive_id[0])
+            self.trace.log("harm", what, drive.drive_id[0])
             self.inject_fault(drive, what)
             drive.lost_row = what == "row"
 
@@ -349,7 +351,7 @@ class ClusterWorld(World):
         """Crashes a node, and restarts it after the wall clocks have advanced by 90 days."""
         self._nursery.start_soon(self.crash, node, 4.0)
         await trio.sleep(self.rng.uniform(0.5, 3))
-        self.calendar.leap(24 * 90)
+        self.calendar.advance_wall_clock(24 * 90)
         await trio.sleep(4)
 
     async def isolate(self, node):
@@ -398,13 +400,15 @@ async def scenario(rng, trace, *, mutate=None, checks_space=False, make_world=Cl
         world.checks_space = checks_space or rng.random() < SPACE_SHARE
         # Damage that no repair has found would fail the check for convergence.
         world.damages_drives = not world.checks_space
-        trace.say("shape", world.shape)
-        trace.say("links", world.links)
-        trace.say("extremes", *world.extremes.turned)
+        trace.log("shape", world.shape)
+        trace.log("links", world.links)
+        trace.log("extremes", *world.extremes.turned)
         with world.extremes.applied():
             await world.settle()
             faults = [world.chaos] * rng.choice([1, 1, 2])  # two faults at once must be safe too
-            await world.run_workload(*faults, world.collect, world.look, world.pass_days)
+            await world.run_workload(
+                *faults, world.collect, world.check_periodically, world.pass_days
+            )
             await trio.sleep(4)
             await world.check(world.processes[rng.choice(world.nodes)].store)
             nursery.cancel_scope.cancel()

@@ -67,83 +67,85 @@ class Extremes:
         share = rng.choice(shares)
         turned = []
 
-        def turn(name, usual, *worse):
+        def draw_setting(name, usual, *worse):
             if rng.random() >= share:
                 return usual
             turned.append(name)
             return rng.choice(worse)
 
-        block, chunk = turn("shape", (8192, 65_536), (BLOCK_BYTES, CHUNK_BYTES), (8192, 1))
-        ttl_ms = turn("op_ttl", OP_TTL_MS, 2_000, 5_000)
+        block, chunk = draw_setting("shape", (8192, 65_536), (BLOCK_BYTES, CHUNK_BYTES), (8192, 1))
+        ttl_ms = draw_setting("op_ttl", OP_TTL_MS, 2_000, 5_000)
         limits = Limits(
             op_ttl_ms=ttl_ms,
-            max_put_ms=turn("max_put", MAX_PUT_MS, 5_000, 20_000),
-            ceiling_lease_ms=turn("ceiling", 1000, 0, 50),
-            promises_kept=turn("promises", 65_536, 1, 3),
+            max_put_ms=draw_setting("max_put", MAX_PUT_MS, 5_000, 20_000),
+            ceiling_lease_ms=draw_setting("ceiling", 1000, 0, 50),
+            promises_kept=draw_setting("promises", 65_536, 1, 3),
         )
         healing = HealingSettings(
             limits=limits,
             purge_margin_ms=1_000,
-            rows=turn("healing_rows", 256, 1, 3),
-            at_once=turn("healing_at_once", 16, 1),
+            rows=draw_setting("healing_rows", 256, 1, 3),
+            at_once=draw_setting("healing_at_once", 16, 1),
             layout_change_seconds=0.5,
             grow_after_seconds=grow_after_seconds,
             rebuild_drive_seconds=rebuild_seconds,
             rebuild_node_seconds=rebuild_seconds,
             narrow_after_seconds=0.5,
             layout_seconds=layout_seconds,
-            catch_up_seconds=turn("catch_up", 1.0, 0.3),
-            cleanup_seconds=turn("forget", 2.0, 0.4),
-            gone_buckets_seconds=turn("bury", 3.0, 0.5),
+            catch_up_seconds=draw_setting("catch_up", 1.0, 0.3),
+            cleanup_seconds=draw_setting("forget", 2.0, 0.4),
+            gone_buckets_seconds=draw_setting("bury", 3.0, 0.5),
             round_seconds=1.0,
         )
         core = CoreSettings(
             healing=healing,
             registers=RegisterSettings(
-                round_seconds=(round_limit := turn("round", round_seconds, 0.1)),
+                round_seconds=(round_limit := draw_setting("round", round_seconds, 0.1)),
                 slow_seconds=2 * round_limit,
                 lock_seconds=round_limit,
-                hedge_seconds=turn("hedge", hedge_seconds, 0.0, 1.0),
-                reread_seconds=turn("reread", 0.02, 0.0),
-                straggler_seconds=turn("straggler", 1.0, 0.0),
+                hedge_seconds=draw_setting("hedge", hedge_seconds, 0.0, 1.0),
+                reread_seconds=draw_setting("reread", 0.02, 0.0),
+                straggler_seconds=draw_setting("straggler", 1.0, 0.0),
                 op_ttl_ms=ttl_ms,
-                ring_kept=turn("ring", 64, 1, 2, 8),
+                ring_kept=draw_setting("ring", 64, 1, 2, 8),
             ),
             objects=ObjectSettings(
-                buffer_budget=turn("budget", 96 << 20, 4 * max(16 * block, chunk + 16 * block)),
-                straggler_min_seconds=turn("straggler_min", 0.05, 0.0),
-                straggler_max_seconds=turn("straggler_max", 0.2, 0.0, 1.0),
-                straggler_feed_seconds=turn("straggler_feed", 1.0, 0.0, 10.0),
-                queue_chunks=turn("queue", 4, 1),
-                overflow_seconds=turn("overflow", 1.0, 0.0),
+                buffer_budget=draw_setting(
+                    "budget", 96 << 20, 4 * max(16 * block, chunk + 16 * block)
+                ),
+                straggler_min_seconds=draw_setting("straggler_min", 0.05, 0.0),
+                straggler_max_seconds=draw_setting("straggler_max", 0.2, 0.0, 1.0),
+                straggler_feed_seconds=draw_setting("straggler_feed", 1.0, 0.0, 10.0),
+                queue_chunks=draw_setting("queue", 4, 1),
+                overflow_seconds=draw_setting("overflow", 1.0, 0.0),
                 stage_seconds=3.0,
-                retry_seconds=turn("retry", 3.0, 0.3),
-                client_seconds=turn("fast_fill", 0.25, 0.0),
-                hedge_share=turn("read_hedge", 0.03, 0.0, 1.0),
-                hedge_min_seconds=turn("read_hedge_min", 0.02, 0.0),
-                ack=turn("ack", "shards", "node"),
-                stall_seconds=turn("stall", 2.0, 0.002),
+                retry_seconds=draw_setting("retry", 3.0, 0.3),
+                client_seconds=draw_setting("fast_fill", 0.25, 0.0),
+                hedge_share=draw_setting("read_hedge", 0.03, 0.0, 1.0),
+                hedge_min_seconds=draw_setting("read_hedge_min", 0.02, 0.0),
+                ack=draw_setting("ack", "shards", "node"),
+                stall_seconds=draw_setting("stall", 2.0, 0.002),
             ),
             peers=PeerSettings(
                 call_seconds=5.0,
                 ping_seconds=1.0,
                 ping_timeout_seconds=1.0,
                 suspect_seconds=3.0,  # shorter than the longest faults
-                max_waiting=turn("max_waiting", 4096, 12),
+                max_waiting=draw_setting("max_waiting", 4096, 12),
             ),
-            server=ServingSettings(max_calls=turn("max_calls", 1024, 8)),
+            server=ServingSettings(max_calls=draw_setting("max_calls", 1024, 8)),
         )
         return cls(
             core=core,
             limits=limits,
             block=block,
             chunk=chunk,
-            grace_ms=turn("grace", grace_ms, 0),
-            cache_bytes=turn("cache", 1 << 20, 0, 4_000),
-            drop_replies=turn("drop", 0.0, 0.02, 0.1),
+            grace_ms=draw_setting("grace", grace_ms, 0),
+            cache_bytes=draw_setting("cache", 1 << 20, 0, 4_000),
+            drop_replies=draw_setting("drop", 0.0, 0.02, 0.1),
             constants=tuple(
-                entry for entry in CONSTANTS if turn(entry[1].strip("_").lower(), 0, 1)
-            ) + turn("long_ticks", (), LONG_TICKS),
+                entry for entry in CONSTANTS if draw_setting(entry[1].strip("_").lower(), 0, 1)
+            ) + draw_setting("long_ticks", (), LONG_TICKS),
             turned=(),
         )._named(turned)  # fmt: skip
 

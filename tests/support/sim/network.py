@@ -133,7 +133,7 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
             self._check_sender()
             view, at = memoryview(bytes(data)), 0
             while at < len(view):
-                await self._room()
+                await self._wait_for_window()
                 piece = view[at : at + SEGMENT]
                 self._put(bytes(piece))
                 at += len(piece)
@@ -162,7 +162,7 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
         try:
             await trio.lowlevel.checkpoint()
             self._check_sender()
-            await self._room()
+            await self._wait_for_window()
         finally:
             self._sending = False
 
@@ -171,7 +171,7 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
             raise trio.BusyResourceError("another task sends")
         self._sending = True
 
-    async def _room(self) -> None:
+    async def _wait_for_window(self) -> None:
         while self._out.size >= self._out.link.settings.window and not self._closed:
             self._check_sender()
             await self._out.sender.sleep()
@@ -319,9 +319,9 @@ class SimNetwork:
         rng: Random,
         nursery: trio.Nursery,
         settings: LinkSettings | None = None,
-        say: Callable[..., None] = lambda *_: None,
+        log: Callable[..., None] = lambda *_: None,
     ) -> None:
-        self.rng, self._nursery, self._say = rng, nursery, say
+        self.rng, self._nursery, self._say = rng, nursery, log
         self.settings = settings if settings is not None else LinkSettings()
         self._links: dict[tuple[NodeId, NodeId], Link] = {}
         self._connections: dict[tuple[NodeId, NodeId], _Connection] = {}

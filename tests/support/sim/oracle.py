@@ -234,7 +234,7 @@ class Oracle:
             if known.get(key) != (found := _fingerprint_of(shard)):
                 self._damaged[drive.drive_id, key] = found
 
-    def look(self):
+    def check_invariants(self):
         """Checks the durable state of every drive."""
         for drive in self.drives:
             self._check_fingerprints(drive)
@@ -357,7 +357,7 @@ class Oracle:
                         f"I17: {row!r} at {head.ballot}: no repair is queued for position {position}"
                     )
 
-    def sound_shards(self, part):
+    def count_intact_shards(self, part):
         """Returns the number of a body's positions that hold an intact shard."""
         drives = self.sets()[part.set_id]
         return sum(is_sound(drive.disk, part.data_id, p) for p, drive in enumerate(drives))

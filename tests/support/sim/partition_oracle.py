@@ -62,7 +62,7 @@ class PartitionOracle(Oracle):
         super().on_staged(drive, header)
         self._owners[header.data_id] = owner_row(header.owner)
 
-    def look(self):
+    def check_invariants(self):
         for drive in self.drives:
             self._check_fingerprints(drive)
             self._check_rows(drive)
@@ -190,10 +190,10 @@ class PartitionOracle(Oracle):
                 raise ViolationError(
                     f"I33: {row!r} has a body of {part.k}+{part.m} on fewer positions"
                 )
-            if (held := self.sound_shards(part)) < part.k:
+            if (held := self.count_intact_shards(part)) < part.k:
                 raise ViolationError(f"I32: {row!r} has {held} shards of {part.k}+{part.m}")
 
-    def sound_shards(self, part):
+    def count_intact_shards(self, part):
         return sum(
             any(self._holds(ref, part, number) for ref in (position.ref, position.previous))
             for number, position in enumerate(self._positions_of(part))

@@ -2,7 +2,7 @@
 
 Trio's scheduler shuffles each batch of runnable tasks with a private Random. Seeding it, as
 hypothesis-trio does, and using a VirtualClock make a run a function of its seed. A run has no
-threads, sockets or real clocks, which seal.py enforces. `SimRuntime.offload` runs inline, and
+threads, sockets or real clocks, which determinism.py enforces. `SimRuntime.offload` runs inline, and
 `wall_ms` is virtual.
 """
 
@@ -17,14 +17,14 @@ import trio._core._run as trio_run
 
 from cluster.base.supervision import TaskFailed
 from tests.support.sim.clock import VirtualClock
-from tests.support.sim.seal import sealed
+from tests.support.sim.determinism import forbid_nondeterminism
 
 T = TypeVar("T")
 EPOCH_MS = 1_750_000_000_000
 
 
 @attrs.define
-class Calendar:
+class WallClockOffset:
     """An offset shared by all wall clocks of a world.
 
     It skips days without firing Trio timeouts.
@@ -32,7 +32,7 @@ class Calendar:
 
     leapt_ms: int = 0
 
-    def leap(self, hours: float) -> None:
+    def advance_wall_clock(self, hours: float) -> None:
         """Advances all wall clocks."""
         self.leapt_ms += int(hours * 3_600_000)
 
@@ -45,7 +45,7 @@ class SimRuntime:
     offset_ms: int = 0
     events: list[object] = attrs.field(factory=list)
     drift: float = 0.0  # the share by which the clock runs fast
-    calendar: Calendar = attrs.field(factory=Calendar)
+    calendar: WallClockOffset = attrs.field(factory=WallClockOffset)
     jumped_ms: int = 0  # the wall clock was set by so much since the process started
 
     def wall_ms(self) -> int:
@@ -71,7 +71,7 @@ class Trace:
 
     lines: list[str] = attrs.field(factory=list)
 
-    def say(self, *words: object) -> None:
+    def log(self, *words: object) -> None:
         self.lines.append(f"{trio.current_time():9.3f}  " + " ".join(map(str, words)))
 
     @property
@@ -88,7 +88,7 @@ def simulate(
     async def bounded() -> None:
         trio.lowlevel.spawn_system_task(clock.run_timers)
         with trio.fail_after(limit):
-            with sealed():
+            with forbid_nondeterminism():
                 await main(Random(seed), trace)
 
     previous_state = trio_run._r.getstate()

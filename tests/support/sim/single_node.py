@@ -20,7 +20,7 @@ from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.sim.extremes import Extremes, LossyDriveProxy
 from tests.support.sim.oracle import holdings_of
 from tests.support.sim.partition_oracle import PartitionOracle
-from tests.support.sim.run import Calendar, SimRuntime
+from tests.support.sim.run import SimRuntime, WallClockOffset
 from tests.support.sim.shapes import Shape
 from tests.support.sim.workload import WorkloadProfile
 from tests.support.sim.world import World, is_faulty
@@ -37,7 +37,7 @@ class SingleNode(World):
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None):
         self.rng, self.trace = rng, trace
-        self.calendar = Calendar()
+        self.calendar = WallClockOffset()
         self.runtime = SimRuntime(Random(rng.getrandbits(64)), calendar=self.calendar)
         profile = rng.choice([Profile(4, 2), Profile(2, 1), Profile(2, 2), Profile(1, 1)])
         # At most m drives are impaired at once, and an accept quorum always remains.
@@ -66,20 +66,22 @@ class SingleNode(World):
         watched = [
             self.oracle.watch(mutate(drive) if mutate else drive, drive) for drive in self.drives
         ]
-        self.faces = [LossyDriveProxy(drive, rng, self.extremes.drop_replies) for drive in watched]
+        self.drive_proxies = [
+            LossyDriveProxy(drive, rng, self.extremes.drop_replies) for drive in watched
+        ]
         formed = self.shape.form(ClusterId(b"c" * 16), self.drives, profile)
         self.layout = replace(formed, block=self.extremes.block, chunk=self.extremes.chunk)
         for drive in self.drives:
             _store_layout(drive, self.layout)
         self.clocks: list[SimRuntime] = []
-        habits = WorkloadProfile.draw(
+        client_profile = WorkloadProfile.draw(
             rng, profile.k, self.extremes.block, self.extremes.chunk, (0, 0.001, 0.01, 0.1)
         )
-        self.clients = self.make_clients(rng, trace, habits)
+        self.clients = self.make_clients(rng, trace, client_profile)
         self.clients.acknowledged = self.oracle.acknowledged
 
     def drives_of(self, partition):
-        return [self.faces[ref.drive[0]] for ref in voters_of(self.layout, partition).refs]
+        return [self.drive_proxies[ref.drive[0]] for ref in voters_of(self.layout, partition).refs]
 
     def coordinator(self, nursery):
         """Returns a new ObjectStore on the same drives, which acts as an independent proposer."""
@@ -108,9 +110,9 @@ class SingleNode(World):
 
     async def client(self, store, name):
         """Runs one client on one coordinator."""
-        for _ in range(self.clients.habits.turns):
-            await trio.sleep(self.rng.choice(self.clients.habits.pauses))
-            await self.clients.turn(store, name)
+        for _ in range(self.clients.client_profile.step_count):
+            await trio.sleep(self.rng.choice(self.clients.client_profile.pauses))
+            await self.clients.run_step(store, name)
 
     # -- faults, which stay within what the code and the quorums tolerate, so any violation is a bug
 
@@ -119,13 +121,13 @@ class SingleNode(World):
         while True:
             await trio.sleep(self.rng.uniform(0.01, 0.5))
             fault, drive = self.rng.choice(FAULTS), self.rng.choice(self.drives)
-            if self.strike(fault, drive):
-                self.trace.say("fault", fault, drive.drive_id[0])
+            if self.try_inject_fault(fault, drive):
+                self.trace.log("fault", fault, drive.drive_id[0])
             if self.rng.random() < 0.3:
                 healed = self.rng.choice(self.drives)
                 healed.faults.hung = healed.faults.full = False
 
-    def strike(self, fault, drive):
+    def try_inject_fault(self, fault, drive):
         """Injects a fault if the budget allows it, and returns whether it did."""
         rng = self.rng
         faulty = [d for d in self.drives if is_faulty(d) or self.has_queued_repairs(d)]
@@ -156,17 +158,17 @@ async def scenario(rng, trace, *, mutate=None):
     """Runs clients under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = SingleNode(rng, nursery, trace, mutate)
-        trace.say("shape", world.shape)
-        trace.say("extremes", *world.extremes.turned)
+        trace.log("shape", world.shape)
+        trace.log("extremes", *world.extremes.turned)
         with world.extremes.applied():
             stores = [world.coordinator(nursery) for _ in range(rng.randint(1, 3))]
             async with trio.open_nursery() as around:
                 around.start_soon(world.chaos)
                 around.start_soon(world.collect)
-                around.start_soon(world.look)
+                around.start_soon(world.check_periodically)
                 around.start_soon(world.pass_days)
                 async with trio.open_nursery() as clients:
-                    for number in range(world.clients.habits.clients):
+                    for number in range(world.clients.client_profile.clients):
                         clients.start_soon(world.client, rng.choice(stores), f"client-{number}")
                 around.cancel_scope.cancel()
             world.end_faults()

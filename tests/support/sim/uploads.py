@@ -60,7 +60,7 @@ class Multipart:
         """Returns all uploads of this incarnation of a bucket, including closed ones."""
         return [u for u in self.uploads if u.bucket.bucket_id == bucket.bucket_id]
 
-    async def upload_turn(self, kind, store, bucket, who):
+    async def run_upload_step(self, kind, store, bucket, who):
         """Runs one multipart operation, or creates an upload if the bucket has none."""
         known = self.of(bucket)
         still_open = [u for u in known if u.closed == FOREVER]

@@ -43,17 +43,17 @@ class WorkloadProfile:
     heat: tuple[int, ...]  # weights of the keys
     sizes: tuple[int, ...]
     pauses: tuple[float, ...]
-    patience: tuple[float, ...] = (0.01, 30, 30, 30, 30)
+    timeouts: tuple[float, ...] = (0.01, 30, 30, 30, 30)
     clients: int
-    turns: int
-    leaps: int  # how often the wall clocks jump ahead
+    step_count: int
+    clock_advances: int  # how often the wall clocks jump ahead
 
     @classmethod
     def draw(cls, rng, k, block, chunk, pauses):
         """Returns random parameters."""
         keys = KEYS[: rng.choice([1, 3, 5, len(KEYS)])]
         sizes = border_sizes(k, block, chunk)
-        clients, turns = rng.choice([(2, 10), (3, 10), (4, 10), (5, 13), (1, 30)])
+        clients, step_count = rng.choice([(2, 10), (3, 10), (4, 10), (5, 13), (1, 30)])
         return cls(
             names=("sim", "other", "third")[: rng.choice([1, 1, 2, 3])],
             keys=keys,
@@ -61,8 +61,8 @@ class WorkloadProfile:
             sizes=rng.choice([sizes, sizes, (0, 1, 100), (*sizes[:-1], 100, 100, 100)]),
             pauses=pauses,
             clients=clients,
-            turns=turns,
-            leaps=rng.choice([0, 0, 0, 1, 3]),
+            step_count=step_count,
+            clock_advances=rng.choice([0, 0, 0, 1, 3]),
         )
 
 
@@ -72,9 +72,9 @@ class Workload(Multipart):
     `acknowledged(row, version_ballot)` is called as soon as a write is acknowledged.
     """
 
-    def __init__(self, rng, trace, habits):
+    def __init__(self, rng, trace, client_profile):
         super().__init__()
-        self.rng, self.trace, self.habits = rng, trace, habits
+        self.rng, self.trace, self.client_profile = rng, trace, client_profile
         self.history: list[Op] = []  # of keys: (incarnation, key)
         self.names: list[Op] = []  # of bucket names
         self.pages: list[ListPage] = []
@@ -82,10 +82,10 @@ class Workload(Multipart):
         self.held = {}  # the bucket that was last seen under each name, which may be stale
         self.acknowledged = lambda row, version_ballot: None
 
-    async def turn(self, store, who):
+    async def run_step(self, store, who):
         """Runs one random step of a client."""
         rng = self.rng
-        name = rng.choice(self.habits.names)
+        name = rng.choice(self.client_profile.names)
         kind = rng.choices(list(TURNS), list(TURNS.values()))[0]
         if kind == "buckets":
             await self.list_buckets(store, who)
@@ -102,17 +102,17 @@ class Workload(Multipart):
         elif kind == "list":
             await self.list_pages(store, bucket, who)
         elif kind in UPLOAD_TURNS:
-            await self.upload_turn(kind, store, bucket, who)
+            await self.run_upload_step(kind, store, bucket, who)
         else:
             await self.on_key(kind, store, bucket, self.draw_key(), who)
 
     def draw_key(self):
         """Returns a random key, with a bias towards hot keys."""
-        return self.rng.choices(self.habits.keys, self.habits.heat)[0]
+        return self.rng.choices(self.client_profile.keys, self.client_profile.heat)[0]
 
     def draw_value(self):
         """Returns a value with a unique number and a random size."""
-        return next(self.numbers), self.rng.choice(self.habits.sizes)
+        return next(self.numbers), self.rng.choice(self.client_profile.sizes)
 
     # -- outcomes
 
@@ -121,7 +121,7 @@ class Workload(Multipart):
         op.start = trio.current_time()
         error = None
         try:
-            with trio.move_on_after(self.rng.choice(self.habits.patience)) as scope:
+            with trio.move_on_after(self.rng.choice(self.client_profile.timeouts)) as scope:
                 await work()
                 op.outcome = "ok"
             if scope.cancelled_caught:
@@ -134,7 +134,7 @@ class Workload(Multipart):
             op.outcome, error = "failed", caught
         done = op.outcome in {"ok", "refused"}
         op.end = trio.current_time() if done else float("inf")
-        self.trace.say(who, *(words or (op.kind,)), op.key, op.value, op.outcome, error or "")
+        self.trace.log(who, *(words or (op.kind,)), op.key, op.value, op.outcome, error or "")
         return done
 
     def note_gone(self, bucket, start, error):
@@ -164,14 +164,14 @@ class Workload(Multipart):
         op = Op(kind="get", key=name)
         self.names.append(op)
 
-        async def look():
+        async def observe():
             try:
                 found.append(await store.get_bucket(name))
                 op.value = int(found[0].owner)
             except NotFoundError:
                 op.value = None
 
-        answered = await self.attempt(op, who, look, "find")
+        answered = await self.attempt(op, who, observe, "find")
         if answered and found:
             self.held[name] = found[0]
             return True, found[0]
@@ -191,24 +191,26 @@ class Workload(Multipart):
         """Lists the buckets, and records the result as a read of each name."""
         found = []
 
-        async def look():
+        async def observe():
             found.extend(await store.list_buckets())
 
         whole = Op(kind="get", key="all buckets")
-        if await self.attempt(whole, who, look):
+        if await self.attempt(whole, who, observe):
             found = [bucket for bucket in found if bucket.name != STILL_BUCKET]
             incarnations = {bucket.name: int(bucket.owner) for bucket in found}
-            if len(incarnations) != len(found) or incarnations.keys() - set(self.habits.names):
+            if len(incarnations) != len(found) or incarnations.keys() - set(
+                self.client_profile.names
+            ):
                 raise ViolationError(f"listed buckets that nobody made, or one twice: {found}")
             self.names += [
                 attrs.evolve(whole, key=name, value=incarnations.get(name))
-                for name in self.habits.names
+                for name in self.client_profile.names
             ]
 
     async def drop_bucket(self, store, bucket, who, *, clear):
         """Deletes a bucket, after its keys if `clear` is set. Returns (answered, None)."""
         if clear:
-            for key in self.habits.keys:
+            for key in self.client_profile.keys:
                 await self.on_key("delete", store, bucket, key, who)
         op = Op(kind="delete", key=bucket.name, expected=int(bucket.owner))
         self.names.append(op)

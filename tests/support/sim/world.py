@@ -11,7 +11,7 @@ from cluster.engine.index.rows import HeadRow
 from cluster.register.keys import is_part, owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state
-from tests.support.sim.bucket_checker import check_buckets, check_refusals, seals
+from tests.support.sim.bucket_checker import check_buckets, check_refusals, deletion_barriers
 from tests.support.sim.checkers import ViolationError, by_key, check_linearizable, check_page
 from tests.support.sim.partition_oracle import locate
 from tests.support.sim.workload import LIVE_SECONDS, Workload
@@ -24,19 +24,19 @@ class World:
     checks_space = False  # whether the final checks include `check_space`
     space_seconds = 200  # its time limit; with some seeds, healing handles one row in two seconds
 
-    async def look(self):
+    async def check_periodically(self):
         """Runs the oracle's checks at random intervals, until cancelled."""
         while True:
             await trio.sleep(self.rng.uniform(0.5, 3))
-            self.oracle.look()
+            self.oracle.check_invariants()
 
     def end_faults(self):
         """Ends all transient faults. Permanent damage remains."""
         for drive in self.drives:
             drive.faults.hung = drive.faults.full = False
             drive.faults.commit_seconds = 0.002
-        for face in self.faces:
-            face.rate = 0.0
+        for drive_proxy in self.drive_proxies:
+            drive_proxy.rate = 0.0
 
     async def collect(self):
         """Runs the drives' garbage collection periodically, until cancelled."""
@@ -50,11 +50,11 @@ class World:
 
     async def pass_days(self):
         """Advances the wall clocks by up to days, while uploads are open and requests run."""
-        for _ in range(self.clients.habits.leaps):
+        for _ in range(self.clients.client_profile.clock_advances):
             await trio.sleep(self.rng.uniform(0.1, 4))
             hours = self.rng.choice([0.1, 5, 30, 100])
-            self.trace.say("leap", hours)
-            self.calendar.leap(hours)
+            self.trace.log("leap", hours)
+            self.calendar.advance_wall_clock(hours)
 
     def inject_fault(self, drive, fault):
         """Injects a fault into one drive."""
@@ -114,7 +114,7 @@ class World:
 
     async def check(self, store):
         """Checks liveness, the clients' history, and the data on the drives."""
-        await self.use_everything(store)
+        await self.check_liveness(store)
         self.check_history()
         self.check_storage()
         if self.checks_space:
@@ -122,7 +122,7 @@ class World:
 
     async def check_space(self):
         """Checks that no garbage outlives the grace periods, and that the replicas converge."""
-        self.calendar.leap(100)
+        self.calendar.advance_wall_clock(100)
         left = []
         for _ in range(self.space_seconds // 2):
             await trio.sleep(2)
@@ -136,19 +136,19 @@ class World:
             )
             if not left:
                 return
-            self.calendar.leap(0.1)
+            self.calendar.advance_wall_clock(0.1)
         raise ViolationError(f"garbage remains, or drives differ: {left}")
 
-    async def use_everything(self, store):
+    async def check_liveness(self, store):
         """Checks that each kind of operation completes after the faults have ended."""
         clients = self.clients
-        clients.habits.patience = (2 * LIVE_SECONDS,)
-        for name in clients.habits.names:
+        clients.client_profile.timeouts = (2 * LIVE_SECONDS,)
+        for name in clients.client_profile.names:
             bucket = await self.live(partial(clients.find, store, name, "final"))
             if bucket is None:
                 await self.live(partial(clients.create_bucket, store, name, "final"))
                 continue
-            for key in clients.habits.keys:
+            for key in clients.client_profile.keys:
                 await self.live(partial(clients.on_key, "get", store, bucket, key, "final"))
             key = clients.draw_key()
             for kind in ("put", "get", "delete", "get", "create", "head", "remove"):
@@ -197,13 +197,13 @@ class World:
         for page in clients.pages:
             inside = {key[1]: ops for key, ops in keys.items() if key[0] == page.bucket}
             seen += check_page(page, inside)
-        check_linearizable([*clients.history, *seen, *seals(clients.names, list(keys))])
+        check_linearizable([*clients.history, *seen, *deletion_barriers(clients.names, list(keys))])
         check_linearizable(clients.part_history)
         clients.check_uploads()
 
     def check_storage(self):
         """Runs the oracle, and checks that each chosen version has enough intact shards."""
-        self.oracle.look()
+        self.oracle.check_invariants()
         rows = self.newest().keys()
         spare = 0 if any(is_damaged(drive) for drive in self.drives) else 1
         for drives in self.oracle.sets():
@@ -213,7 +213,7 @@ class World:
                         self._check_shards(row, part, part.k + spare)
 
     def _check_shards(self, row, part, needed):
-        held = self.oracle.sound_shards(part)
+        held = self.oracle.count_intact_shards(part)
         if held < needed:
             raise ViolationError(f"{row!r}: {held} shards of {part.k}+{part.m} are left")
 
@@ -233,7 +233,7 @@ def is_faulty(drive):
     return drive.state is not DriveState.ACTIVE or drive.faults.hung or is_damaged(drive)
 
 
-async def persist(call):
+async def with_retries(call):
     """Retries `call` after transient errors. Raises ViolationError after 200 attempts."""
     for _ in range(200):
         try:

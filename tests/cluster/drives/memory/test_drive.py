@@ -176,7 +176,7 @@ def test_a_run_is_a_function_of_its_seed():
                 async def one(number):
                     ballot = at(bench, number)
                     reply = await ask(drive, accept(ballot, live(ballot)))
-                    trace.say(number, reply)
+                    trace.log(number, reply)
 
                 for number in range(1, 20):
                     nursery.start_soon(one, number)

@@ -53,11 +53,11 @@ class Plan:
     grow_after_seconds: float = math.inf
 
 
-class Spread:
+class ScriptedCluster:
     """The nodes, their drives, and the network. Position p of every set is on node p modulo the nodes, plus one."""
 
-    def __init__(self, rng: Random, nursery: trio.Nursery, plan: Plan, say=lambda *_: None) -> None:
-        self.rng, self.nursery, self.plan, self.say = rng, nursery, plan, say
+    def __init__(self, rng: Random, nursery: trio.Nursery, plan: Plan, log=lambda *_: None) -> None:
+        self.rng, self.nursery, self.plan, self.log = rng, nursery, plan, log
         self.shape = plan.shape or Shape(plan.nodes, (1,) * plan.first_drives)
         self.nodes = list(self.shape.node_ids)
         self.runtime = SimRuntime(Random(rng.getrandbits(64)))
@@ -65,8 +65,8 @@ class Spread:
             self._form()
         else:
             self._form_as_version_1()
-        self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, say)
-        self.lives: dict[NodeId, Incarnation] = {}
+        self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, log)
+        self.processes: dict[NodeId, Incarnation] = {}
         for node in self.nodes:
             self.start(node)
 
@@ -126,32 +126,32 @@ class Spread:
         return [d for drives in self.bare for d in drives if self.node_of(d.drive_id) == node]
 
     def start(self, node: NodeId) -> "Incarnation":
-        self.say("start", node)
-        self.lives[node] = Incarnation(self, node)
-        self.nursery.start_soon(self.lives[node].run)
-        return self.lives[node]
+        self.log("start", node)
+        self.processes[node] = Incarnation(self, node)
+        self.nursery.start_soon(self.processes[node].run)
+        return self.processes[node]
 
     def crash(self, node: NodeId) -> None:
         """Cuts the power of a node, which loses the pending writes of its drives."""
-        self.say("crash", node)
-        self.lives[node].die()
+        self.log("crash", node)
+        self.processes[node].die()
         self.network.crash(node)
         for drive in self.drives_on(node):
             drive.crash()
 
     def cut_off(self, node: NodeId) -> None:
-        self.say("cut off", node)
+        self.log("cut off", node)
         for other in self.nodes:
             if other != node:
                 self.network.partition(node, other)
 
     async def settle(self) -> None:
         """Waits until every node sees all others as up."""
-        for life in self.lives.values():
+        for process in self.processes.values():
             for peer in self.nodes:
-                if peer != life.node:
+                if peer != process.node:
                     with trio.fail_after(60):
-                        await life.core.peers.node(peer).wait_up()
+                        await process.core.peers.node(peer).wait_up()
 
 
 class Incarnation:
@@ -160,7 +160,7 @@ class Incarnation:
     After the crash its tasks may run until their deadlines, but they have no effect.
     """
 
-    def __init__(self, world: Spread, node: NodeId) -> None:
+    def __init__(self, world: ScriptedCluster, node: NodeId) -> None:
         self.world, self.node = world, node
         self.died = trio.Event()
         self._scope = trio.CancelScope()
@@ -253,12 +253,12 @@ class DriveProxy:
         self._inner.abort()
 
 
-def in_a_spread(plan: Plan, work, seed: int):
+def scripted_scenario(plan: Plan, work, seed: int):
     """Returns a scenario that runs `work(world)` once all nodes are connected."""
 
     async def main(rng, trace):
         async with trio.open_nursery() as nursery:
-            world = Spread(rng, nursery, plan, trace.say)
+            world = ScriptedCluster(rng, nursery, plan, trace.log)
             await world.settle()
             await work(world)
             nursery.cancel_scope.cancel()

@@ -21,12 +21,12 @@ FORBIDDEN = (
 )  # fmt: skip
 
 
-class LeakError(AssertionError):
+class NondeterminismError(AssertionError):
     """A simulation used a source of nondeterminism."""
 
 
 @contextlib.contextmanager
-def sealed():
+def forbid_nondeterminism():
     """Disables the functions in FORBIDDEN for the duration of a run.
 
     This does not affect names that were already imported with `from`, which are left to the linter.
@@ -43,6 +43,6 @@ def sealed():
 
 def _refuse(what):
     def refuse(*_, **__):
-        raise LeakError(f"{what} in a simulated run: it would differ from run to run")
+        raise NondeterminismError(f"{what} in a simulated run: it would differ from run to run")
 
     return refuse

@@ -3,8 +3,8 @@
 import pytest
 import trio
 
+from tests.support.sim.determinism import FORBIDDEN, NondeterminismError
 from tests.support.sim.run import simulate
-from tests.support.sim.seal import FORBIDDEN, LeakError
 
 pytestmark = pytest.mark.sim
 
@@ -19,6 +19,6 @@ def test_sources_of_nondeterminism_are_refused(owner, name):
         await trio.sleep(1)
         getattr(owner, name)()
 
-    with pytest.raises(LeakError, match=name):
+    with pytest.raises(NondeterminismError, match=name):
         simulate(reach, seed=1)
     assert getattr(owner, name) is usual
