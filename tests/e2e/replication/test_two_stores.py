@@ -352,7 +352,11 @@ def test_two_directions_converge_without_a_loop(pair):
         for node in pair.east, pair.west, pair.east:
             catch_up(node, name)
         pair.assert_equal()
-        assert contents(there, name)["k"][-1]["tags"] == {"a": "b"}
+        # Each cluster orders by its own clock, so `first` need not be the oldest version (ADR 47).
+        tagged = {
+            one["VersionId"]: one["tags"] for one in contents(there, name)["k"] if one["tags"]
+        }
+        assert tagged == {first: {"a": "b"}}
         writes = [line for line in pair.link.requests + back.requests if b"/k HTTP" in line]
         assert len([line for line in writes if line.startswith(b"PUT")]) == 6
         there.delete_bucket_replication(Bucket=name)
