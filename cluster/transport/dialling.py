@@ -158,7 +158,8 @@ class Dialler:
             wall_ms = answer.wall_ms if error.name.node == hello.called else None
             raise PeerRefusedError(f"at {address} {error}", wall_ms) from error
         except IdentityError as error:
-            raise PeerRefusedError(f"the server at {address} is not a member: {error}") from error
+            reason = f"the server at {address} is still joining, or is not a member: {error}"
+            raise PeerRefusedError(reason) from error
         if name.node != hello.called:
             raise PeerRefusedError(f"the server at {address} is node {name.node}")
         answer = await send_hello(stream, hello)
