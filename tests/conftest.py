@@ -83,8 +83,8 @@ def pytest_configure():
     """Puts the directories of tests in memory where there is room: the tests sync many thousands of files."""
     with suppress(OSError):
         found = os.statvfs(MEMORY)
-        has_room = found.f_bavail * found.f_frsize >= NEEDED_BYTES
-        if has_room and not found.f_flag & os.ST_NOEXEC:
+        has_space = found.f_bavail * found.f_frsize >= NEEDED_BYTES
+        if has_space and not found.f_flag & os.ST_NOEXEC:
             os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", MEMORY)
 
 

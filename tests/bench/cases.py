@@ -44,7 +44,7 @@ def small(bench):
 def index(bench):
     """Measures objects of 4 KiB without row caches, so that every GET reads the indexes."""
     count = 5000 if bench.quick else 50_000
-    with bench.fresh_node(room=count * ROW_BYTES, MEMORY_ROW_CACHE_MIB=0) as node:
+    with bench.fresh_node(needed_bytes=count * ROW_BYTES, MEMORY_ROW_CACHE_MIB=0) as node:
         node.put_many("index-", count, 4 * KIB)
         wait_until_quiet(bench.scratch)  # the PUTs' writeback must not count for the GETs
         gets = [node.request("GET", f"/bench/index-{n}") for n in range(count)]
@@ -72,7 +72,7 @@ def large(bench):
         ("1 MiB", "1m", MIB, 8, 100),
         ("16 MiB", "16m", 16 * MIB, 4, 16),
     ):
-        with bench.fresh_node(room=coded(count * size)) as node:
+        with bench.fresh_node(needed_bytes=coded(count * size)) as node:
             bench.report(
                 f"large.put-{row}", f"PUT {name}, {clients} clients",
                 node.put_many("large-", count, size, clients), size=size, baseline="PUT bound MiB/s",
@@ -86,7 +86,7 @@ def large(bench):
 
 def https(bench):
     """Measures bodies of 1 and 16 MiB over TLS."""
-    with bench.fresh_node(room=coded(356 * MIB), tls=True) as node:
+    with bench.fresh_node(needed_bytes=coded(356 * MIB), tls=True) as node:
         for mib, count, clients in ((1, 100, 8), (16, 16, 4)):
             loads = node.put_and_get(f"{mib}m-", count, mib * MIB, clients)
             for method, measured in zip(("PUT", "GET"), loads, strict=True):
@@ -98,7 +98,7 @@ def https(bench):
 
 def streamed(bench):
     """Measures uploads of 1 MiB in signed chunks, with a checksum in the trailer."""
-    with bench.fresh_node(room=coded(100 * MIB)) as node:
+    with bench.fresh_node(needed_bytes=coded(100 * MIB)) as node:
         bench.report(
             "streamed.put-1m", "PUT 1 MiB in signed chunks with a trailer, 8 clients",
             node.put_many("streamed-", 100, MIB, 8, in_chunks=True), size=MIB, baseline="PUT bound MiB/s",
@@ -155,7 +155,7 @@ def memory(bench):
     """Measures the peak memory of a new node under many concurrent large transfers."""
     clients, size = (16, 16 * MIB) if bench.quick else (64, 64 * MIB)
     name = f"{size // MIB} MiB, {clients} clients at once"
-    with bench.fresh_node(room=coded(clients * size)) as node:
+    with bench.fresh_node(needed_bytes=coded(clients * size)) as node:
         bench.report(
             "memory.put", f"PUT {name}", node.put_many("memory-", clients, size, clients), size=size
         )
@@ -186,7 +186,7 @@ def _amplification(bench, row, name, size, count, clients):
 
     The node is stopped before the second one, because closing an index checkpoints it.
     """
-    with bench.fresh_node(room=count * max(coded(size), ROW_BYTES)) as node:
+    with bench.fresh_node(needed_bytes=count * max(coded(size), ROW_BYTES)) as node:
         was_quiet = wait_until_quiet(bench.scratch)
         disk, ended = disk_bytes(bench.scratch), ended_bytes()
         own = process_bytes(node.node.process.pid)

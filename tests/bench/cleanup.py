@@ -28,10 +28,10 @@ def space(bench):
         (rng.randrange(count // 10), size if rng.random() < 0.75 else None) for size in sizes
     ]
     live = {key: size for key, size in dict(changes).items() if size is not None}
-    with bench.fresh_node(room=GIB) as node:
+    with bench.fresh_node(needed_bytes=GIB) as node:
         _change(node, list(live.items()))
         fresh = _used_bytes(node)
-    with bench.fresh_node(room=12 * GIB) as node:
+    with bench.fresh_node(needed_bytes=12 * GIB) as node:
         _change(node, changes)
         seconds = _wait_until_clean(node, len(live))
         used = _used_bytes(node)
@@ -61,7 +61,7 @@ def _change(node, changes):
 def deletions(bench):
     """Measures the time from the last deletion until no drive has a row of the keys."""
     count = 50_000 if bench.quick else 1_000_000
-    with bench.fresh_node(room=count * 6 * KIB) as node:
+    with bench.fresh_node(needed_bytes=count * 6 * KIB) as node:
         assert node.node.stop() == 0, "the node did not stop well"
         fill_stopped(node.node, "bench", count)
         node.node.start()

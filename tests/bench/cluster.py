@@ -13,10 +13,10 @@ SMALL, LARGE = 4 * KIB, 16 * MIB
 def cluster(bench):
     """Reports the CPU time per operation of one node, divided by that of three nodes."""
     small, large = (1500, 12) if bench.quick else (6000, 32)
-    room = 2 * coded(large * LARGE)
-    with bench.fresh_node(room=room) as node:
+    needed_bytes = 2 * coded(large * LARGE)
+    with bench.fresh_node(needed_bytes=needed_bytes) as node:
         alone = _measure(node, small, large)
-    with bench.fresh_cluster(room=room) as nodes:
+    with bench.fresh_cluster(needed_bytes=needed_bytes) as nodes:
         together = _measure(nodes, small, large)
     for name, (case, size, measured) in together.items():
         result, one = measured.result, alone[name][2]

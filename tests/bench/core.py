@@ -178,13 +178,13 @@ class Bench:
     )  # of all fresh nodes, so that one load can go to several
 
     @contextlib.contextmanager
-    def fresh_node(self, room=0, *, tls=False, drives=DRIVES, url=None, **settings):
+    def fresh_node(self, needed_bytes=0, *, tls=False, drives=DRIVES, url=None, **settings):
         """Yields a node on new directories, which are removed afterwards.
 
-        `room` is the free space that the case needs, in bytes. `settings` are environment variables
+        `needed_bytes` is the free space that the case needs, in bytes. `settings` are environment variables
         without the prefix STORECTL_. Raises NoSpaceError.
         """
-        directory = self.make_scratch(room)
+        directory = self.make_scratch(needed_bytes)
         node = NodeProcess(
             directory,
             drives,
@@ -208,9 +208,9 @@ class Bench:
             shutil.rmtree(directory)
 
     @contextlib.contextmanager
-    def fresh_cluster(self, room=0, *, tls=False, workers=1, **settings):
+    def fresh_cluster(self, needed_bytes=0, *, tls=False, workers=1, **settings):
         """Yields three nodes that together have as many drives as one. See fresh_node."""
-        directory = self.make_scratch(room)
+        directory = self.make_scratch(needed_bytes)
         place = Place(
             source=self.source or HERE,
             wrapper=self.wrapper,
@@ -228,12 +228,12 @@ class Bench:
         finally:
             shutil.rmtree(directory)
 
-    def make_scratch(self, room):
-        """Returns a new directory for `room` bytes, which the caller must remove. Raises NoSpaceError."""
-        wanted, free = room + RESERVE_BYTES, free_bytes(self.scratch)
+    def make_scratch(self, needed_bytes):
+        """Returns a new directory for `needed_bytes` bytes, which the caller must remove. Raises NoSpaceError."""
+        wanted, free = needed_bytes + RESERVE_BYTES, free_bytes(self.scratch)
         if free < wanted:
             raise NoSpaceError(
-                f"no room: {wanted / GIB:.1f} GiB are needed below {self.scratch}, {free / GIB:.1f} are free"
+                f"not enough space: {wanted / GIB:.1f} GiB are needed below {self.scratch}, {free / GIB:.1f} are free"
             )
         return Path(tempfile.mkdtemp(dir=self.scratch))
 

@@ -27,7 +27,7 @@ FILLED_BYTES = 4 * KIB  # of a filled key on all six drives (measured: 2.3 KiB)
 def restart(bench):
     """Measures the startup time after a clean stop and after SIGKILL, and then listings."""
     count, small = (50_000, 2000) if bench.quick else (1_000_000, 2000)
-    with bench.fresh_node(room=count * FILLED_BYTES) as node:
+    with bench.fresh_node(needed_bytes=count * FILLED_BYTES) as node:
         node.ask("PUT", "/million")
         node.put_many("list/", small, 16, 64)
         assert node.node.stop() == 0, "the node did not stop well"
@@ -115,7 +115,7 @@ def big(bench):
     """Streams one object of 5 GiB, the limit of a PUT, which neither side keeps in memory."""
     size = 512 * MIB if bench.quick else 5 * GIB
     name = f"{size // MIB} MiB as one stream, UNSIGNED-PAYLOAD"
-    with bench.fresh_node(room=coded(size)) as node:
+    with bench.fresh_node(needed_bytes=coded(size)) as node:
         keys = node.node.access_key, node.node.secret_key
         endpoint, path = node.node.endpoint, "/bench/big"
         (seconds, sent), put = _metered(node, lambda: put_stream(endpoint, keys, path, size))

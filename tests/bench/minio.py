@@ -43,10 +43,10 @@ def release():
 
 
 @contextlib.contextmanager
-def fresh_minio(bench, *, nodes, drives, tls, room):
+def fresh_minio(bench, *, nodes, drives, tls, needed_bytes):
     """Yields a LoadedNode for a new MinIO store. See Bench.fresh_node."""
     with contextlib.ExitStack() as stack:
-        root = bench.make_scratch(room)
+        root = bench.make_scratch(needed_bytes)
         stack.callback(shutil.rmtree, root)
         servers = stack.enter_context(
             running_minio(root, choose_addresses(nodes), bench.keys, tls=tls, drive_count=drives)

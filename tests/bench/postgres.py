@@ -14,7 +14,7 @@ def postgres(bench):
         for name, size, count, clients in LOADS:
             for kind in ("directory", "postgresql"):
                 url = server.url(new_schema()) if kind == "postgresql" else None
-                with bench.fresh_node(room=count * size, drives=1, url=url) as node:
+                with bench.fresh_node(needed_bytes=count * size, drives=1, url=url) as node:
                     node.database_pid = server.process.pid if url else None
                     node.put_many("first-", clients, size, clients)  # opens the connections
                     loads = node.put_and_get("key-", count, size, clients)

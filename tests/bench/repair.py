@@ -37,7 +37,9 @@ def rebuild(bench):
     mib = share * len(sizes) / DATA_SHARDS / MIB
     for name, others in (("shared-disk", bench.scratch), ("own-disk", MEMORY)):
         with (
-            attrs.evolve(bench, scratch=others).fresh_node(room=coded(share * len(sizes))) as node,
+            attrs.evolve(bench, scratch=others).fresh_node(
+                needed_bytes=coded(share * len(sizes))
+            ) as node,
             tempfile.TemporaryDirectory(dir=bench.scratch) as disk,
         ):
             for number, size in itertools.product(range(share // max(sizes)), sizes):
@@ -80,7 +82,7 @@ def recode(bench):
     share = (256 if bench.quick else 1024) * MIB
     sizes = (MIB, 4 * MIB, 16 * MIB, 64 * MIB)
     mib = share * len(sizes) / MIB
-    with bench.fresh_node(room=2 * coded(share * len(sizes))) as node:
+    with bench.fresh_node(needed_bytes=2 * coded(share * len(sizes))) as node:
         for number, size in itertools.product(range(share // max(sizes)), sizes):
             node.put_many(f"{number}-{size}-", max(sizes) // size, size, 4)
         _change_code(node, "5+1")
@@ -140,7 +142,7 @@ def _replace(loaded, old, new):
 
 def drive_returns(bench):
     """Measures how long a returning drive takes to catch up, both idle and under constant load."""
-    with bench.fresh_node(room=8192 * MIB) as node:
+    with bench.fresh_node(needed_bytes=8192 * MIB) as node:
         seconds = _take_away(node, lambda: node.put_many("missed-", 200, MIB, 4))
         bench.add(Row(row="return.idle", case="200 objects of 1 MiB missed", seconds=seconds))
         is_over = threading.Event()

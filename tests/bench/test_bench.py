@@ -66,8 +66,8 @@ def test_a_row_must_measure_every_column_that_has_a_target():
 
 
 def test_a_case_that_failed_still_names_its_targets():
-    row = Row(row="small", case="small", error="NoSpaceError: no room")
-    assert row.verdict == "FAILED: NoSpaceError: no room"
+    row = Row(row="small", case="small", error="NoSpaceError: not enough space")
+    assert row.verdict == "FAILED: NoSpaceError: not enough space"
     assert (
         row.aim
         == "put: ratio ≥ 0.28, p99_ms ≤ 40, disk_kib ≤ 100; get: ratio ≥ 0.6; head: ratio ≥ 0.6"
@@ -110,7 +110,10 @@ def test_an_unknown_case_or_commit_is_refused(capsys, arguments, message):
 
 def test_without_free_space_a_case_says_so_and_leaves_nothing(tmp_path):
     bench = Bench(tmp_path, {}, True, 0.1)
-    with pytest.raises(NoSpaceError, match="no room"), bench.fresh_node(room=1 << 60):
+    with (
+        pytest.raises(NoSpaceError, match="not enough space"),
+        bench.fresh_node(needed_bytes=1 << 60),
+    ):
         pytest.fail("the case ran all the same")
     assert list(tmp_path.iterdir()) == []
 

@@ -91,16 +91,18 @@ class Sample:
 
 def measure_server(bench, server, setup):
     """Runs all loads on a new store, and returns their samples. It also prints each as a line of JSON."""
-    room = coded(sum(load.size * load.count for load in LOADS.values()))
+    needed_bytes = coded(sum(load.size * load.count for load in LOADS.values()))
     settings = {} if setup.is_cached else {"MEMORY_ROW_CACHE_MIB": 0}
     if server == MINIO:
-        store = fresh_minio(bench, nodes=setup.nodes, drives=setup.drives, tls=setup.tls, room=room)
+        store = fresh_minio(
+            bench, nodes=setup.nodes, drives=setup.drives, tls=setup.tls, needed_bytes=needed_bytes
+        )
     elif setup.nodes == 1:
         store = bench.fresh_node(
-            room, tls=setup.tls, drives=setup.drives, NODE_WORKERS=_WORKERS, **settings
+            needed_bytes, tls=setup.tls, drives=setup.drives, NODE_WORKERS=_WORKERS, **settings
         )
     else:
-        store = bench.fresh_cluster(room, tls=setup.tls, workers=_WORKERS, **settings)
+        store = bench.fresh_cluster(needed_bytes, tls=setup.tls, workers=_WORKERS, **settings)
     samples = []
     with store as node:
         node.load_processes = max(1, CORES // 2)

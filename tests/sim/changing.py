@@ -133,7 +133,7 @@ class ChangingWorld(ClusterWorld):
         if layout is not self._newest:
             self.changes += [
                 "switch"
-                for place in places_of(self._newest)
+                for place in all_positions(self._newest)
                 if has_moved(self._newest, layout, place)
             ]
             self._newest = layout
@@ -288,7 +288,7 @@ class ChangingWorld(ClusterWorld):
         while True:
             await trio.sleep(self.rng.uniform(0.2, 1))
             layout = self.follow()
-            for place in places_of(layout):
+            for place in all_positions(layout):
                 position = position_at(layout, place)
                 if position.learner is not None:
                     continue  # its node continues the move
@@ -319,7 +319,7 @@ class ChangingWorld(ClusterWorld):
             return
         unrepaired = [
             place
-            for place in places_of(self.newest_layout)
+            for place in all_positions(self.newest_layout)
             if self.has_queued_repairs(self.at(place))
         ]
         epochs = {
@@ -349,7 +349,7 @@ def has_moved(before, after, place):
     return learner is not None and position_at(after, place).ref == learner
 
 
-def places_of(layout):
+def all_positions(layout):
     """Returns all positions of all sets."""
     return [
         PositionRef(one.set_id, number) for one in layout.partitions for number in range(layout.n)

@@ -100,11 +100,11 @@ class GrowingWorld(ChangingWorld):
         positions = layout.partitions[0].positions
         count = Counter({node.node: 0 for node in layout.nodes})
         count.update(position.node for position in positions)
-        (out_of_space, most), (roomy, fewest) = count.most_common()[0], count.most_common()[-1]
+        (out_of_space, most), (emptiest, fewest) = count.most_common()[0], count.most_common()[-1]
         if most - fewest < 2 or not self.is_whole:
             return
         number = self.rng.choice([i for i, p in enumerate(positions) if p.node == out_of_space])
-        await self.take_out(PositionRef(0, number), positions[number], roomy)
+        await self.take_out(PositionRef(0, number), positions[number], emptiest)
 
     async def take_out(self, place, position, node):
         new = self.add_drive(node, place)

@@ -51,17 +51,17 @@ async def take_slowly(store, bucket, size, step):
     """Reads an object as the server does for a client that takes `step` bytes per `PAUSE`."""
     found = await store.get(bucket, b"key")
     reader = await found.open(0, size)
-    data, room = bytearray(), step
+    data, allowance = bytearray(), step
     while buffers := await reader.next():
         unsent = []
         for buffer in buffers:
-            data += buffer[:room]
-            unsent += [buffer[room:]] if room < len(buffer) else []
-            room = max(0, room - len(buffer))
+            data += buffer[:allowance]
+            unsent += [buffer[allowance:]] if allowance < len(buffer) else []
+            allowance = max(0, allowance - len(buffer))
         reader.give_back(unsent)
         del buffers, buffer, unsent
-        if not room:
+        if not allowance:
             await trio.sleep(PAUSE)
-            room = step
+            allowance = step
     await reader.aclose()
     assert data == content((1, size))

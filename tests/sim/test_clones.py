@@ -111,10 +111,10 @@ MUTANTS = {
 
 @pytest.mark.parametrize("name", MUTANTS)
 def test_each_safeguard_is_needed(name):
-    story, *edit = MUTANTS[name]
-    simulate(story, seed=1)
+    case, *edit = MUTANTS[name]
+    simulate(case, seed=1)
     with edited(*edit):
-        find_violation(story, [1], "I30")
+        find_violation(case, [1], "I30")
 
 
 def taking_all_drives_for_current():

@@ -15,9 +15,9 @@ renewal = partial(scenario, shape=(3, 2, 2, 1), episodes=[["renew_drives"]])
 outage = partial(scenario, shape=(3, 2, 4, 2), episodes=[["add_drives", "switch_off"]])
 
 
-@pytest.mark.parametrize("story", [growth, outage], ids=["growth", "outage"])
-def test_the_status_is_true_in_the_middle_of_a_move(story):
-    sweep(story, [0])
+@pytest.mark.parametrize("case", [growth, outage], ids=["growth", "outage"])
+def test_the_status_is_true_in_the_middle_of_a_move(case):
+    sweep(case, [0])
 
 
 def test_the_oracle_finds_a_status_that_counts_shards_before_they_have_moved(monkeypatch):

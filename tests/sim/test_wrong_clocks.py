@@ -20,10 +20,10 @@ class World(QuietWorld, WrongClocksWorld):
     """A world whose only faults are wrong clocks."""
 
 
-def run(story):
+def run(scenario):
     async def main(rng, trace):
         async with quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=World) as made:
-            await story(*made)
+            await scenario(*made)
 
     simulate(main, seed=1)
 
@@ -44,19 +44,19 @@ async def shards_after_collection(world, data_id):
 
 
 def test_a_jump_shortens_no_grace_period():
-    async def story(world, bucket):
+    async def scenario(world, bucket):
         old = await overwrite(world, bucket)
         world.set_clocks(NODES, 400 * DAY_MS)
         assert await shards_after_collection(world, old) == 6
         await trio.sleep(5)
         assert await shards_after_collection(world, old) == 0
 
-    run(story)
+    run(scenario)
 
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_garbage_from_a_start_in_the_future_goes_after_its_grace_period(restarts):
-    async def story(world, bucket):
+    async def scenario(world, bucket):
         world.set_clocks(NODES, 3650 * DAY_MS)
         await world.restart(NODES)
         await world.settle()
@@ -68,7 +68,7 @@ def test_garbage_from_a_start_in_the_future_goes_after_its_grace_period(restarts
         await trio.sleep(7)
         assert await shards_after_collection(world, old) == 0
 
-    run(story)
+    run(scenario)
 
 
 async def named(world):
@@ -83,7 +83,7 @@ async def named(world):
 @pytest.mark.parametrize("error_ms", [2 * HOUR_MS, -400 * DAY_MS])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_every_node_names_the_one_whose_clock_is_wrong(error_ms, restarts):
-    async def story(world, bucket):
+    async def scenario(world, bucket):
         world.set_clocks([THIRD], error_ms)
         if restarts:
             await world.restart([THIRD])
@@ -93,23 +93,23 @@ def test_every_node_names_the_one_whose_clock_is_wrong(error_ms, restarts):
         events = map(type, world.processes[THIRD].runtime.events)
         assert [one for one in events if one in {ClockInDoubt, ClockTrusted}][-1] is ClockTrusted
 
-    run(story)
+    run(scenario)
 
 
 def test_clocks_that_jump_together_wait_for_one_operator():
-    async def story(world, bucket):
+    async def scenario(world, bucket):
         world.set_clocks(NODES, 2 * HOUR_MS)
         assert await named(world) == set(NODES)
         await world.processes[SECOND].core.clock_watch.accept()
         assert await named(world) == set()
 
-    run(story)
+    run(scenario)
 
 
 def test_the_drives_of_an_idle_store_keep_the_time_of_a_peer_that_started_in_the_future():
     """Otherwise the shards of a failed PUT seem too young to be collected."""
 
-    async def story(world, bucket):
+    async def scenario(world, bucket):
         world.set_clocks([THIRD], 3650 * DAY_MS)
         await world.restart([THIRD])
         await world.settle()
@@ -120,4 +120,4 @@ def test_the_drives_of_an_idle_store_keep_the_time_of_a_peer_that_started_in_the
         for drive in world.drives:
             assert abs(drive.reference_checks._clock.hybrid_ms() - now_ms) < HOUR_MS
 
-    run(story)
+    run(scenario)

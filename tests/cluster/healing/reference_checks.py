@@ -26,5 +26,5 @@ async def run(w, rounds=1):
         await w.collect()
 
 
-def places_of(w, part):
+def shard_positions(w, part):
     return [position for position in range(4) if w.has_shard(position, part.data_id)]

@@ -22,8 +22,8 @@ def slow_down(settings):
 class Nodes:
     """Nodes that tell each other of changes, unless the message is lost."""
 
-    def __init__(self, make, nursery, count=2, *, is_heard=True):
-        self.is_heard = is_heard
+    def __init__(self, make, nursery, count=2, *, is_notified=True):
+        self.is_notified = is_notified
         self.controls = [
             BackgroundControl(make().registers, BackgroundSwitch(), self.notify, 10.0)
             for _ in range(count)
@@ -32,7 +32,7 @@ class Nodes:
             nursery.start_soon(control.run)
 
     async def notify(self, names):
-        for control in self.controls if self.is_heard else ():
+        for control in self.controls if self.is_notified else ():
             control.invalidate(names)
 
 
@@ -56,7 +56,7 @@ async def test_a_pause_takes_effect_on_the_other_node_at_once(world, make):
 @over_drives()
 async def test_a_node_that_missed_the_notification_learns_by_polling(world, make):
     async with trio.open_nursery() as nursery:
-        one, other = Nodes(make, nursery, is_heard=False).controls
+        one, other = Nodes(make, nursery, is_notified=False).controls
         await other.switch.wait_running()
         await one.change(slow_down)
         assert one.switch.speed == 5 << 20

@@ -10,7 +10,7 @@ from cluster.healing.version_1_0.homeless_bodies import find_garbage
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.messages import Accept, Nack, Prepare
 from cluster.register.records import encode_parts
-from tests.cluster.healing.reference_checks import DAY, places_of, run
+from tests.cluster.healing.reference_checks import DAY, run, shard_positions
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.healing.world import world
 from tests.support.sim.mutants import replaced
@@ -23,12 +23,12 @@ async def test_a_staged_but_uncommitted_body_is_removed_after_a_day(autojump_clo
         await w.put(b"kept", parts=(kept,))
         await trio.sleep(DAY / 2)
         await run(w)
-        assert len(places_of(w, part)) == 4
+        assert len(shard_positions(w, part)) == 4
         await trio.sleep(DAY / 2 + 600)
         before = w.clock.tick()
         await run(w)
-        assert places_of(w, part) == []
-        assert len(places_of(w, kept)) == 4
+        assert shard_positions(w, part) == []
+        assert len(shard_positions(w, kept)) == 4
         # The owner was fenced: no proposal from before can introduce the body any more.
         assert (await w.registers.read(w.ref())).ballot > before
 
@@ -43,7 +43,7 @@ async def test_a_body_with_an_undecided_commit_is_kept_or_fenced_out(autojump_cl
         await trio.sleep(DAY)
         await run(w)
         is_there = bool((await w.registers.read(w.ref())).state.versions)
-        assert len(places_of(w, part)) == (4 if is_there else 0)
+        assert len(shard_positions(w, part)) == (4 if is_there else 0)
 
 
 async def test_parts_of_open_uploads_and_of_long_lists_are_kept(autojump_clock):
@@ -54,7 +54,7 @@ async def test_parts_of_open_uploads_and_of_long_lists_are_kept(autojump_clock):
         await w.put(b"long", listed=encode_parts((listed,)))
         await trio.sleep(DAY)
         await run(w, rounds=2)
-        assert len(places_of(w, part)) == len(places_of(w, listed)) == 4
+        assert len(shard_positions(w, part)) == len(shard_positions(w, listed)) == 4
 
 
 async def test_without_a_quorum_nothing_is_removed(autojump_clock):
@@ -63,10 +63,10 @@ async def test_without_a_quorum_nothing_is_removed(autojump_clock):
         await trio.sleep(DAY)
         with w.hung(1, 2):
             await run(w)
-        assert len(places_of(w, part)) == 4
+        assert len(shard_positions(w, part)) == 4
         await trio.sleep(600)
         await run(w)
-        assert places_of(w, part) == []
+        assert shard_positions(w, part) == []
 
 
 async def test_a_register_is_read_once_for_all_of_its_bodies(autojump_clock, monkeypatch):

@@ -16,7 +16,7 @@ from cluster.register.mutations import DeleteVersion, PutVersion
 from cluster.register.order import Insertion
 from cluster.register.records import BodyId, BodyRef, Move, Version, encode_parts
 from cluster.register.remote_bodies import first_check
-from tests.cluster.healing.reference_checks import DAY, make_worker, places_of, run
+from tests.cluster.healing.reference_checks import DAY, make_worker, run, shard_positions
 from tests.support.healing.world import world
 
 ALL = [0, 1, 2, 3]
@@ -80,7 +80,7 @@ async def test_a_drive_finds_old_versions_in_their_registers_by_itself(autojump_
         await w.collect()
         await trio.sleep(1)
         assert [await d.reference_checks.due(CheckKind.OWN) for d in w.drives] == [[]] * 4
-        assert [places_of(w, part) for _, part in made] == [ALL] * 7
+        assert [shard_positions(w, part) for _, part in made] == [ALL] * 7
 
 
 async def test_bodies_stay_at_each_step_of_a_move_until_their_version_is_deleted(
@@ -95,7 +95,7 @@ async def test_bodies_stay_at_each_step_of_a_move_until_their_version_is_deleted
         spilled = (await self.confirm(w.ref(), rewrite=True)).state.spilled
         moves.add(spilled and spilled.move)
         await ask_about(w, left.values())
-        assert [places_of(w, part) for part in left.values()] == [ALL] * len(left)
+        assert [shard_positions(w, part) for part in left.values()] == [ALL] * len(left)
         return done
 
     async with world() as w:
@@ -113,7 +113,7 @@ async def test_bodies_stay_at_each_step_of_a_move_until_their_version_is_deleted
             await delete(w, version_id)
             await trio.sleep(2)
             await w.collect()
-            assert places_of(w, part) == []
+            assert shard_positions(w, part) == []
     assert moves >= set(Move)
 
 
@@ -139,7 +139,7 @@ async def test_a_body_stays_when_its_version_moves_while_it_is_searched(
         await ask_about(w, parts)
         assert not moving
         assert len((await w.registers.read(w.ref())).state.versions) == 2  # they are back
-        assert [places_of(w, part) for part in parts] == [ALL] * 2
+        assert [shard_positions(w, part) for part in parts] == [ALL] * 2
 
 
 async def test_the_scan_finds_the_body_of_a_deleted_old_version(autojump_clock, monkeypatch):
@@ -150,7 +150,7 @@ async def test_the_scan_finds_the_body_of_a_deleted_old_version(autojump_clock, 
         monkeypatch.setattr(SupersededData, "discard", lambda *_, **__: None)
         await delete(w, gone)
         await trio.sleep(DAY)
-        assert places_of(w, part) == ALL
+        assert shard_positions(w, part) == ALL
         await run(w)
-        assert places_of(w, part) == []
-        assert [places_of(w, kept) for _, kept in made] == [ALL] * 3
+        assert shard_positions(w, part) == []
+        assert [shard_positions(w, kept) for _, kept in made] == [ALL] * 3

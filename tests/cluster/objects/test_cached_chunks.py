@@ -72,10 +72,10 @@ async def test_reads_from_the_drives_reuse_one_buffer(
 async def test_a_late_drive_never_writes_into_the_buffer_of_another_reader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
-    rooms = []
+    kept_buffers = []
 
-    async def keep_room(header, first, lengths, room):
-        rooms.append(room)
+    async def keep_buffers(header, first, lengths, room):
+        kept_buffers.append(room)
         if end == "hangs":
             await trio.sleep_forever()
         raise DriveError("its thread does not return")
@@ -85,12 +85,12 @@ async def test_a_late_drive_never_writes_into_the_buffer_of_another_reader(
         store, data = cached.local.store, noise(MI)
         await store.put(cached.bucket, b"key", put_request(data))
         with monkeypatch.context() as patch:
-            patch.setattr(cached.drives[1].inner, "read_blocks", keep_room)
+            patch.setattr(cached.drives[1].inner, "read_blocks", keep_buffers)
             assert await read_all(store, cached.bucket, b"key") == data
         found = await store.get(cached.bucket, b"key")
         async with contextlib.aclosing(await found.open(0, MI)) as reader:
             checked = await reader.next()
-            for block in rooms[0]:
+            for block in kept_buffers[0]:
                 block[:] = bytes(len(block))
             assert b"".join(checked) == data
 

@@ -124,8 +124,8 @@ class Client:
                 )  # fmt: skip
 
             def is_enough(replies, layout=layout):
-                heard = sum(1 << i for i, r in replies.items() if isinstance(r, Value | Page))
-                return layout.electorate.read.is_met(heard)
+                replied = sum(1 << i for i, r in replies.items() if isinstance(r, Value | Page))
+                return layout.electorate.read.is_met(replied)
 
             replies = yield self.ask(layout.drives, question, is_enough)
             if not is_enough(replies):

@@ -49,7 +49,7 @@ def perturb(value, rng):
     return value
 
 
-async def call_at_random(network, drive, number, rng, heard):
+async def call_at_random(network, drive, number, rng, reply_types):
     word = rng.choice(list(requests(drive, rng)))
     # These may wait for more input forever. The others end with their reply, however busy the machine is.
     seconds = 2 if isinstance(word, rpc.Submit | rpc.OpenStage | rpc.TransferShards) else 60
@@ -77,7 +77,7 @@ async def call_at_random(network, drive, number, rng, heard):
                     reply = reply.result
                 if isinstance(reply, rpc.Blocks):
                     await call.receive_body([memoryview(bytearray(sum(reply.lengths)))])
-                heard.add(type(reply))
+                reply_types.add(type(reply))
     except (TransportError, FramingError):
         pass
     finally:
@@ -85,7 +85,7 @@ async def call_at_random(network, drive, number, rng, heard):
 
 
 async def fuzz(bench, seed):
-    rng, heard = Random(seed), set()
+    rng, reply_types = Random(seed), set()
     async with bench.open() as drive, trio.open_nursery() as nursery:
         network = SimNetwork(rng, nursery, LinkSettings(delay=0, jitter=0.0001))
         server = DriveServer(
@@ -96,13 +96,13 @@ async def fuzz(bench, seed):
         await trio.testing.wait_all_tasks_blocked()
         async with trio.open_nursery() as calls:
             for number in range(CALLS):
-                calls.start_soon(call_at_random, network, drive.drive_id, number, rng, heard)
+                calls.start_soon(call_at_random, network, drive.drive_id, number, rng, reply_types)
                 if number % 20 == 0:
                     await trio.sleep(0.01)
         await until(lambda: server._active_calls == 0)
         assert (await drive.status()).missing_shards >= 0
         # Some RPCs were valid enough to reach the drive.
-        assert heard >= {rpc.Answers, rpc.Size, rpc.Status, rpc.Stored, rpc.DriveFailure}
+        assert reply_types >= {rpc.Answers, rpc.Size, rpc.Status, rpc.Stored, rpc.DriveFailure}
         nursery.cancel_scope.cancel()
 
 

@@ -214,7 +214,7 @@ async def test_a_small_body_is_read_whole_and_bounded():
     st.integers(1, 50_000),
     st.sampled_from([1, 4097, 8192, 100_000]),
 )
-def test_chunks_of_any_size_give_the_same_bytes(sizes, piece, room):
+def test_chunks_of_any_size_give_the_same_bytes(sizes, piece, buffer_size):
     data, at, raw = random.Random(1).randbytes(sum(sizes)), 0, b""
     for size in sizes:
         raw += b"%x\r\n%s\r\n" % (size, data[at : at + size])
@@ -225,7 +225,7 @@ def test_chunks_of_any_size_give_the_same_bytes(sizes, piece, room):
     body = SignedBody(head, Raw(raw, piece), verified("STREAMING-UNSIGNED-PAYLOAD-TRAILER"))
 
     async def main():
-        got, buffer = [], memoryview(bytearray(max(room, len(data) // 100)))
+        got, buffer = [], memoryview(bytearray(max(buffer_size, len(data) // 100)))
         while count := await body.readinto(buffer):
             got.append(bytes(buffer[:count]))
         assert b"".join(got) == data

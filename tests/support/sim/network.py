@@ -141,8 +141,8 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
             self._sending = False
 
     def send_now(self, data: bytes, *, close: bool = False) -> bool:
-        has_room = self._out.size < self._out.link.settings.window
-        if self._sending or not has_room or not 0 < len(data) <= SEGMENT or self._is_slow():
+        has_space = self._out.size < self._out.link.settings.window
+        if self._sending or not has_space or not 0 < len(data) <= SEGMENT or self._is_slow():
             return False
         self._put(data)
         if close:

@@ -360,7 +360,7 @@ class Oracle:
     def count_intact_shards(self, part):
         """Returns the number of a body's positions that hold an intact shard."""
         drives = self.sets()[part.set_id]
-        return sum(is_sound(drive.disk, part.data_id, p) for p, drive in enumerate(drives))
+        return sum(is_intact(drive.disk, part.data_id, p) for p, drive in enumerate(drives))
 
     def unreferenced(self):
         """Returns descriptions of the stored shards and bodies to which nothing refers."""
@@ -444,12 +444,12 @@ class WatchedDrive:
 
         asked = self._bare.state
 
-        def heard(message):
+        def check_reply(message):
             if isinstance(request, Prepare | Accept | Query | Scan | ScanUploads):
                 self._oracle.on_reply(self._bare, request, message, asked)
             reply(message)
 
-        return self._drive.submit(request, heard)
+        return self._drive.submit(request, check_reply)
 
     def open_stage(self, header, size_hint, **options):
         return WatchedStage(
@@ -478,7 +478,7 @@ class WatchedStage:
         self._stage.abort()
 
 
-def is_sound(disk, data_id, position):
+def is_intact(disk, data_id, position):
     """Returns whether the shard exists, and all its blocks match their checksums."""
     if not disk.holds(data_id, position):
         return False

@@ -9,7 +9,7 @@ from cluster.register.keys import bucket_of, is_part, owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.partitions import partition_of
 from tests.support.sim.checkers import ViolationError
-from tests.support.sim.oracle import Oracle, has_lost, holdings_of, is_sound
+from tests.support.sim.oracle import Oracle, has_lost, holdings_of, is_intact
 
 
 def holding_of(drive, head):
@@ -209,7 +209,7 @@ class PartitionOracle(Oracle):
 
     def _holds(self, ref, part, number):
         drives = (one for one in self.drives if ref is not None and one.drive_id == ref.drive)
-        return any(is_sound(one.disk, part.data_id, number) for one in drives)
+        return any(is_intact(one.disk, part.data_id, number) for one in drives)
 
     def differences(self):
         """Returns descriptions of the rows and shards that are missing, stale or misplaced."""

@@ -144,31 +144,43 @@ class World:
         clients = self.clients
         clients.client_profile.timeouts = (2 * LIVE_SECONDS,)
         for name in clients.client_profile.names:
-            bucket = await self.live(partial(clients.find, store, name, "final"))
+            bucket = await self.retry_until_answered(partial(clients.find, store, name, "final"))
             if bucket is None:
-                await self.live(partial(clients.create_bucket, store, name, "final"))
+                await self.retry_until_answered(
+                    partial(clients.create_bucket, store, name, "final")
+                )
                 continue
             for key in clients.client_profile.keys:
-                await self.live(partial(clients.on_key, "get", store, bucket, key, "final"))
+                await self.retry_until_answered(
+                    partial(clients.on_key, "get", store, bucket, key, "final")
+                )
             key = clients.draw_key()
             for kind in ("put", "get", "delete", "get", "create", "head", "remove"):
-                await self.live(partial(clients.on_key, kind, store, bucket, key, "final"))
+                await self.retry_until_answered(
+                    partial(clients.on_key, kind, store, bucket, key, "final")
+                )
             for delimiter in (b"", b"/"):
-                await self.live(
+                await self.retry_until_answered(
                     partial(clients.list_page, store, bucket, "final", b"", delimiter, b"", 1000)
                 )
-            await self.live(partial(clients.list_uploads, store, bucket, "final"))
-            await self.live(partial(clients.on_key, "put", store, bucket, key, "final"))
-            await self.live(
+            await self.retry_until_answered(partial(clients.list_uploads, store, bucket, "final"))
+            await self.retry_until_answered(
+                partial(clients.on_key, "put", store, bucket, key, "final")
+            )
+            await self.retry_until_answered(
                 partial(clients.copy, store, bucket, key, "final", origin=(bucket, key))
             )
-            await self.live(partial(clients.open_upload, store, bucket, key, "final"))
+            await self.retry_until_answered(
+                partial(clients.open_upload, store, bucket, key, "final")
+            )
             for upload in clients.of(bucket):
                 if self.rng.random() < 0.5:
-                    await self.live(partial(clients.complete, store, upload, "final"))
+                    await self.retry_until_answered(
+                        partial(clients.complete, store, upload, "final")
+                    )
             if self.rng.random() < 0.3:
-                await self.live(partial(self.drop, store, name))
-            await self.live(partial(clients.find, store, name, "final"))
+                await self.retry_until_answered(partial(self.drop, store, name))
+            await self.retry_until_answered(partial(clients.find, store, name, "final"))
 
     async def drop(self, store, name):
         """Empties and deletes a bucket, unless an earlier attempt has already deleted it."""
@@ -177,7 +189,7 @@ class World:
             return answered, None
         return await self.clients.drop_bucket(store, bucket, "final", clear=True)
 
-    async def live(self, call):
+    async def retry_until_answered(self, call):
         """Retries `call`, which returns (answered, result), for up to LIVE_SECONDS."""
         with trio.move_on_after(LIVE_SECONDS):
             while True:

@@ -17,7 +17,7 @@ from tests.support.topology.layouts import make_layout
 
 @pytest.mark.parametrize("seed", range(3))
 def test_crashes_upgrades_and_absent_peers_cause_no_false_rollback_alarm(seed):
-    async def story(rng, _trace):
+    async def scenario(rng, _trace):
         async with trio.open_nursery() as nursery:
             drive = MemoryDrive(DriveId(bytes(16)), SimRuntime(Random(seed)), nursery)
             reported = set()
@@ -38,4 +38,4 @@ def test_crashes_upgrades_and_absent_peers_cause_no_false_rollback_alarm(seed):
                             assert not any(map(drive.incarnations.find_rollback, reported))
             assert len(drive.incarnations.history) == MAX_INCARNATIONS + 1
 
-    simulate(story, seed=seed)
+    simulate(scenario, seed=seed)

@@ -284,28 +284,28 @@ async def test_hanging_files_take_the_drive_out_of_service_and_block_nothing_els
 
 async def test_a_drive_is_full_below_its_reserve_and_takes_shards_again_above(bench):
     gib = 1 << 30
-    room = {"free": 100 * gib}
+    disk_space = {"free": 100 * gib}
     bench.settings = attrs.evolve(bench.settings, min_free_bytes=gib, min_free_ratio=0.02)
-    bench.tools.free_bytes = lambda _: (100 * gib, room["free"])
+    bench.tools.free_bytes = lambda _: (100 * gib, disk_space["free"])
     async with bench.open() as drive:
-        room["free"] = gib
+        disk_space["free"] = gib
         await until(lambda: drive.state is DriveState.READONLY)
         assert "full" in (await drive.status()).reason
         with pytest.raises(DriveFullError):
             drive.open_stage(header(), 0)
         assert await ask(drive, prepare(at(bench, 1))) is not None
-        room["free"] = gib - gib // 8
+        disk_space["free"] = gib - gib // 8
         await until(lambda: drive.state is DriveState.OUT_OF_SPACE)
         with pytest.raises(DriveFullError):
             drive.open_stage(header(), 0)
         ballot = at(bench, 2)
         await expect(drive, accept(ballot, live(ballot)), Accepted)
-        room["free"] = 2 * gib + gib // 16
+        disk_space["free"] = 2 * gib + gib // 16
         await until(lambda: drive.state is DriveState.READONLY)
-        room["free"] = 2 * gib + gib // 2  # above the reserve, but not by half
+        disk_space["free"] = 2 * gib + gib // 2  # above the reserve, but not by half
         await trio.sleep(0.2)
         assert drive.state is DriveState.READONLY
-        room["free"] = 4 * gib
+        disk_space["free"] = 4 * gib
         await until(lambda: drive.state is DriveState.ACTIVE)
         with pytest.raises(DriveFullError, match="does not fit"):
             drive.open_stage(header(), 3 * gib)
@@ -313,15 +313,15 @@ async def test_a_drive_is_full_below_its_reserve_and_takes_shards_again_above(be
 
 async def test_an_admitted_shard_may_use_half_of_the_reserve(bench):
     gib = 1 << 30
-    room = {"free": 100 * gib}
+    disk_space = {"free": 100 * gib}
     bench.settings = attrs.evolve(bench.settings, min_free_bytes=2 * gib)
-    bench.tools.free_bytes = lambda _: (100 * gib, room["free"])
+    bench.tools.free_bytes = lambda _: (100 * gib, disk_space["free"])
     async with bench.open() as drive:
-        begun, room["free"] = drive.open_stage(header(), 0), gib
+        begun, disk_space["free"] = drive.open_stage(header(), 0), gib
         await drive.tasks.measure()
         assert drive.state is DriveState.READONLY
         await begun.write([bytes(BLOCK)])
-        room["free"] = gib // 2
+        disk_space["free"] = gib // 2
         await drive.tasks.measure()
         with pytest.raises(DriveFullError):
             await begun.write([bytes(BLOCK)])
@@ -646,17 +646,17 @@ async def test_a_drive_without_work_sleeps_until_the_next_commit(bench):
 
 async def test_garbage_is_removed_early_on_a_nearly_full_drive(bench):
     gib = 1 << 30
-    room = {"free": 5 * gib}
+    disk_space = {"free": 5 * gib}
     bench.settings = attrs.evolve(
         bench.settings, min_free_bytes=2 * gib, read_grace_ms=3_600_000, short_grace_ms=1
     )
-    bench.tools.free_bytes = lambda _: (100 * gib, room["free"])
+    bench.tools.free_bytes = lambda _: (100 * gib, disk_space["free"])
     async with bench.open() as drive:
         await discard(drive, 3)
         await trio.sleep(0.05)
         await drive.collect()
         assert await drive._rows.read(lambda index: index.count("shard")) == 3
-        room["free"] = 3 * gib
+        disk_space["free"] = 3 * gib
         await drive.tasks.measure()
         assert drive.state is DriveState.ACTIVE
         await drive.collect()

@@ -9,22 +9,22 @@ GIB = 1 << 30
 ACTIVE, READONLY, OUT_OF_SPACE = DriveState.ACTIVE, DriveState.READONLY, DriveState.OUT_OF_SPACE
 
 
-def room(free, *, spare=0, total=100 * GIB, min_free_bytes=2 * GIB):
+def free_space(free, *, spare=0, total=100 * GIB, min_free_bytes=2 * GIB):
     made = FreeSpace(min_free_bytes=min_free_bytes, min_free_ratio=0.01)
     made.update(total, free, spare)
     return made
 
 
 def test_a_repaired_shard_may_take_more_of_the_reserve_than_records_do():
-    assert not room(2 * GIB).reserve(1)
-    out_of_space = room(GIB - 1)
+    assert not free_space(2 * GIB).reserve(1)
+    out_of_space = free_space(GIB - 1)
     assert out_of_space.decide_state(ACTIVE) is OUT_OF_SPACE
     assert not out_of_space.reserve(GIB // 2, for_repair=True)
     assert out_of_space.reserve(GIB // 2 - 1, for_repair=True)
 
 
 def test_repaired_shards_leave_space_for_their_commits():
-    space = room(GIB // 2 + (1 << 20))
+    space = free_space(GIB // 2 + (1 << 20))
     assert sum(space.reserve(1000, for_repair=True) for _ in range(1000)) == 16
 
 
@@ -46,7 +46,7 @@ def test_repaired_shards_leave_space_for_their_commits():
     ],
 )
 def test_the_state_follows_the_free_space_with_hysteresis(before, free_mib, after):
-    assert room(free_mib << 20).decide_state(before) is after
+    assert free_space(free_mib << 20).decide_state(before) is after
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_the_state_follows_the_free_space_with_hysteresis(before, free_mib, afte
     [DriveState.REBUILDING, DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG],
 )  # fmt: skip
 def test_free_space_does_not_affect_other_drive_states(state):
-    assert room(0).decide_state(state) is state
+    assert free_space(0).decide_state(state) is state
 
 
 def test_before_the_first_measurement_nothing_is_known():
@@ -62,14 +62,16 @@ def test_before_the_first_measurement_nothing_is_known():
 
 
 def test_a_small_file_system_has_a_small_reserve():
-    assert room(99 << 20, total=1 << 30).decide_state(ACTIVE) is READONLY  # of a tenth: 102 MiB
-    assert room(103 << 20, total=1 << 30).decide_state(ACTIVE) is ACTIVE
+    assert (
+        free_space(99 << 20, total=1 << 30).decide_state(ACTIVE) is READONLY
+    )  # of a tenth: 102 MiB
+    assert free_space(103 << 20, total=1 << 30).decide_state(ACTIVE) is ACTIVE
 
 
 def test_free_space_in_the_index_counts_only_for_rows():
-    made = room(2 * GIB - 1, spare=GIB)
+    made = free_space(2 * GIB - 1, spare=GIB)
     assert made.decide_state(OUT_OF_SPACE) is READONLY
-    made = room(2 * GIB - 1, spare=2 * GIB)
+    made = free_space(2 * GIB - 1, spare=2 * GIB)
     assert made.decide_state(OUT_OF_SPACE) is ACTIVE
     assert not made.reserve(16 * 1024)  # would be a file
     assert made.reserve(16 * 1024, in_index=True)
@@ -89,14 +91,14 @@ def test_free_space_in_the_index_counts_only_for_rows():
     ],
 )
 def test_a_drive_without_inodes_is_full(before, inodes, after, is_short):
-    space = room(50 * GIB)
+    space = free_space(50 * GIB)
     space.update(100 * GIB, 50 * GIB, 0, inodes)
     assert (space.decide_state(before), space.is_short) == (after, is_short)
     assert space.lacks_inodes or after is ACTIVE
 
 
 def test_repairs_leave_the_last_inodes():
-    space = room(50 * GIB)
+    space = free_space(50 * GIB)
     space.update(100 * GIB, 50 * GIB, 0, (2000, 49))
     assert not space.reserve(1 << 20, for_repair=True)
     assert space.reserve(1000, in_index=True, for_repair=True)
@@ -104,7 +106,7 @@ def test_repairs_leave_the_last_inodes():
 
 @pytest.mark.parametrize("before", [ACTIVE, READONLY])
 def test_a_file_system_that_reports_no_size_is_never_full(before):
-    space = room(0, total=0)
+    space = free_space(0, total=0)
     assert (space.decide_state(before), space.is_short) == (ACTIVE, False)
     assert space.reserve(5 * GIB)
     assert space.usage.available == UNLIMITED

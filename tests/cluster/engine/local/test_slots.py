@@ -69,14 +69,14 @@ async def test_a_drive_without_space_for_its_index_returns_when_space_is_freed(
     """All drives of a set fill up together: if full drives were FAULTY, the data would be lost."""
     apply, is_full = Index.apply, True
 
-    def out_of_room(self, batch):
+    def out_of_space(self, batch):
         if is_full and Path(self._db.filename).parent == machine.directory(1):
             raise apsw.FullError("database or disk is full")
         apply(self, batch)
 
     async with machine.open() as slots:
         await until(slots, "active", "active", "active")
-        monkeypatch.setattr(Index, "apply", out_of_room)
+        monkeypatch.setattr(Index, "apply", out_of_space)
         replies = []
         slots.drives[1].submit(Fence(bucket=BucketId(bytes(16)), bucket_epoch=2), replies.append)
         await until(slots, "active", "exhausted", "active")

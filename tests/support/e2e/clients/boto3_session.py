@@ -351,7 +351,7 @@ def clean_up():
     assert code_of(client.head_bucket, Bucket=BUCKET) == "404"
 
 
-for story in (
+for scenario in (
     buckets,
     objects,
     odd_keys,
@@ -364,5 +364,5 @@ for story in (
     versions,
     clean_up,
 ):
-    story()
-    print(story.__name__, "ok", flush=True)
+    scenario()
+    print(scenario.__name__, "ok", flush=True)

@@ -270,6 +270,6 @@ def odd_requests():
     client.delete_object(Bucket=BUCKET, Key="k", IfMatchSize=1)
 
 
-for story in (tags, public, policies, locks, browsers, checksums, encryption, odd_requests):
-    story()
-    print(story.__name__, "ok", flush=True)
+for scenario in (tags, public, policies, locks, browsers, checksums, encryption, odd_requests):
+    scenario()
+    print(scenario.__name__, "ok", flush=True)
