@@ -10,6 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from cluster.base.memory_files import create_memory_file
+
 _PROCESSES = Path("/proc")
 _PROCESS_NAME = b"storectl"
 _MARK = "storectl-state-"
@@ -35,7 +37,7 @@ class RunningNode(NamedTuple):
 def mark_as_node(state: Path) -> None:
     """Lets commands find this process until it ends. A node also runs where the system forbids that."""
     with suppress(OSError):
-        os.memfd_create(f"{_MARK}{os.open(state, os.O_PATH)}")
+        create_memory_file(f"{_MARK}{os.open(state, os.O_PATH)}")
         (_PROCESSES / "self/comm").write_bytes(_PROCESS_NAME)
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import attrs
 
 from cluster.base.errors import ConfigError
+from cluster.base.memory_files import create_memory_file
 from ext.minio.launch.variables import MinioSettingUnused
 
 _CERTIFICATE, _KEY, _AUTHORITIES = "public.crt", "private.key", "CAs"
@@ -57,7 +58,7 @@ def trust_also(authorities: bytes, environment: dict[str, str]) -> None:
     The file is in memory, because the file system may be read-only. Forked processes inherit it. Raises OSError.
     """
     system = ssl.get_default_verify_paths().cafile
-    descriptor = os.memfd_create("authorities")
+    descriptor = create_memory_file("authorities")
     with os.fdopen(descriptor, "wb", closefd=False) as file:
         file.write((Path(system).read_bytes() if system else b"") + b"\n" + authorities)
     environment["SSL_CERT_FILE"] = f"/proc/self/fd/{descriptor}"

@@ -17,6 +17,7 @@ from typing import Literal, TypeAlias
 
 import attrs
 
+from cluster.base.memory_files import create_memory_file
 from tests.support.disks.model import Control, Defect, DefectKind, model_device
 from tests.support.disks.namespace import mount, unmount
 from tests.support.programs import require
@@ -63,7 +64,7 @@ class Disk:
 
     def __init__(self, path: Path, file_system: FileSystem, size_bytes: int) -> None:
         self.path, self.file_system, self.size_bytes = path, file_system, size_bytes
-        self._image, self._shared = os.memfd_create("image"), os.memfd_create("control")
+        self._image, self._shared = create_memory_file("image"), create_memory_file("control")
         os.ftruncate(self._image, size_bytes)
         os.ftruncate(self._shared, ctypes.sizeof(Control))
         self.control = Control.from_buffer(mmap.mmap(self._shared, 0))
