@@ -99,7 +99,7 @@ def choose_or_find_state(
         case [_]:
             reason = "your node runs in a container, or has lost its state directory"
         case []:
-            reason = "no node is running as this user"
+            reason = "no running node of this user was found"
         case several:
             reason = f"{len(several)} nodes are running as this user"
     context.meta[_NOT_FOUND] = reason

@@ -53,7 +53,7 @@ def run(*arguments, **variables):
 
 
 def test_one_node_is_found_several_are_listed_and_a_killed_one_does_not_count(start, tmp_path):
-    assert "no node is running" in run().stderr
+    assert "no running node" in run().stderr
     first = start("a")
     assert run().stdout == f"{tmp_path}/a"
     assert f"the node at {tmp_path}/a" in run().stderr

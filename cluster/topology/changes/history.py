@@ -203,8 +203,8 @@ def _describe_position(old: Position, new: Position, node: str) -> str:
     if new.learner != old.learner:
         return "is about to move" if new.learner is not None else "is no longer moving"
     if new.voting != old.voting:
-        return "votes" if new.voting else "rebuilds"
-    return "has all its data" if new.data_complete else "changed"
+        return "has its metadata back" if new.voting else "is being rebuilt"
+    return "has all its shards" if new.data_complete else "changed"
 
 
 def _describe_system_set(old: Layout, new: Layout) -> Iterator[str]:

@@ -165,7 +165,7 @@ def test_a_gateway_uses_new_drives(node):
     for number in (4, 5, 6):
         node.drive(number).mkdir()
     text_output(node, "drive", "add", *(str(node.drive(number)) for number in (4, 5, 6)), "--yes")
-    node.wait_logged("has all its data")
+    node.wait_logged("has all its shards")
     with client_of(node) as client:
         assert client.ask("PUT", "/wide")[0] == 200
         assert {client.ask("PUT", f"/wide/{number}", LARGE)[0] for number in range(24)} == {200}
