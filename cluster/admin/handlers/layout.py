@@ -27,6 +27,9 @@ async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout)
     core, layout = context.node.core, context.node.layout
     names = node_names(layout.nodes)
     placed = set(layout.holders)
+    # As in the list of drives, a replaced or retired drive is shown only as long as its node reports it.
+    retired = {one.drive for one in layout.drives if one.state == "retiring"}
+    gone = retired.difference(*core.layout_drives.free_drives().values())
     return api.LayoutInfo(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
@@ -40,7 +43,7 @@ async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout)
         unused_drives=[
             api.DriveLocation(ref.drive.hex(), ref.node, names[ref.node])
             for ref in core.rebalancer.known_drives()
-            if ref not in placed and ref.node in layout.members
+            if ref not in placed and ref.drive not in gone and ref.node in layout.members
         ],
     )
 

@@ -184,6 +184,22 @@ async def take_inventory(
     return Inventory(layout, list(refs), divided, reports)
 
 
+async def probe_retired_drives(layout: Layout, drives: LayoutDrives) -> None:
+    """Asks for the retired drives that hold nothing and are missing, which updates `LayoutDrives.find_dropped`.
+
+    A peer reports that it has removed a drive only in reply to a request for it, and these drives get no others.
+    """
+
+    async def probe(drive: Drive) -> None:
+        if drive.state is DriveState.MISSING:
+            with suppress(DriveError), trio.move_on_after(_STATUS_SECONDS):
+                await drive.status()
+
+    placed = set(layout.all_drives())
+    idle = (one.ref for one in layout.drives if one.state == "retiring" and one.ref not in placed)
+    await run_together(*(partial(probe, drives.drive(ref)) for ref in idle))
+
+
 async def ask_holdings(
     registers: RegisterClient, drives: Iterable[Drive], epoch: int, *, sizes: bool = False
 ) -> dict[DriveId, HoldingsReport]:

@@ -22,7 +22,12 @@ from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.healing.rebalance.absences import Absences, find_dead, find_overdue
 from cluster.healing.rebalance.code_changes import CodeChanger
-from cluster.healing.rebalance.inventory import Inventory, ask_holdings, take_inventory
+from cluster.healing.rebalance.inventory import (
+    Inventory,
+    ask_holdings,
+    probe_retired_drives,
+    take_inventory,
+)
 from cluster.healing.rebalance.next_steps import (
     find_movable,
     plan_endings,
@@ -219,6 +224,7 @@ class Rebalancer:
             for drive in self._drives.find_dropped() & layout.entries.keys()
         )
         if new or has_dropped or now >= self._measured_at + _MEASURE_SECONDS:
+            await probe_retired_drives(layout, self._drives)
             self._measured_at, inventory = now, await self.take_inventory()
             entries = inventory.entries()
             added = [one for one in entries if one.ref in new - placed]

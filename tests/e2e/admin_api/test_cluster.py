@@ -9,6 +9,7 @@ import pytest
 from cli import exits
 from tests.support.e2e.callers import as_root, change, run_storectl, signed_in, with_token
 from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import NO_RESERVE, lose_directory
 from tests.support.waiting import block_until
 
@@ -66,6 +67,7 @@ def replace_a_drive(remote, cluster):
     third.drive(3).mkdir()
     replaced = remote("drive", "replace", dead["drive"], str(third.drive(3)), "--yes")
     assert "the new drive has all its data" in replaced.stdout, replaced.stderr
+    assert json_output(cluster.nodes[0], "layout", "show")["unused_drives"] == []
     assert "the repair queues are empty" in remote("heal", "status", "--wait").stdout
     refused = remote("node", "retire", str(dead["node"]), "--yes")
     assert refused.returncode == exits.CONFIG
