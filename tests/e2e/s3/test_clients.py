@@ -80,8 +80,9 @@ def test_headers_in_a_presigned_url_are_honoured(node):
     _, headers, body = client.ask("GET", "/by-url/copy")
     client.close()
     assert (body, headers["x-amz-meta-by"]) == (b"body", "link")
-    with pytest.raises(urllib.error.HTTPError, match="400"):
+    with pytest.raises(urllib.error.HTTPError, match="400") as refused:
         read(put("/k", b"body", checksum_crc32="AAAAAQ=="))
+    refused.value.close()
 
 
 def test_minio_py(node):
