@@ -203,6 +203,9 @@ class CloneWorld(ClusterWorld):
         with suppress(ClusterError), trio.move_on_after(1):
             await clone.core.registers.write_document(b"rehearsal", b"written through a copy")
             raise ViolationError("I30: a copy has written to the store")
+        peers = (process.core for node, process in self.processes.items() if node != clone.node)
+        if any(peer.addresses.address_of(clone.node) == clone.core.addresses.own for peer in peers):
+            raise ViolationError("I30: a node has adopted the address of a copy")
 
 
 async def commit_alone(drives, count):
