@@ -10,6 +10,7 @@ the connection and all its streams at both ends. A duplicate is a whole RPC that
 import operator
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from random import Random
 
 import attrs
@@ -19,6 +20,7 @@ from cluster.base.ids import NodeId
 from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Take, Traffic
 from cluster.transport.mux.stream import Waiter
 from tests.support.sim.clock import call_at
+from tests.support.sim.ports import Port
 
 WINDOW = 256 * 1024
 SEGMENT = WINDOW // 4
@@ -55,13 +57,25 @@ class Link:
     free_at: float = 0.0
     held: "list[tuple[Pipe, bytes | None]]" = attrs.field(factory=list)
     sent: int = 0
+    ports: tuple[Port, ...] = ()  # of the two machines, if their rates are limited
 
     def send(self, pipe: "Pipe", data: bytes | None) -> None:
         """Sends a segment, or the end of the stream if `data` is None."""
         if self.blocked:
             self.held.append((pipe, data))
+        elif data and self.ports:
+            size = min(port.packet_bytes for port in self.ports)
+            for at in range(0, len(data), size):
+                self._pass(self.ports, pipe, data[at : at + size])
         else:
-            pipe.arrive_at(self._arrival(len(data or b"")), data)
+            self._pass(self.ports, pipe, data)
+
+    def _pass(self, ports: tuple[Port, ...], pipe: "Pipe", data: bytes | None) -> None:
+        size = len(data or b"")
+        if ports:
+            ports[0].send(pipe, size, partial(self._pass, ports[1:], pipe, data))
+        else:
+            pipe.arrive_at(self._arrival(size), data)
 
     def _arrival(self, size: int) -> float:
         settings = self.settings
@@ -326,6 +340,8 @@ class SimNetwork:
         self._links: dict[tuple[NodeId, NodeId], Link] = {}
         self._connections: dict[tuple[NodeId, NodeId], _Connection] = {}
         self._servers: dict[NodeId, tuple[trio.Nursery, StreamHandler]] = {}
+        self.uplinks: dict[NodeId, Port] = {}
+        self.downlinks: dict[NodeId, Port] = {}
         self.duplicates = self.resets = 0
 
     def transport(self, node: NodeId) -> "SimTransport":
@@ -336,7 +352,19 @@ class SimNetwork:
         link = self._links.get((source, target))
         if link is None:
             link = self._links[source, target] = self._new_link()
+            link.ports = self._ports_between(source, target)
         return link
+
+    def limit(self, node: NodeId, rate: float) -> None:
+        """Limits all traffic of a machine to `rate` bytes per second in each direction."""
+        for ports in self.uplinks, self.downlinks:
+            ports.setdefault(node, Port(rate, self.rng, self._nursery)).rate = rate
+        for (source, target), link in self._links.items():
+            link.ports = self._ports_between(source, target)
+
+    def _ports_between(self, source: NodeId, target: NodeId) -> tuple[Port, ...]:
+        ports = self.uplinks.get(source), self.downlinks.get(target)
+        return tuple(port for port in ports if port is not None and source != target)
 
     def _new_link(self) -> Link:
         return Link(attrs.evolve(self.settings), self.rng, self._nursery)
