@@ -13,7 +13,8 @@ from storectl import __version__
 FIRST_LEVEL: Final = 1  # the formats of storectl 1.0
 SECOND_LEVEL: Final = 2  # the formats that storectl 1.1 adds
 THIRD_LEVEL: Final = 3  # the formats that storectl 1.2 adds
-SUPPORTED_LEVEL: Final = 3  # this version supports all levels up to this one
+FOURTH_LEVEL: Final = 4  # the formats that storectl 1.3 adds
+SUPPORTED_LEVEL: Final = 4  # this version supports all levels up to this one
 
 
 class FeatureLevelError(ConfigError):
