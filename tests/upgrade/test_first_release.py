@@ -22,7 +22,8 @@ from tests.support.tier.processes import ask, run
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-RELEASES = {1: "18a588ed", 2: "4970029b"}  # the commits of 1.0.0 and 1.1.0, by their feature levels
+# The commits of 1.0.0, 1.1.0 and 1.2.0, by their feature levels.
+RELEASES = {1: "18a588ed", 2: "4970029b", 3: "359c1dc9"}
 
 
 @pytest.fixture
@@ -114,7 +115,7 @@ def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, r
             assert ask(fourth, "GET", f"/later/{key}")[1] == bytes([key]) * 100_000
 
 
-@pytest.mark.parametrize("level", [2])
+@pytest.mark.parametrize("level", [2, 3])
 def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release, level):
     with (
         running_cluster(tmp_path, workers=2, place_of=lambda _: Place(source=release)) as cluster,

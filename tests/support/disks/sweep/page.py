@@ -16,7 +16,7 @@ what an operator should do.
 
 ## Method
 
-The file systems are real, and the disks are models. The store has six drives, the code 4+2 and feature level 3. It is one
+The file systems are real, and the disks are models. The store has six drives, the code 4+2 and feature level 4. It is one
 node on XFS, or three nodes on ext4 for the files that only a cluster has. State directories are on ext4.
 
 For each cell, the store starts with the fault and with empty caches. A client that never retries reads, lists, writes
