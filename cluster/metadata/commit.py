@@ -66,7 +66,7 @@ class RegisterSettings:
     # A writer waits this long for the per-key write lock, and then continues without it.
     lock_seconds: float = 30.0
     hedge_seconds: float = 0.05  # delay before a request is sent to additional drives
-    reread_seconds: float = 0.02  # delay before rereading a state not known to be chosen
+    reread_seconds: float = 0.02  # least delay before rereading a state not known to be chosen
     backoff_seconds: float = 0.005  # delay before a retry; it grows with each attempt
     adoption_seconds: float = 0.05  # the same, while drives have yet to adopt this node's layout
     max_preempted_seconds: float = 0.2  # the most that slow attempts raise that delay to

@@ -23,6 +23,8 @@ from cluster.register.messages import (
     StaleEpoch,
     Value,
 )
+from cluster.register.proposer import newest_register
+from cluster.register.records import Register
 
 _SHARD_PATIENCE_SECONDS = 0.5
 _AVOID_SECONDS = 2.0
@@ -115,14 +117,17 @@ class QuorumQuery:
         self._asked_before_hedge: Sequence[int] = ()
         self._pending = self._answered = 0
         self._unasked = len(readers)
-        self._asks_all = False
+        self._wants_chosen = False
         self._round = Round(members.drives, self._on_reply, timer)
         self.values: dict[int, Value] = {}
+        self.has_bodies = False  # whether any of them has inline data
         self.refusals = Refusals(members.epoch)
 
     async def run(self, *, ask_all: bool, hedge_seconds: float, round_seconds: float) -> None:
-        """Collects replies, of which there are fewer than `needed` if too many drives fail or time out."""
-        self._asks_all = ask_all
+        """Collects replies, of which there are fewer than `needed` if too many drives fail or time out.
+
+        With `ask_all`, it also waits a little for the drives beyond the quorum, until they show a chosen state.
+        """
         if ask_all:
             self._ask_rest()
         else:
@@ -136,10 +141,24 @@ class QuorumQuery:
             self._round.hedge_at = self._begun + max(hedge_seconds, usual)
             self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds, self._needs_slow_drives)
+        if ask_all and self.has_quorum:
+            await self._wait_for_chosen(hedge_seconds)
         self._round.close()
         for index in self._asked_before_hedge:
             if index not in self.values:
                 self._overtaken.add(self.members.drives[index])
+
+    async def _wait_for_chosen(self, least_seconds: float) -> None:
+        """Gives the other drives as much time again as the quorum has taken."""
+        self._wants_chosen = True
+        if not self._is_enough():
+            self._round.reopen()
+            await self._round.wait(max(least_seconds, trio.current_time() - self._begun))
+
+    def find_newest(self) -> tuple[Register, bool]:
+        """Returns the newest state among the replies, and whether they show that it is chosen."""
+        registers = {index: value.register for index, value in self.values.items()}
+        return newest_register(registers, self.members.electorate)
 
     @property
     def has_quorum(self) -> bool:
@@ -152,8 +171,8 @@ class QuorumQuery:
     def _is_enough(self) -> bool:
         if self.refusals.is_final:
             return True
-        if self._asks_all and self._pending:
-            return False
+        if self._wants_chosen:
+            return not self._pending or self.find_newest()[1]
         return self._answered >= self._wanted or (not self._unasked and not self._pending)
 
     def _ask_next(self, request: Request) -> None:
@@ -183,6 +202,8 @@ class QuorumQuery:
         if isinstance(reply, Value):
             self.values[index] = reply
             self._answered += 1
+            if reply.bodies:
+                self.has_bodies = True
             if not reply.shards:
                 self._wanted = self.needed
             if self._answered == 1:

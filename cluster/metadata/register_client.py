@@ -1,6 +1,6 @@
 """Reads and writes linearizable registers on the drives of their partitions, with CASPaxos (ADR 1).
 
-    read      gets the newest state from Qr drives, and first confirms it if it is not known to be chosen (I11)
+    read      gets the newest state from Qr drives, and waits until it is chosen, or else confirms it (I11)
     confirm   writes a state back at a new ballot
     commit    prepares, applies the preconditions and the mutation to the newest state, and succeeds once a majority
               holds the result durably
@@ -46,13 +46,14 @@ from cluster.metadata.directory import CurrentMembers, FixedMembers, MemberDirec
 from cluster.metadata.members import DrivesOf, Members
 from cluster.metadata.queries import BodySearch, OvertakenDrives, QuorumQuery, ask_each
 from cluster.metadata.rounds import RoundTimer
+from cluster.metadata.shared_reads import SharedReads
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
 from cluster.register.changes import Announcement, tell_observer
 from cluster.register.eras import any_revision
 from cluster.register.keys import owner_row, system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Reply, Request
 from cluster.register.mutations import HeadIs, Mutation, Precondition, PutVersion
-from cluster.register.proposer import MAX_TRIES, Committed, Operation, newest_register
+from cluster.register.proposer import MAX_TRIES, Committed, Operation
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
 from cluster.register.tiering import (
     NO_RELEASE,
@@ -64,6 +65,7 @@ from cluster.register.tiering import (
 )
 
 _LAYOUTS_TRIED = 4  # attempts of one query while a newer layout cannot be fetched
+_MAX_REREADS = 8  # after which a reader confirms a state, although writers keep replacing it
 _SCAN_HEDGES = 8  # a slice of a scan may take this many times as long as a lookup
 _QUERY_SECONDS = HistogramMeter(
     "metadata_query_duration_seconds", "The duration of quorum reads of metadata."
@@ -100,6 +102,16 @@ class _Newest(msgspec.Struct, frozen=True):
     query: QuorumQuery
     register: Register
     is_chosen: bool  # according to the replies
+
+    def reading_of(self, chosen: Register) -> Reading:
+        """Returns a chosen state with those of its data that the replies have brought."""
+        found: dict[int, bytes] = {}
+        for value in self.query.values.values():
+            if value.register.ballot == chosen.ballot or value.register.state == chosen.state:
+                if value.bodies:
+                    return Reading(chosen.ballot, chosen.state, value.bodies)
+                found.update(value.shards)
+        return Reading(chosen.ballot, chosen.state, {}, found)
 
 
 async def _fetch_nothing(_: int) -> None:
@@ -139,6 +151,7 @@ class RegisterClient:
         # Cold lookups overtake each other all the time, while a listing should stay on the drives that it has warmed.
         self._overtaken, self._overtaken_in_scans = OvertakenDrives(), OvertakenDrives()
         self._first_reply = SmoothedLatency()
+        self._contended = SharedReads[Reading]()
         self._locks = WriteLocks(locks)
         self._committer = Committer(
             timer=self.timer,
@@ -153,6 +166,7 @@ class RegisterClient:
         other = copy(self)
         other.directory = FixedMembers(covers)
         other._fetch_layout = _fetch_nothing  # noqa: SLF001 - the same class
+        other._contended = SharedReads()  # noqa: SLF001 - the same class
         return other
 
     def members_for(self, ref: RegisterRef) -> Members:
@@ -183,17 +197,30 @@ class RegisterClient:
             StaleBucketError: The bucket is fenced at a higher epoch.
         """
         newest = await self._read_newest(ref, bodies=bodies, shards=shards, ask_all=False)
-        if not newest.is_chosen:
-            await trio.sleep(self._settings.reread_seconds)  # the write may be about to finish
+        if newest.is_chosen:
+            reading = newest.reading_of(newest.register)
+            # If the inline data is that of an older state, the new data may be replaced before it can be fetched.
+            if reading.bodies or not newest.query.has_bodies:
+                return reading
+        reread = partial(self._read_contended, ref, bodies=bodies, shards=shards)
+        return await self._contended.run((ref, bodies, shards), reread)
+
+    async def _read_contended(self, ref: RegisterRef, *, bodies: bool, shards: bool) -> Reading:
+        """Reads a register from all drives while it is being written (ADR 105).
+
+        A confirmation would preempt the writers, so it is kept for a write that has stopped making progress.
+        """
+        seen = None
+        for _ in range(_MAX_REREADS):
+            begun = trio.current_time()
             newest = await self._read_newest(ref, bodies=bodies, shards=shards, ask_all=True)
-        chosen = newest.register if newest.is_chosen else await self.confirm(ref)
-        found: dict[int, bytes] = {}
-        for value in newest.query.values.values():
-            if value.register.ballot == chosen.ballot:
-                if value.bodies:
-                    return Reading(chosen.ballot, chosen.state, value.bodies)
-                found.update(value.shards)
-        return Reading(chosen.ballot, chosen.state, {}, found)
+            if newest.is_chosen:
+                return newest.reading_of(newest.register)
+            if newest.register.ballot == seen:
+                break
+            seen = newest.register.ballot
+            await trio.sleep(max(self._settings.reread_seconds, trio.current_time() - begun))
+        return newest.reading_of(await self.confirm(ref))
 
     async def _read_newest(
         self, ref: RegisterRef, *, bodies: bool, shards: bool, ask_all: bool
@@ -229,8 +256,7 @@ class RegisterClient:
                 break
         if not query.has_quorum:
             raise query.refusals.explain(query.needed, len(query.values))
-        registers = {index: value.register for index, value in query.values.items()}
-        return _Newest(query, *newest_register(registers, members.electorate))
+        return _Newest(query, *query.find_newest())
 
     def _count_data_shards(self, ref: RegisterRef) -> int:
         """Returns how many drives to ask for small shards, which is none before feature level 2."""

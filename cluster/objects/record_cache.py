@@ -7,14 +7,14 @@ repeatedly get an entry.
 
 from collections import OrderedDict
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
-import attrs
 import msgspec
-import trio
 
 from cluster.base.ids import RowKey
 from cluster.metadata.register_client import Reading, RegisterRef
+from cluster.metadata.shared_reads import SharedReads
 from cluster.objects.write_counts import WriteCounters
 
 _HOT = 3  # consecutive reads without a write that make a key hot
@@ -39,13 +39,6 @@ class _Entry(msgspec.Struct, frozen=True):
     lacks_shards: bool  # the newest version has small shards, and the read did not ask for them
 
 
-@attrs.define
-class _SharedRead:
-    has_begun: bool = False
-    done: trio.Event = attrs.field(factory=trio.Event)
-    result: Reading | None = None  # None if the read failed or was cancelled
-
-
 class RecordCache:
     """An LRU cache of records, limited to `budget` bytes. All reads raise the errors of RegisterClient.read."""
 
@@ -59,7 +52,7 @@ class RecordCache:
         self._read, self._left, self._counters_of = read, budget, counters_of
         # An int counts the reads of a key that is not cached yet.
         self._entries: OrderedDict[RowKey, _Entry | int] = OrderedDict()
-        self._shared: dict[RowKey, _SharedRead] = {}  # the latest shared read of each register
+        self._shared = SharedReads[Reading]()
 
     async def read_object(self, ref: RegisterRef, *, shards: bool = False) -> Reading:
         """Reads the register of an object key, usually with the inline data of its newest version.
@@ -82,23 +75,14 @@ class RecordCache:
         entry = self._find(ref.row)
         if entry is not None and entry.counters == self._counters_of(ref):
             return entry.reading
-        earlier = self._shared.get(ref.row)
-        if earlier is not None and not earlier.has_begun:
-            await earlier.done.wait()
-            return earlier.result if earlier.result is not None else await self._read(ref)
-        own = self._shared[ref.row] = _SharedRead()
-        try:
-            if earlier is not None:
-                await earlier.done.wait()  # other callers join meanwhile
-            own.has_begun, counters = True, self._counters_of(ref)
-            own.result = await self._read(ref)
-            if counters is not None:
-                self._put(ref.row, _new_entry(counters, own.result))
-            return own.result
-        finally:
-            own.done.set()
-            if self._shared.get(ref.row) is own:
-                del self._shared[ref.row]
+        return await self._shared.run(ref.row, partial(self._read_and_keep, ref))
+
+    async def _read_and_keep(self, ref: RegisterRef) -> Reading:
+        counters = self._counters_of(ref)
+        reading = await self._read(ref)
+        if counters is not None:
+            self._put(ref.row, _new_entry(counters, reading))
+        return reading
 
     def is_local(self, ref: RegisterRef) -> bool:
         """Returns whether the write counters validate cached copies of a register, so that no drive is asked."""

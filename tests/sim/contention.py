@@ -11,8 +11,11 @@ import attrs
 import trio
 
 from cluster.base.errors import ClusterError, NotFoundError
+from cluster.metadata.register_client import RegisterClient
+from cluster.register.keys import is_object
 from tests.support.sim.cluster import NODES
 from tests.support.sim.content import put_request
+from tests.support.sim.mutants import replaced
 from tests.support.sim.quiet import quiet_world
 from tests.support.sim.run import simulate
 
@@ -25,24 +28,29 @@ class Contention:
 
     took: list[float] = attrs.field(factory=list)
     errors: list[str] = attrs.field(factory=list)
+    reads: int = 0
+    confirmations: int = 0  # the proposals of readers
 
     def percentile(self, share):
         """Returns the latency in seconds at the quantile `share`."""
         return sorted(self.took)[int(len(self.took) * share)]
 
 
-def contend(writers, nodes, *, readers=0, slowness=1, seconds=SECONDS, seed=1):
+def contend(
+    writers, nodes, *, readers=0, slowness=1, commit=0.003, rates=(), seconds=SECONDS, seed=1
+):
     """Lets clients write and read one key without a pause, through these nodes in turn.
 
-    `slowness` multiplies the latency of the network and of the drives.
+    `slowness` multiplies the latency of the network and of the drives. `rates` limit the links of the first nodes.
     """
     result = Contention()
 
     async def main(rng, trace):
         numbers = count(1)
-        delay, commit = 0.0005 * slowness, 0.003 * slowness
-        async with quiet_world(rng, trace, delay=delay, commit=commit, read=0.0001) as found:
-            world, bucket = found
+        times = {"delay": 0.0005 * slowness, "commit": commit * slowness, "read": 0.0001}
+        async with quiet_world(rng, trace, **times) as (world, bucket):
+            for node, rate in zip(NODES, rates, strict=False):
+                world.network.limit(node, rate)
             end = trio.current_time() + seconds
 
             async def write(store):
@@ -51,7 +59,7 @@ def contend(writers, nodes, *, readers=0, slowness=1, seconds=SECONDS, seed=1):
                         await store.put(bucket, b"hot", put_request((next(numbers), 100), rng))
                         result.took.append(trio.current_time() - begun)
                     except ClusterError as error:
-                        result.errors.append(type(error).__name__)
+                        result.errors.append(f"PUT: {error}")
                         await trio.sleep(0.01)
 
             async def read(store):
@@ -59,15 +67,24 @@ def contend(writers, nodes, *, readers=0, slowness=1, seconds=SECONDS, seed=1):
                     try:
                         with suppress(NotFoundError):
                             await store.get(bucket, b"hot")
+                        result.reads += 1
                     except ClusterError as error:
-                        result.errors.append(type(error).__name__)
+                        result.errors.append(f"GET: {error}")
                         await trio.sleep(0.01)
 
             async with trio.open_nursery() as clients:
                 for number, work in enumerate([write] * writers + [read] * readers):
                     clients.start_soon(work, world.processes[nodes[number % len(nodes)]].store)
 
-    simulate(main, seed=seed)
+    def counted(usual):
+        def confirm(registers, ref, *, rewrite=False):
+            result.confirmations += is_object(ref.row) and not rewrite
+            return usual(registers, ref, rewrite=rewrite)
+
+        return confirm
+
+    with replaced(RegisterClient, "confirm", counted):
+        simulate(main, seed=seed)
     return result
 
 

@@ -126,7 +126,7 @@ async def test_no_caller_misses_a_write_from_before_its_call(autojump_clock):
         for number in range(100):
             nursery.start_soon(ask, number * 0.05)
     assert len(register.asked) <= 7
-    assert not register.reads._shared
+    assert not register.reads._shared._series
 
 
 async def test_waiters_of_a_cancelled_or_failed_read_read_again(autojump_clock):
@@ -147,7 +147,7 @@ async def test_waiters_of_a_cancelled_or_failed_read_read_again(autojump_clock):
         await register.read_shared()
     register.value = 2
     assert await register.read_shared() == 2
-    assert not register.reads._shared
+    assert not register.reads._shared._series
 
 
 @pytest.mark.sim
