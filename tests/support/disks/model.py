@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from tests.support.checkout import ROOT
 from tests.support.disks.namespace import enter_mount_namespace, mount, unmount
 
 _SOURCE = Path(__file__).with_suffix(".c")
@@ -94,7 +95,7 @@ def model_device(path: Path, image: int, control: int) -> Iterator[Path]:
 @functools.cache
 def _compile() -> Path:
     digest = hashlib.sha256(_SOURCE.read_bytes()).hexdigest()[:16]
-    program = _SOURCE.parents[2] / ".cache/disks" / f"model-{digest}"
+    program = ROOT / ".cache/disks" / f"model-{digest}"
     if not program.exists():
         program.parent.mkdir(parents=True, exist_ok=True)
         own = program.with_suffix(f".{os.getpid()}")
