@@ -31,6 +31,7 @@ from tests.bench import (
     hard_disks,
     heavy,
     minio,
+    overload,
     paired,
     permissions,
     postgres,
@@ -45,6 +46,7 @@ from tests.bench.chart import draw_chart
 from tests.bench.core import Bench
 from tests.bench.report import Row, table
 from tests.support.disks.store import Shape
+from tests.support.e2e.network_namespaces import enter_network_namespace
 from tests.support.e2e.process_usage import OtherWork
 
 SCRATCH = Path(".cache") / "bench"
@@ -92,8 +94,7 @@ WITH_CPU_LIMITS = ["https", "cluster", "middle"]
 WITH_OWN_FLOORS = ["gateways", "list", "memory"]  # which need no other commit
 
 
-def main(arguments):
-    """Runs the benchmarks, and returns the exit status."""
+def _make_parser():
     parser = argparse.ArgumentParser(prog="python -m tests.bench", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="less of everything")
     other = parser.add_mutually_exclusive_group()
@@ -109,26 +110,40 @@ def main(arguments):
     parser.add_argument(
         "--ssds", type=int, choices=[0, 3, 6], default=0, help="for --disks: they hold our indexes"
     )
+    parser.add_argument("--overload", action="store_true", help="with full links or no spare CPU")
     names = f"{' '.join(CASES)}; with --peer: {' '.join(versus.SETUPS)}"
     names += f", or single cells as SETUP:REQUEST,REQUEST of {' '.join(versus.REQUESTS)}"
     names += f"; with --disks: {' '.join(hard_disks.CASES)}"
+    names += f"; with --overload: {' '.join(overload.CASES)}"
     parser.add_argument("cases", nargs="*", metavar="case", help=names)
+    return parser
+
+
+def main(arguments):
+    """Runs the benchmarks, and returns the exit status."""
+    parser = _make_parser()
     options = parser.parse_args(arguments)
     if options.disks and options.peer != "minio":
         parser.error("--disks needs --peer=minio")
     known = hard_disks.CASES if options.disks else versus.SETUPS if options.peer else CASES
+    if options.overload:
+        known = overload.CASES
     find = versus.choose_setup if known is versus.SETUPS else known.__contains__
     unknown = [name for name in options.cases if not find(name)]
     if unknown:
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(known)}")
-    if options.peer or not options.cases or not WITH_NETWORK.isdisjoint(options.cases):
-        minio.enter_network_namespace()
+    has_network_case = not options.cases or not WITH_NETWORK.isdisjoint(options.cases)
+    if options.peer or options.overload or has_network_case:
+        enter_network_namespace()
     # A terminated run must remove its gigabytes, too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     SCRATCH.mkdir(parents=True, exist_ok=True)
     scratch = Path(tempfile.mkdtemp(dir=SCRATCH)).absolute()
     try:
         pairs = _count_pairs(options.pairs, options.minutes)
+        if options.overload:
+            other = options.peer or options.base
+            return overload.compare(options.cases or list(known), other, scratch, pairs)
         if options.disks:
             shape = Shape(options.disks, options.nodes, ssds=options.ssds)
             return _compare_on_disks(

@@ -3,38 +3,21 @@
 import contextlib
 import os
 import shutil
-import socket
 import subprocess
-import sys
 from pathlib import Path
 
 from tests.bench.core import DRIVES, LoadedNode
 from tests.support.certificates import make_files
 from tests.support.e2e.cluster import free_port
+from tests.support.e2e.network_namespaces import ADDRESS
 from tests.support.minio.process import MinioProcess
 
 PROGRAM = Path(".cache/minio/bin/minio")  # `make bench PEER=minio` installs it
-ADDRESS = "198.18.0.1"  # of the range for benchmarks (RFC 2544)
 _SETTINGS = {
     "MINIO_ROOTDRIVE_THRESHOLD_SIZE": "1MiB",  # or it refuses drives on the root file system
     "MINIO_BROWSER": "off",
     "MINIO_UPDATE": "off",
 }
-MTU = 1500  # that of an ordinary network; on loopback, QUIC would send datagrams of 16,000 bytes
-
-
-def enter_network_namespace():
-    """Restarts this program in a network namespace that has ADDRESS and MTU, unless the address is there already.
-
-    The nodes of a MinIO cluster refuse loopback addresses. The namespace ends with the program, and needs no root.
-    """
-    with socket.socket() as probe, contextlib.suppress(OSError):
-        probe.bind((ADDRESS, 0))
-        return
-    script = f'PATH=$PATH:/usr/sbin; ip link set lo mtu {MTU} up && ip address add {ADDRESS}/32 dev lo && exec "$@"'
-    as_root = ["--map-root-user"] if os.geteuid() else []
-    command = ["sh", "-c", script, "sh", sys.executable, *sys.orig_argv[1:]]
-    os.execvp("unshare", ["unshare", "--net", *as_root, *command])
 
 
 def release():
@@ -62,8 +45,13 @@ def choose_addresses(nodes):
 
 
 @contextlib.contextmanager
-def running_minio(root, addresses, key_pair, *, tls=False, drive_count=DRIVES):
-    """Yields a MinioProcess for each address. The drives are below `root`."""
+def running_minio(
+    root, addresses, key_pair, *, tls=False, drive_count=DRIVES, wrapper_of=lambda _: ()
+):
+    """Yields a MinioProcess for each address. The drives are below `root`.
+
+    `wrapper_of` returns the command that runs the node with a given number.
+    """
     nodes = len(addresses)
     with contextlib.ExitStack() as stack:
         certificates = root / "certificates"
@@ -83,7 +71,8 @@ def running_minio(root, addresses, key_pair, *, tls=False, drive_count=DRIVES):
             log = root / f"log-{len(servers)}.txt"
             with log.open("wb") as output:
                 process = subprocess.Popen(
-                    [PROGRAM, "server", f"--address={address}", f"--certs-dir={certificates}", *drives],
+                    [*wrapper_of(len(servers)), PROGRAM, "server", f"--address={address}",
+                     f"--certs-dir={certificates}", *drives],
                     env=os.environ | _SETTINGS | code | keys, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
                 )  # fmt: skip
             stack.enter_context(process)

@@ -20,11 +20,11 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import attrs
 
 from tests.support.e2e.cluster import Place
+from tests.support.e2e.network_namespaces import NetworkNamespace
 
 CLIENTS = 254  # the last byte of the address that the clients have
 _TUNSETIFF, _IFF_TUN, _IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
@@ -51,7 +51,7 @@ class Lan:
         self._subnet, self._mtu = subnet, mtu
         self._wires: dict[tuple[int, int], Wire] = {}
         self._devices: dict[int, int] = {}  # file descriptors by the last byte of the address
-        self._namespaces: list[subprocess.Popen[bytes]] = []
+        self._namespaces: list[NetworkNamespace] = []
         self._rng = random.Random(1)
         self._is_over = False
         self._count = count
@@ -60,7 +60,7 @@ class Lan:
 
     def place(self, node: int) -> Place:
         """Where a node runs."""
-        return Place(f"{self._subnet}.{node + 1}", self._inside(self._namespaces[node]))
+        return Place(f"{self._subnet}.{node + 1}", self._namespaces[node].wrapper)
 
     def set(self, source: int, target: int, wire: Wire) -> None:
         """Sets the faults of packets from one node to another. Client traffic is not affected."""
@@ -83,39 +83,23 @@ class Lan:
         """Makes the namespaces and devices. Raises NoNamespacesError."""
         try:
             for number in range(self._count):
-                # A namespace lives as long as a process in it: this one ends with the test, however that ends.
-                holder = subprocess.Popen(["unshare", "--net", "cat"], stdin=subprocess.PIPE)
-                self._namespaces.append(holder)
-                self._wait_for_namespace(holder)
-                self._connect(number + 1, holder)
+                self._namespaces.append(NetworkNamespace())
+                self._connect(number + 1, self._namespaces[-1])
             self._connect(CLIENTS, None)
         except (OSError, subprocess.CalledProcessError) as error:
             output = getattr(error, "stderr", None) or b""
             raise NoNamespacesError(f"{error} {output.decode().strip()}") from error
 
-    @staticmethod
-    def _wait_for_namespace(holder: "subprocess.Popen[bytes]") -> None:
-        ours, theirs = Path("/proc/self/ns/net"), Path(f"/proc/{holder.pid}/ns/net")
-        deadline = time.monotonic() + 120
-        while ours.stat().st_ino == theirs.stat().st_ino:  # until `unshare` has done its work
-            if holder.poll() is not None or time.monotonic() > deadline:
-                raise OSError("`unshare --net` fails")
-            time.sleep(0.01)
-
-    @staticmethod
-    def _inside(holder: "subprocess.Popen[bytes]") -> tuple[str, ...]:
-        return ("nsenter", f"--net=/proc/{holder.pid}/ns/net", "--")
-
-    def _connect(self, address: int, holder: "subprocess.Popen[bytes] | None") -> None:
+    def _connect(self, address: int, namespace: NetworkNamespace | None) -> None:
         """A TUN device, whose other end is this process."""
         device = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
         self._devices[address] = device
         asked = struct.pack("16sH22x", b"storectl%d", _IFF_TUN | _IFF_NO_PI)
         name = fcntl.ioctl(device, _TUNSETIFF, asked)[:16].rstrip(b"\0").decode()
         inside: tuple[str, ...] = ()
-        if holder is not None:
-            _run("ip", "link", "set", name, "netns", str(holder.pid))
-            inside = self._inside(holder)
+        if namespace is not None:
+            _run("ip", "link", "set", name, "netns", str(namespace.pid))
+            inside = namespace.wrapper
             _run(*inside, "ip", "link", "set", "lo", "up")
         _run(*inside, "ip", "address", "add", f"{self._subnet}.{address}/24", "dev", name)
         _run(*inside, "ip", "link", "set", name, "mtu", str(self._mtu), "up")
@@ -124,10 +108,8 @@ class Lan:
         """Removes the devices by closing their descriptors, and the namespaces by ending their processes."""
         for device in self._devices.values():
             os.close(device)
-        for holder in self._namespaces:
-            assert holder.stdin is not None
-            holder.stdin.close()
-            holder.wait()
+        for namespace in self._namespaces:
+            namespace.close()
 
     # -- the wire
 
