@@ -15,7 +15,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium-headless-shell promet
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop disks disk-packages bench soak fuzz dist env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop disks disk-packages load bench soak fuzz dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -69,7 +69,7 @@ debian-packages:
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
 # would recompile all its modules.
-test quick long sim e2e postgres interop disks bench soak: export PYTHONDONTWRITEBYTECODE =
+test quick long sim e2e postgres interop disks load bench soak: export PYTHONDONTWRITEBYTECODE =
 
 # Run more jobs than there are cores, because downloads and tests with real nodes are idle half of the time. A worker
 # takes whole files, so that it starts the node or the browser of a file only once. tests/conftest.py orders them.
@@ -189,14 +189,20 @@ interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 
 disk-packages:
-	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="gcc libc6-dev xfsprogs e2fsprogs btrfs-progs"
+	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="gcc libc6-dev xfsprogs e2fsprogs btrfs-progs iproute2"
 
 # Faults below real file systems, on models of hard disks. Needs root. CASES= selects tests, as pytest's -k does.
 disks: $(STAMP) disk-packages
 	@$(BIN)/pytest --quiet --numprocesses $(JOBS) --dist worksteal -k "$(CASES)" -o faulthandler_timeout=1200 tests/disks
 
+# Uploads to clusters with slow links, disks and processors, which then lose a machine. Needs root. It updates
+# docs/reference/load.md. CASES= selects cells, as in "3-link-10 5-cpu-*", and SOURCE= runs another checkout.
+load: $(STAMP) disk-packages
+	@set -f; $(BIN)/python -m tests.load $(SOURCE:%=--source=%) $(CASES)
+
 # BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.
 # PEER=minio BENCH=--disks=xfs compares on models of hard disks, and needs root.
+# BENCH=--overload measures three nodes with full links, and without spare CPU.
 bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)
 	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(PEER:%=--peer=%) $(BENCH)
 	@$(if $(BASE)$(PEER)$(BENCH),,$(BIN)/python -m tests.bench.work)
