@@ -18,8 +18,8 @@ class _Connection(Protocol):
     """What a body needs of s3.http.connection.Connection."""
 
     def take_received(self, buffer: memoryview) -> int: ...
-    async def receive_into(self, buffer: memoryview) -> int: ...
-    async def receive(self) -> bytes: ...
+    async def receive_into(self, buffer: memoryview, expected: int) -> int: ...
+    async def receive(self, expected: int) -> bytes: ...
     def give_back(self, data: bytes) -> None: ...
     async def send_continue(self) -> None: ...
     def allow_early_start(self, start: EarlyStart) -> None: ...
@@ -36,6 +36,7 @@ class ConnectionBody:
         self.length: int | None = None if self._chunked else self._left
         self._ended = not self._chunked and self._left == 0
         self.wants_continue = (head.headers.raw(b"expect") or b"").lower() == b"100-continue"
+        self._least_length = _decoded_length(head) if self._chunked else 0
         self._chunk = memoryview(b"")
         self._events = 0  # of the parser
         self.received = 0
@@ -71,8 +72,8 @@ class ConnectionBody:
             self.wants_continue = False
         if self._chunked:
             return await self._read_chunked(buffer)
-        part = buffer[: self._left]
-        count = self._connection.take_received(part) or await self._connection.receive_into(part)
+        connection, part = self._connection, buffer[: self._left]
+        count = connection.take_received(part) or await connection.receive_into(part, self._left)
         if not count:
             raise BodyError("the client closed the connection before the end of the body")
         self._left -= count
@@ -90,7 +91,7 @@ class ConnectionBody:
             except h11.RemoteProtocolError as error:
                 raise BodyError(str(error)) from error
             if event is h11.NEED_DATA:
-                data = await self._connection.receive()
+                data = await self._connection.receive(max(0, self._least_length - self.received))
                 if not data:
                     raise BodyError("the client closed the connection before the end of the body")
                 self._parser.receive_data(data)
@@ -107,3 +108,9 @@ class ConnectionBody:
         self._chunk = self._chunk[count:]
         self.received += count
         return count
+
+
+def _decoded_length(head: RequestHead) -> int:
+    """Returns the length of an aws-chunked body without its framing, or 0. A wrong one only delays its sender."""
+    text = head.headers.raw(b"x-amz-decoded-content-length") or b""
+    return int(text) if text.isdigit() and len(text) < 20 else 0

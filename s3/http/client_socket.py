@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import trio
 
+from cluster.base.low_water import wait_for_bytes
 from s3.http.progress import ClientProgress
 from s3.protocol.messages import BodyError
 
@@ -17,36 +18,37 @@ class ClientSocket:
     """Sends and receives the bytes of HTTP, and counts the sent ones in `progress`.
 
     Failures are caused by the client or the network, so all methods raise them as BodyError. A cancelled call loses no
-    bytes.
+    bytes. `expected` is the number of bytes that the client is known to send before it waits for an answer.
     """
 
     def __init__(self, sock: trio.socket.SocketType) -> None:
         self.socket = sock
         self.progress = ClientProgress(sock)
         self._has_yielded = False  # `receive` has just let other tasks run
+        self._is_drained = True  # the last read took all that the kernel had
 
     async def handshake(self) -> str:
         """Prepares the connection for requests. Returns the TLS version, such as "1.3", or "" for plain HTTP."""
         return ""
 
-    async def receive(self) -> bytes:
+    async def receive(self, expected: int = 0) -> bytes:
         """Returns up to RECEIVE_BYTES, or b"" at the end of the stream. It holds no buffer while it waits."""
         # Trio's recv() would first try a read that fails, and add a checkpoint after the one that succeeds.
         while True:
-            await trio.lowlevel.wait_readable(self.socket)
+            await self._wait_for_socket(expected)
             data = self._read()
             if data is not None:
                 self._has_yielded = True
                 return data
 
-    async def receive_into(self, buffer: memoryview) -> int:
+    async def receive_into(self, buffer: memoryview, expected: int) -> int:
         """Receives directly into the buffer. Returns the count, or 0 at the end of the stream."""
         # The rest of a small body has usually arrived with its head, and should not wait for another turn.
         if not self._has_yielded:
-            await trio.lowlevel.checkpoint()
+            await self._wait_for_input(expected)
         self._has_yielded = False
         while (count := self._read_into(buffer)) is None:
-            await self._wait_for_input()
+            await self._wait_for_input(expected)
         return count
 
     def send_some(self, buffers: Sequence[bytes | memoryview]) -> int:
@@ -76,26 +78,38 @@ class ClientSocket:
     def announce_end(self) -> None:
         """Tells the client that no bytes follow, if the protocol has a message for that. It never waits or fails."""
 
-    async def _wait_for_input(self) -> None:
-        await trio.lowlevel.wait_readable(self.socket)
+    async def _wait_for_input(self, expected: int) -> None:
+        await self._wait_for_socket(expected)
+
+    async def _wait_for_socket(self, expected: int) -> None:
+        if not expected:
+            await trio.lowlevel.wait_readable(self.socket)
+        elif self._is_drained:
+            await wait_for_bytes(self.socket, expected)
+        else:
+            await trio.lowlevel.checkpoint()
 
     def _read_into(self, buffer: memoryview) -> int | None:
         """Like `receive_into`, but returns None instead of waiting."""
         try:
-            return os.readv(self.socket.fileno(), [buffer])
+            count = os.readv(self.socket.fileno(), [buffer])
         except BlockingIOError:
-            return None
+            count = None
         except OSError as error:
             raise connection_lost(error) from error
+        self._is_drained = count != len(buffer)
+        return count
 
     def _read(self) -> bytes | None:
         """Reads what the kernel has. Returns None if that is nothing, and b"" at the end of the stream."""
         try:
-            return os.read(self.socket.fileno(), RECEIVE_BYTES)
+            data = os.read(self.socket.fileno(), RECEIVE_BYTES)
         except BlockingIOError:
-            return None
+            data = None
         except OSError as error:
             raise connection_lost(error) from error
+        self._is_drained = data is None or len(data) < RECEIVE_BYTES
+        return data
 
 
 def connection_lost(error: OSError) -> BodyError:

@@ -145,6 +145,11 @@ class Connection:
         is_read = self._head is not None and self._head.method in {"GET", "HEAD"}
         return self._is_handling and is_read and self._client.has_hung_up()
 
+    def excuse(self, seconds: float, now: float) -> None:
+        """Exempts the last `seconds` from the client's time limits, because the server did not run in them."""
+        self.since = min(now, self.since + seconds)
+        self.progress.excuse(seconds, now)
+
     def disconnect_slow_client(self, reason: str) -> None:
         """Closes the connection, and logs the request that this interrupts."""
         head = self._head
@@ -205,7 +210,7 @@ class Connection:
             if self._pending[:2] == b"\r\n":
                 del self._pending[:2]  # RFC 9112 2.2: ignore an empty line before the request line
 
-    # -- for the body
+    # -- for the body; see ClientSocket for `expected`
 
     def take_received(self, buffer: memoryview) -> int:
         """Moves bytes that have already been received into the buffer, and returns their count."""
@@ -215,17 +220,17 @@ class Connection:
             del self._pending[:count]
         return count
 
-    async def receive_into(self, buffer: memoryview) -> int:
+    async def receive_into(self, buffer: memoryview, expected: int) -> int:
         """Receives from the socket directly into the buffer. Returns the count, or 0 at the end of the stream."""
         count = 0
         self.progress.wait()
         try:
-            count = await self._client.receive_into(buffer)
+            count = await self._client.receive_into(buffer, expected)
         finally:
             self.progress.stop_waiting(count)
         return count
 
-    async def receive(self) -> bytes:
+    async def receive(self, expected: int) -> bytes:
         """Returns the next bytes, or b"" at the end of the stream. It holds no buffer while it waits."""
         if self._pending:
             data = bytes(self._pending)
@@ -234,7 +239,7 @@ class Connection:
         data = b""
         self.progress.wait()
         try:
-            data = await self._client.receive()
+            data = await self._client.receive(expected)
         finally:
             self.progress.stop_waiting(len(data))
         return data

@@ -39,6 +39,11 @@ class ClientProgress:
         self._waited += max(0.0, trio.current_time() - self._waits_since)
         self._waits_since = math.inf
 
+    def excuse(self, seconds: float, now: float) -> None:
+        """Deducts time in which the server was late, and would not have noticed the client's bytes."""
+        self._waited = max(0.0, self._waited + max(0.0, now - self._waits_since) - seconds)
+        self._waits_since = max(self._waits_since, now)
+
     def note_sent(self, count: int) -> None:
         """Counts bytes that the socket has taken."""
         self._moved += count

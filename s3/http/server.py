@@ -37,7 +37,11 @@ _ACCEPTED = CounterMeter(
 
 @attrs.frozen(kw_only=True)
 class ServerSettings:
-    """The limits on the number of connections, and on slow clients."""
+    """The limits on the number of connections, and on slow clients.
+
+    The times are fixed, because they bound how long a stranger can occupy a connection. They run only while the server
+    waits for the client, and not while it is late itself.
+    """
 
     max_connections: int = 4096
     max_connections_per_address: int = 2048
@@ -236,13 +240,15 @@ class HttpServer:
         while True:
             if not self._connections:
                 await self._no_clients.park()
-            await trio.sleep(self._settings.sweep_seconds)
+            due = trio.current_time() + self._settings.sweep_seconds
+            await trio.sleep_until(due)
             settings, now = self._settings, trio.current_time()
             if self._refused:
                 self._emit(ConnectionsRefused(self._refused, open=self._counts.total))
                 self._refused = 0
             for connection in self._connections:
                 connection.keep_client_waiting(now)
+                connection.excuse(now - due, now)
                 _enforce_time_limits(connection, settings, now)
 
 

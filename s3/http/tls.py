@@ -10,6 +10,7 @@ from contextlib import suppress
 
 import trio
 
+from cluster.transport.tls.stream import RECORD_BYTES
 from s3.http.client_socket import RECEIVE_BYTES, ClientSocket, connection_lost
 from s3.protocol.messages import BodyError
 
@@ -46,10 +47,10 @@ class TlsClientSocket(ClientSocket):
             await self.flush()
         return version.removeprefix("TLSv")
 
-    async def receive(self) -> bytes:
+    async def receive(self, expected: int = 0) -> bytes:
         """See ClientSocket."""
         while True:
-            await self._wait_for_input()
+            await self._wait_for_input(expected)
             with memoryview(bytearray(RECEIVE_BYTES)) as buffer:
                 if (count := self._read_into(buffer)) is not None:
                     self._has_yielded = True
@@ -85,11 +86,12 @@ class TlsClientSocket(ClientSocket):
         with suppress(BodyError):
             self._send_records()
 
-    async def _wait_for_input(self) -> None:
+    async def _wait_for_input(self, expected: int) -> None:
         if self._incoming.pending or self._tls.pending() or self._has_ended:
             await trio.lowlevel.checkpoint()
         else:
-            await trio.lowlevel.wait_readable(self.socket)
+            # OpenSSL may already hold most of one record.
+            await self._wait_for_socket(max(0, expected - RECORD_BYTES))
 
     def _read_into(self, buffer: memoryview) -> int | None:
         size, filled, received, is_last = len(buffer), 0, 0, False

@@ -6,7 +6,6 @@ Any other end closes the connection, which is also how an RPC is cancelled.
 """
 
 import os
-import socket
 import ssl
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -14,12 +13,12 @@ from typing import Final
 
 import trio
 
+from cluster.base.low_water import wait_for_bytes
 from cluster.transport.base import Blob, CallStream
 from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
 
 # An ssl.MemoryBIO never shrinks, so this bounds the memory of each direction of a connection.
 _PIECE_BYTES: Final = 128 << 10
-_MOST_AWAITED_BYTES: Final = 512 << 10  # that the kernel collects before it wakes the receiver
 # Shared, because no task waits while it is in use.
 _ciphertext = memoryview(bytearray(_PIECE_BYTES))
 
@@ -122,9 +121,11 @@ class DedicatedStream(CallStream):
         """See CallStream."""
         self._check_open()
         read, left = self._tls.read, sum(map(len, buffers))
+        held = 0  # bytes of an incomplete record that OpenSSL has taken
         while buffers:
             buffer = buffers.pop()
             while buffer:
+                held += self._incoming.pending
                 try:
                     # The type stubs do not know that read() returns a count when it is given a buffer.
                     count: int = read(RECORD_BYTES, buffer)  # type: ignore[assignment]
@@ -133,10 +134,9 @@ class DedicatedStream(CallStream):
                 except ssl.SSLError as error:
                     raise self._lost(error) from error
                 if count > 0:
-                    buffer, left = buffer[count:], left - count
+                    buffer, left, held = buffer[count:], left - count, 0
                 elif count < 0:
-                    # OpenSSL may already hold most of one record.
-                    await self._receive_records(wait=False, expected=left - 2 * RECORD_BYTES)
+                    await self._receive_records(wait=False, expected=left - held)
                 else:
                     raise self._lost("the peer has closed it")
         return b""
@@ -161,24 +161,16 @@ class DedicatedStream(CallStream):
             return None
 
     async def _wait_readable(self, expected: int) -> None:
-        """Waits for many bytes at once if they are expected, because each wake-up costs a turn of the event loop."""
         if self.broken:
             raise trio.BrokenResourceError(self.broken)
-        is_bulk, is_for_rpc = expected > _PIECE_BYTES, self.is_in_use
-        if is_bulk:
-            self._set_low_water_mark(min(expected, _MOST_AWAITED_BYTES))
+        is_for_rpc = self.is_in_use
         self._is_receiving = True
         try:
-            await trio.lowlevel.wait_readable(self._socket)
+            await wait_for_bytes(self._socket, expected)
         finally:
             self._is_receiving = False
-            if is_bulk and not self.broken:
-                self._set_low_water_mark(1)
         if is_for_rpc:
             self._check_open()  # the bytes may belong to the next RPC
-
-    def _set_low_water_mark(self, size: int) -> None:
-        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
     # -- closing
 

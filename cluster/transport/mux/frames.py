@@ -198,6 +198,11 @@ class Mux:
 
     # -- receiving
 
+    @property
+    def expected(self) -> int:
+        """The number of bytes that are missing from the DATA frame that is being received."""
+        return self._data_left
+
     def receive(self, data_untrusted: bytes) -> Iterator[Frame]:
         """Decodes received bytes into frames. Raises MuxError.
 

@@ -117,10 +117,10 @@ class MuxLink:
                 for stream in starved.values():
                     stream.wake_sender()
 
-    def _receive(self, data_untrusted: bytes) -> None:
-        """Handles received bytes. A protocol error closes the connection instead of raising."""
+    def _receive(self, data_untrusted: bytes) -> int:
+        """See Pipe.run. A protocol error closes the connection instead of raising."""
         if self.is_cut or not self.is_up:
-            return
+            return 0
         self.heard_at = trio.current_time()
         try:
             for frame in self._mux.receive(data_untrusted):
@@ -131,6 +131,7 @@ class MuxLink:
             self.close("the peer does not read the replies to its frames")
         if self._mux.queued:
             self._send_soon()
+        return self._mux.expected
 
     def _dispatch(self, frame: Frame) -> None:
         kind, number, payload = frame

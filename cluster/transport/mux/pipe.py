@@ -6,8 +6,9 @@ from typing import Final, Protocol
 
 import trio
 
+from cluster.base.low_water import wait_for_bytes
 from cluster.transport.mux.stream import Waiter
-from cluster.transport.tls.stream import TlsStream
+from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
 
 _READ_BYTES: Final = 256 << 10
 _CONNECTION_ERRORS: Final = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
@@ -29,8 +30,11 @@ class Pipe(Protocol):
         """Closes the connection, and sends the reason to the peer if possible."""
         ...
 
-    async def run(self, receive: Callable[[bytes], None], on_ready: Callable[[], None]) -> str:
-        """Passes all received bytes to `receive` until the connection ends, and returns the reason why it ended."""
+    async def run(self, receive: Callable[[bytes], int], on_ready: Callable[[], None]) -> str:
+        """Passes all received bytes to `receive` until the connection ends, and returns the reason why it ended.
+
+        `receive` returns how many more bytes are certain to follow.
+        """
         ...
 
 
@@ -72,7 +76,7 @@ class SocketPipe:
             self._reason = reason
             self._stream.socket.close()
 
-    async def run(self, receive: Callable[[bytes], None], on_ready: Callable[[], None]) -> str:
+    async def run(self, receive: Callable[[bytes], int], on_ready: Callable[[], None]) -> str:
         """See Pipe."""
         try:
             async with trio.open_nursery() as nursery:
@@ -83,18 +87,20 @@ class SocketPipe:
             self.close("the connection was aborted")
         return self._reason
 
-    async def _read(self, receive: Callable[[bytes], None]) -> None:
-        socket, tls = self._stream.socket, self._tls
+    async def _read(self, receive: Callable[[bytes], int]) -> None:
+        socket, tls, expected = self._stream.socket, self._tls, 0
         try:
             if tls is not None:
                 receive(tls.decrypt(b""))  # records that arrived together with the greeting
             while not self._reason:
-                await trio.lowlevel.wait_readable(socket)
+                await wait_for_bytes(socket, expected)
                 data = os.read(socket.fileno(), _READ_BYTES)
-                if data:
-                    receive(data if tls is None else tls.decrypt(data))
-                else:
+                if not data:
                     self.close("the peer has closed the connection")
+                elif tls is None:
+                    receive(data)
+                else:  # OpenSSL may already hold most of one record
+                    expected = receive(tls.decrypt(data)) - RECORD_BYTES
         except _CONNECTION_ERRORS as error:
             self.close(f"the connection was lost: {error}")
 

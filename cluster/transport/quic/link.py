@@ -49,7 +49,7 @@ class QuicLink(Stream):
         self._greeting = bytearray()  # bytes received before `run` was called
         self.max_greeting = _MAX_GREETING  # raised for a client that has to send a claim
         self._has_ended = False
-        self._receive: Callable[[bytes], None] | None = None  # see `run`
+        self._receive: Callable[[bytes], int] | None = None  # see `run`
         self._on_ready: Callable[[], None] | None = None
         self._is_full = False  # the sender waits for space in the queue
         self._changed = trio.Event()
@@ -138,7 +138,7 @@ class QuicLink(Stream):
             self._end(reason)
             self._flush(self)
 
-    async def run(self, receive: Callable[[bytes], None], on_ready: Callable[[], None]) -> str:
+    async def run(self, receive: Callable[[bytes], int], on_ready: Callable[[], None]) -> str:
         """See Pipe."""
         self._receive, self._on_ready = receive, on_ready
         if self._greeting:

@@ -11,6 +11,7 @@ import time
 import h11
 import pytest
 import trio
+import trio.testing
 from hypothesis import given, strategies as st
 
 from cluster.base.errors import UnavailableError
@@ -170,6 +171,11 @@ class Echo:
             )  # fmt: skip
         if head.path == b"/late":
             return Response(status=200, body=Late(), length=1 << 20)
+        if head.path == b"/reads":
+            buffer, reads = memoryview(bytearray(1 << 20)), 0
+            while await body.readinto(buffer):
+                reads += 1
+            return Response(status=200, body=b"%d" % reads)
         if head.path == b"/bug":
             raise KeyError("bug")
         data = b""
@@ -701,3 +707,49 @@ async def test_a_slow_read_is_cancelled_when_its_client_has_gone_and_a_write_is_
         handler.gate.set()
         for stream in writer, patient:
             assert b"200 OK" in await stream.receive_some()
+
+
+@pytest.mark.parametrize("is_chunked", [False, True])
+async def test_a_body_is_not_read_packet_by_packet(serving, mock_clock, is_chunked):
+    """The clock stands still, so the end of the body cannot have waited for a timer."""
+    packets, size = 200, 200 * 1400
+    framing, end = b"Content-Length: %d\r\n\r\n" % size, b""
+    if is_chunked:
+        framing = b"Transfer-Encoding: chunked\r\nx-amz-decoded-content-length: %d\r\n\r\n%x\r\n"
+        framing, end = framing % (size, size), b"\r\n0\r\n\r\n"
+    async with serving() as (connect, _, _):
+        stream = await connect()
+        await stream.send_all(b"PUT /reads HTTP/1.1\r\nHost: h\r\nConnection: close\r\n" + framing)
+        for _ in range(packets):
+            await trio.testing.wait_all_tasks_blocked()
+            await stream.send_all(bytes(1400))
+        await stream.send_all(end)
+        assert int((await until_closed(stream)).rpartition(b"\n")[2]) < 30
+
+
+@pytest.mark.parametrize("sent", [10, -2], ids=["head", "body"])
+async def test_a_server_that_was_late_does_not_blame_its_client(serving, mock_clock, sent):
+    request = b"PUT / HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 4\r\n\r\nbody"
+    async with serving() as (connect, _, _):
+        stream = await connect()
+        await stream.send_all(request[:sent])
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        mock_clock.jump(100)
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        await stream.send_all(request[sent:])
+        assert (await until_closed(stream)).endswith(b"body")
+
+
+async def test_an_upload_may_wait_for_minutes_before_its_body_is_read(serving, mock_clock):
+    async with serving() as (connect, _, handler):
+        stream, handler.gate = await connect(), trio.Event()
+        await stream.send_all(
+            b"PUT / HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 4\r\n\r\n"
+        )
+        for second in range(130):
+            await trio.testing.wait_all_tasks_blocked()
+            mock_clock.jump(1)
+            if second == 120:
+                handler.gate.set()
+        await stream.send_all(b"body")
+        assert (await until_closed(stream)).endswith(b"body")
