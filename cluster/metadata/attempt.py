@@ -73,10 +73,13 @@ class EarlyPrepare:
             self._is_awaited = True
             self.round.hedge_at = self.sent_at + hedge_seconds
             self.round.on_hedge = self._ask_others
-            await self.round.wait(round_seconds)
+            await self.round.wait(round_seconds, self._needs_slow_drives)
             self._is_awaited, self.round.on_hedge = False, None
             self.round.reopen()
         return not self._is_fenced and self.members.electorate.read.is_met(self._promised)
+
+    def _needs_slow_drives(self) -> bool:
+        return self.members.electorate.read.is_met(self._promised | self.round.expected)
 
     @property
     def _is_decided(self) -> bool:

@@ -63,9 +63,9 @@ class RegisterSettings:
     round_seconds: float = 5.0
     # It waits up to this long if it needs them, and they are in service. A node derives this from its drives' timeout.
     slow_seconds: float = 0.0
-    # A writer waits this long for the per-key write lock, and then continues without it.
+    # A writer continues without the per-key write lock if that has not changed hands for this long.
     lock_seconds: float = 30.0
-    hedge_seconds: float = 0.05  # delay before a request is sent to additional drives
+    hedge_seconds: float = 0.05  # least delay before a request is sent to additional drives
     reread_seconds: float = 0.02  # least delay before rereading a state not known to be chosen
     backoff_seconds: float = 0.005  # delay before a retry; it grows with each attempt
     adoption_seconds: float = 0.05  # the same, while drives have yet to adopt this node's layout
@@ -103,6 +103,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
         settings = self.settings
         proposer = Proposer(operation, op_ttl_ms=settings.op_ttl_ms, ring_kept=settings.ring_kept)
         patient_until = trio.current_time() + settings.slow_seconds
+        lost_races = 0
         while True:
             if revise is not None:
                 _update_mutation(proposer, revise)
@@ -126,7 +127,9 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
             )
             if not isinstance(step, Retry | LayoutChanged):
                 return _committed_or_error(step)
-            if proposer.tries >= MAX_TRIES:
+            # A higher ballot shows that the drives work, and that another writer has had its turn.
+            lost_races += isinstance(step, Retry) and step.low > ballot and begun < patient_until
+            if proposer.tries - lost_races >= MAX_TRIES:
                 raise _out_of_tries(proposer, members)
             with trio.CancelScope(shield=proposer.first_accept is not None):
                 if isinstance(step, LayoutChanged):
@@ -134,7 +137,8 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
                 else:
                     self.clock.advance_past(step.low)
                     pause = self._backoff(step, ballot, trio.current_time() - begun)
-                    await trio.sleep(pause * proposer.tries * (1 + self.runtime.rng.random()))
+                    pause *= min(proposer.tries, MAX_TRIES)
+                    await trio.sleep(pause * (1 + self.runtime.rng.random()))
             members = members_now()
 
     def _backoff(self, retry: Retry, ballot: Ballot, attempt_seconds: float) -> float:

@@ -267,6 +267,7 @@ class BodySearch:
 
     def _hedge(self) -> None:
         self._ask_next()
+        self._hedge_seconds *= 2  # if several drives are late, more copies would only fill the link
         self._hedge_later()
 
     def _on_reply(self, index: int, reply: Reply) -> bool:

@@ -1,13 +1,15 @@
 """Per-key write locks within a node, because proposers that preempt each other waste round trips.
 
-The locks are only an optimization (ADR 10). A writer that has waited too long continues without the lock, which is
+The locks are only an optimization (ADR 10). If a holder is stuck, the others continue without the lock, which is
 slower but equally safe. The writers of one process form a queue, and the first writer of each process competes for a
 kernel lock.
 """
 
 import fcntl
+import math
 from collections import OrderedDict
 
+import attrs
 import trio
 import xxhash
 
@@ -67,40 +69,50 @@ def _offset_of(row: RowKey) -> int:
     return xxhash.xxh3_64_intdigest(row) >> 4 << 2
 
 
+@attrs.define
+class _Queue:
+    waiters: OrderedDict[trio.Event, None] = attrs.field(factory=OrderedDict)
+    advanced_at: float = -math.inf
+
+
 class WriteLocks:
     """The per-key write locks of one process. `shared` extends them to the node's other processes, if it has any."""
 
     def __init__(self, shared: ProcessLocks | None = None) -> None:
         self._shared = shared
-        self._queues: dict[RowKey, OrderedDict[trio.Event, None]] = {}
+        self._queues: dict[RowKey, _Queue] = {}
 
     def try_acquire(self, row: RowKey) -> bool:
         """Takes the lock if it is free. Returns True if it did, in which case the caller must release it."""
         if row in self._queues or (self._shared is not None and not self._shared.try_acquire(row)):
             return False
-        self._queues[row] = OrderedDict()
+        self._queues[row] = _Queue()
         return True
 
     async def acquire(self, row: RowKey, seconds: float) -> bool:
-        """Waits at most `seconds` for the lock. Returns whether the caller must release it."""
+        """Waits for the lock until its queue has stood still for `seconds`. Returns whether the caller must release it."""
         is_first = trio.Event()
         if row in self._queues:
-            self._queues[row][is_first] = None
+            self._queues[row].waiters[is_first] = None
         else:
-            self._queues[row] = OrderedDict()
+            self._queues[row] = _Queue()
             is_first.set()
-        queue = self._queues[row]
+        queue, since = self._queues[row], trio.current_time()
         try:
-            with trio.move_on_after(seconds):
-                await is_first.wait()
-                if self._shared is not None:
-                    await self._shared.acquire(row)
+            while True:
+                with trio.move_on_at(since + seconds) as waiting:
+                    await is_first.wait()
+                    if self._shared is not None:
+                        await self._shared.acquire(row)
+                if not waiting.cancelled_caught or queue.advanced_at <= since:
+                    break
+                since = queue.advanced_at
         except trio.Cancelled:
             if is_first.is_set():
                 self.release(row)
             raise
         finally:
-            queue.pop(is_first, None)
+            queue.waiters.pop(is_first, None)
         return is_first.is_set()
 
     def release(self, row: RowKey) -> None:
@@ -108,7 +120,8 @@ class WriteLocks:
         if self._shared is not None:
             self._shared.release(row)
         queue = self._queues[row]
-        if queue:
-            queue.popitem(last=False)[0].set()
+        if queue.waiters:
+            queue.advanced_at = trio.current_time()
+            queue.waiters.popitem(last=False)[0].set()
         else:
             del self._queues[row]

@@ -144,6 +144,8 @@ class Proposer:
         self._accepting: Committed | Declined | None = None  # the outcome when the ACCEPT is chosen
         self._promises: dict[int, Register] = {}
         self._bases: dict[Ballot, KeyState] = {}  # what each attempt applied the mutation to
+        # The op ring of the last state whose history is known not to include this operation.
+        self._ring_without: tuple[Applied, ...] = ()
         self._promised = self._accepted = self._refused = 0  # bitmaps of drives
         self.has_met_corruption = False
         self._expired = self._is_too_early = False
@@ -260,6 +262,7 @@ class Proposer:
             return done if known else self._propose(state, base, done)
         if self.first_accept is not None and self._may_have_left_ring(state):
             return Unknown()
+        self._ring_without = state.ring
         clean = known and self.first_accept is None
         refusal = check_not_moved(op.mutation, state) or check_preconditions(op.expect, state)
         changed = refusal or self._apply(op.mutation, state)
@@ -294,6 +297,8 @@ class Proposer:
         """Returns whether this operation may have been applied and then dropped from the op ring of `state`."""
         assert self.first_accept is not None
         wrapped = len(state.ring) >= self._ring_kept and state.ring[0].ballot > self.first_accept
+        # A ballot has one state, so rings that share an entry have the same history up to it.
+        wrapped = wrapped and all(one.ballot != state.ring[0].ballot for one in self._ring_without)
         # The ring drops entries by ballot, and the PREPARE may have been sent before the operation's own timestamp.
         since = min(self.operation.op_hlc, self.first_accept.hlc)
         return wrapped or self.ballot.hlc - since > self._op_ttl_ms

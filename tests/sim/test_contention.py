@@ -139,12 +139,12 @@ def test_a_reader_that_joins_a_read_from_before_its_call_is_caught():
         find_violation(read_a_counter, [1], "an old value was read")
 
 
-async def test_write_locks_are_granted_in_order(autojump_clock):
+async def test_write_locks_are_granted_in_order_while_the_queue_advances(autojump_clock):
     step_count, order = WriteLocks(), []
 
     async def write(number):
         await trio.sleep(number)
-        assert await step_count.acquire(ROW, 100)
+        assert await step_count.acquire(ROW, 11)
         order.append(number)
         await trio.sleep(10)
         step_count.release(ROW)

@@ -119,6 +119,19 @@ def test_a_repeated_attempt_that_finds_itself_applied_reports_what_it_replaced()
     assert (done.version_ballot, done.base) == (Ballot(T + 1, 0, 2), before)
 
 
+@pytest.mark.parametrize(("between", "is_known"), [(5, True), (8, False)])
+def test_a_writer_that_keeps_losing_knows_its_outcome_while_the_rings_overlap(between, is_known):
+    w, times = Set(), iter(range(T, T + TTL))
+    loser = writer(w, T)
+    for _ in range(4):
+        w.attempt(loser, Ballot(next(times), 0, 1), accept=[])
+        for _ in range(between):
+            now = next(times)
+            rival = proposer(writer(w, now).operation.mutation, bytes([now - T]), now)
+            assert w.attempt(rival, Ballot(now, 0, 2)).wrote
+    assert isinstance(w.attempt(loser, Ballot(next(times), 0, 1)), Committed) == is_known
+
+
 def slow_writer_after_a_purge(mutant, *, first, buried, again):
     """Retries a PUT whose reply was lost, after its object has been read, deleted and purged.
 
