@@ -133,6 +133,11 @@ class BackgroundSwitch:
         """The window, in requests, that gives repairs their share of every queue in which clients wait."""
         return min(self.count_waiting() * _WINDOW_PER_WAITING, _FULL_WINDOW)
 
+    @property
+    def fair_bytes(self) -> float:
+        """The bytes that `fair_window` stands for."""
+        return _REQUEST_BYTES * self.fair_window
+
     def _size_window(self) -> float:
         unused = _FULL_WINDOW * (1 - self.contention)
         return _REQUEST_BYTES * max(unused, self.fair_window, _LEAST_WINDOW)

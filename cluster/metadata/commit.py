@@ -69,7 +69,8 @@ class RegisterSettings:
     reread_seconds: float = 0.02  # least delay before rereading a state not known to be chosen
     backoff_seconds: float = 0.005  # delay before a retry; it grows with each attempt
     adoption_seconds: float = 0.05  # the same, while drives have yet to adopt this node's layout
-    max_preempted_seconds: float = 0.2  # the most that slow attempts raise that delay to
+    # The most that slow attempts raise that delay to, since an attempt may also have waited for a dead drive.
+    max_preempted_seconds: float = 0.2
     straggler_seconds: float = 1.0  # how long to wait for late accepts before storing hints
     op_ttl_ms: int = OP_TTL_MS
     ring_kept: int = RING_KEPT

@@ -1,13 +1,14 @@
 """Memory for object data: a buffer pool with a fixed budget, and a limit on the share that one client may hold.
 
-Requests for memory are served first come, first served. Memory that is only waiting for a slow client can be reclaimed
-for other requests.
+Requests for memory are served first come, first served, except that clients and background work take turns (ADR 106).
+Memory that is only waiting for a slow client can be reclaimed for other requests.
 """
 
 import math
 import mmap
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 
 import attrs
 import trio
@@ -17,6 +18,17 @@ from cluster.base.path_sizes import SMALL_WORK
 _HUGE_PAGE = 2 * 1024 * 1024
 
 _Offer = tuple[float, Callable[[], None]]  # `since` and `free`; see BufferPool.offer
+_IS_BACKGROUND = ContextVar("is_background", default=False)
+
+
+@contextmanager
+def as_background_work() -> Iterator[None]:
+    """Lets the block, and the tasks that it starts, wait for memory behind one client instead of all."""
+    token = _IS_BACKGROUND.set(True)
+    try:
+        yield
+    finally:
+        _IS_BACKGROUND.reset(token)
 
 
 class BufferPool:
@@ -29,6 +41,8 @@ class BufferPool:
     def __init__(self, budget: int) -> None:
         self._left = budget
         self._budget = budget
+        # Only the first waiter of each kind enters `_queue`.
+        self._clients, self._background = trio.StrictFIFOLock(), trio.StrictFIFOLock()
         self._queue = trio.StrictFIFOLock()  # its holder is served next
         self._changed = trio.Event()
         self._free: dict[int, list[memoryview]] = {}  # by size, least recently used first
@@ -45,7 +59,7 @@ class BufferPool:
     @property
     def is_short(self) -> bool:
         """Whether any request is waiting for memory."""
-        return self._queue.locked()
+        return self._clients.locked() or self._background.locked()
 
     async def lease(self, size: int, beside: int = 0) -> "Lease":
         """Waits for a buffer of `size` bytes, followed by `beside` extra bytes (`Lease.beside`).
@@ -114,7 +128,7 @@ class BufferPool:
         assert size <= self._budget
         if self._try_reserve(size, reused):
             return
-        async with self._queue:
+        async with self._background if _IS_BACKGROUND.get() else self._clients, self._queue:
             while size > self._left:
                 self._changed = trio.Event()
                 retry_at = self._free_oldest()

@@ -22,6 +22,7 @@ from functools import partial
 from itertools import islice
 
 import attrs
+import trio
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.errors import QuorumError
@@ -34,6 +35,8 @@ from cluster.register.messages import CHOSEN, Done, Fence
 from cluster.register.records import EMPTY
 
 _TRIES = 3  # attempts to copy a row that keeps changing
+# A page holds up the clients' operations on its stream, so its size follows the rate of the link.
+_PAGE_SECONDS, _LEAST_PAGE_BYTES = 1.0, 64 * 1024
 _RECENT_KEPT = 8192  # rows; more than one page from each source
 
 
@@ -50,6 +53,7 @@ class SyncProgress:
     masks: Mapping[int, int] | None = None  # those of the layout in which `partitions` were named
     floor: Ballot = BALLOT_ZERO  # the highest floor given to the drive
     pages: int = 0  # copied by this process
+    page_bytes: int = _LEAST_PAGE_BYTES
     # The most recently copied rows, each with its ballot and its CHOSEN flag.
     recent: dict[RowKey, tuple[bytes, int]] = attrs.field(factory=dict)
 
@@ -159,12 +163,17 @@ async def _read_page(
     missing = await copier.missing_rows(drive, 0)
     if missing is None:
         return None
+    size, begun = min(progress.page_bytes, settings.page_bytes), trio.current_time()
     request = Sync(
-        start=start, stop=stop, limit=limit or settings.rows, max_bytes=settings.page_bytes,
+        start=start, stop=stop, limit=limit or settings.rows, max_bytes=size,
         epoch=epoch, fences=fences, set_id=copier.set_id,
         partitions=progress.partitions.get(source.drive_id, ()),
     )  # fmt: skip
     page = await copier.ask(source, request)
+    if trio.current_time() - begun > _PAGE_SECONDS:
+        progress.page_bytes = max(size // 2, _LEAST_PAGE_BYTES)
+    elif isinstance(page, SyncPage) and page.next is not None and not limit:
+        progress.page_bytes = 2 * size
     return (page, missing.version, epoch) if isinstance(page, SyncPage) else None
 
 

@@ -33,6 +33,7 @@ from cluster.healing.repair.shards import RoundPacing
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Layout
+from cluster.objects.buffers import as_background_work
 from cluster.objects.context import StoreContext
 from cluster.register.holdings import DriveRole
 from cluster.register.keys import AFTER_SYSTEM, is_part, owner_row, part_upload
@@ -204,7 +205,8 @@ class Recoder:
             size = min(one.size, layout.chunk)
             async with memory.hold(size), self._switch.recodings.hold(weigh_piece(size)):
                 if self._context.layout().code_since == layout.code_since:
-                    await self._recode_row(scan, one)
+                    with as_background_work():
+                        await self._recode_row(scan, one)
 
         await for_each(sorted(share, key=lambda one: one.ballot), settings.at_once, recode)
 

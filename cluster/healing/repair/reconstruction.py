@@ -31,6 +31,8 @@ from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.healing.repair.damaged_body import DamagedBody
 from cluster.layout.document import Layout
+from cluster.objects.buffers import as_background_work
+from cluster.healing.repair.read_pace import ReadPace
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.read.get import cut_piece
@@ -80,7 +82,14 @@ class Rebuilder:
         self._readers = defaultdict[DriveId, FileThreads](FileThreads)
         self._coders = FileThreads(limit=_CODERS)
         self._admissions = defaultdict[Throttle, trio.StrictFIFOLock](trio.StrictFIFOLock)
-        self._memory = Window(lambda: context.settings.buffer_budget // 2)
+        self._pace = ReadPace(context.settings.stall_seconds)
+        self._memory = Window(self._limit_memory)
+
+    def _limit_memory(self) -> float:
+        """Returns the bytes that may be in flight: what the sources deliver soon, or the share beside many clients."""
+        context, measured = self._context, self._pace.window_bytes(trio.current_time())
+        wanted = max(measured, self._switch.fair_bytes, context.layout().chunk)
+        return min(wanted, context.settings.buffer_budget // 2)
 
     async def locate(
         self, bodies: Sequence[tuple[RowKey, Part, Collection[int]]]
@@ -151,20 +160,17 @@ class Rebuilder:
             async with self._admissions[throttle]:
                 await held.enter_async_context(throttle.repair_slot(size, size / piece.part.k))
                 await held.enter_async_context(self._memory.hold(size))
-                await buffers.reserve(size)
+                with as_background_work():
+                    await buffers.reserve(size)
                 held.callback(buffers.unreserve, size)
             yield
 
     async def _rebuild_chunk(self, body: _Body, piece: Piece) -> None:
         """Computes and writes the blocks of one chunk. The calls for a body must begin in the order of its chunks."""
-        context, earlier = self._context, body.written
+        earlier = body.written
         written = body.written = trio.Event()
         async with self._admit(body.throttle, piece):
-            blocks, body.digests = (
-                await _copy_from_former(context, piece, body.lost, body.digests)
-                or await self._compute_locally(body, piece)
-                or await _compute(context, body.owner, piece, body.positions, body.digests)
-            )
+            blocks, body.digests = await self._obtain_blocks(body, piece)
             if earlier is not None:
                 await earlier.wait()
             write = partial(_write, is_last=piece.run.stop == piece.shape.stripes)
@@ -172,6 +178,19 @@ class Rebuilder:
                 *(partial(write, *one) for one in zip(body.lost, blocks, strict=True))
             )
             written.set()
+
+    async def _obtain_blocks(self, body: _Body, piece: Piece) -> _Rebuilt:
+        """Returns the lost blocks from the cheapest source that supplies them."""
+        begun = trio.current_time()
+        found = await _copy_from_former(piece, body.lost, body.digests, self._pace.patience_seconds)
+        if found is None:
+            begun = trio.current_time()
+            found = await self._compute_locally(body, piece)
+        if found is None:
+            begun = trio.current_time()
+            found = await _compute(self._context, body.owner, piece, body.positions, body.digests)
+        self._pace.note(piece.held_bytes, begun, trio.current_time())
+        return found
 
     async def _compute_locally(self, body: _Body, piece: Piece) -> _Rebuilt | None:
         """Computes the lost blocks from this node's shard files, or returns None if ChunkRead must be used."""
@@ -193,7 +212,7 @@ class Rebuilder:
                 got[position] = blocks
 
         with suppress(DriveError):
-            with trio.move_on_after(context.settings.stall_seconds):
+            with trio.move_on_after(self._pace.patience_seconds):
                 await run_together(*(partial(read, *one) for one in enumerate(shards)))
             if len(got) == part.k:
                 rebuilt = await self._coders.run(
@@ -215,14 +234,14 @@ async def _read_digests(context: StoreContext, body: _Body, piece: Piece) -> byt
 
 
 async def _copy_from_former(
-    context: StoreContext, piece: Piece, lost: Sequence[_LostShard], digests: bytes | None
+    piece: Piece, lost: Sequence[_LostShard], digests: bytes | None, seconds: float
 ) -> _Rebuilt | None:
-    """Reads the blocks from the previous drives of their positions, or returns None if one cannot supply them."""
+    """Reads the blocks from the previous drives of their positions, or returns None if one cannot supply them in time."""
     formers = [one.drive.former for one in lost if isinstance(one.drive, SucceedingDrive)]
     if len(formers) < len(lost) or any(former.state not in ANSWERING for former in formers):
         return None
     lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
-    with suppress(DriveError), trio.move_on_after(context.settings.stall_seconds):
+    with suppress(DriveError), trio.move_on_after(seconds):
         digests = digests or await formers[0].read_digests(lost[0].header, piece.shape.stripes)
         if digest_root(digests) == piece.part.digest_root:
             return [

@@ -8,7 +8,7 @@ from cluster.metadata.cover import Cover
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import Done, Fence, Reply, StaleEpoch
 
-FENCE_SECONDS = 5.0
+FENCE_SECONDS = 5.0  # for drives that refuse; slow ones are awaited as in any round
 _RETRY_SECONDS = 0.05
 _STRAGGLER_SECONDS = 0.1  # extra wait for drives beyond the quorum; only fenced drives may be read
 

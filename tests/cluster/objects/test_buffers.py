@@ -6,7 +6,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from cluster.objects.buffers import BufferPool, ClientWindow
+from cluster.objects.buffers import BufferPool, ClientWindow, as_background_work
 
 
 async def test_waiters_are_served_in_order(autojump_clock: trio.testing.MockClock) -> None:
@@ -222,3 +222,22 @@ async def test_free_buffers_are_of_the_sizes_that_are_in_use() -> None:
             lease.release()
     leases = [await pool.lease(8) for _ in range(3)]
     assert {id(lease.buffer.obj) for lease in leases} == known
+
+
+async def test_clients_and_background_work_take_turns(autojump_clock):
+    pool, order = BufferPool(1), []
+
+    async def use(kind):
+        await pool.reserve(1)
+        order.append(kind)
+        await trio.sleep(1)
+        pool.unreserve(1)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(6):
+            nursery.start_soon(use, "c")
+        await trio.sleep(0.5)
+        with as_background_work():
+            for _ in range(3):
+                nursery.start_soon(use, "b")
+    assert "".join(order) == "ccbcbcbcc"
