@@ -136,9 +136,10 @@ class KeyEncryptionKeys:
 
     async def _find_key(self, name: str) -> KeyEncryptionKey | None:
         """Returns an enabled key, or None for an automatic key that has not been created yet."""
-        if self._is_outdated(name):
+        asked_at = trio.current_time()
+        if self._is_outdated(name, asked_at):
             async with self._reading:
-                if self._is_outdated(name):
+                if self._is_outdated(name, asked_at):
                     await self._read()
                 while self._read_with is not self._held():
                     await self._read()
@@ -150,11 +151,12 @@ class KeyEncryptionKeys:
             raise DisabledError(f"encryption key {name} is {state}")
         return key
 
-    def _is_outdated(self, name: str) -> bool:
+    def _is_outdated(self, name: str, asked_at: float) -> bool:
+        """Judges by the time of the request, so that a slow read serves all that were waiting when it began."""
         if self._read_with is not self._held():
             return True
         is_known = name == PLAIN and name in self._keys  # the default key cannot be disabled
-        return not is_known and trio.current_time() >= self._read_at + _FRESH_SECONDS
+        return not is_known and asked_at >= self._read_at + _FRESH_SECONDS
 
     def _held(self) -> MasterKeys | None:
         return self._vault.keys if self._vault.is_open else None

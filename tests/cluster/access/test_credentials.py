@@ -21,7 +21,7 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.state.secrets import draw_key_pair
-from tests.support.access.world import TINY, over_drives, refuse_drives, restore_drives
+from tests.support.access.world import TINY, delay_reads, over_drives, refuse_drives, restore_drives
 
 STRANGER = "SK" + "2" * 18
 
@@ -488,3 +488,21 @@ async def test_a_name_that_is_used_again_has_another_id(world, make):
         await node.directory.remove_user("ann")
         await node.directory.remove_account("sales")
     assert len(seen) == 4
+
+
+@over_drives()
+async def test_lookups_succeed_although_each_read_takes_longer_than_a_lease(world, make):
+    one, two = make(), make()
+    pair = await with_key(one)
+    await one.directory.set_policy("mine", "{}")
+    await one.directory.add_group("team", ["mine"])
+    await one.directory.add_member("team", "ann")
+    delay_reads(two, 3)
+
+    async def look():
+        assert (await two.credentials.find(pair.access_key)).documents == ("{}",)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(40):
+            nursery.start_soon(look)
+            await trio.sleep(0.5)

@@ -6,7 +6,7 @@ import trio
 from cluster.access.key_encryption_keys import KeyEncryptionKeys
 from cluster.base.errors import ConfigError, DisabledError, ExistsError, NotFoundError, SealedError
 from cluster.state.secrets import Vault
-from tests.support.access.world import over_drives
+from tests.support.access.world import delay_reads, over_drives
 
 
 def key_encryption_keys(node, vault=None) -> KeyEncryptionKeys:
@@ -118,3 +118,15 @@ async def test_a_key_is_deleted_only_after_its_waiting_period(world, make):
     await two.create("shop")
     with pytest.raises(NotFoundError):
         await two.find(secret_id, "shop")
+
+
+@over_drives()
+async def test_requests_share_a_read_that_is_slower_than_the_cache_expires(world, make):
+    node = make()
+    await key_encryption_keys(node).create("mine")
+    keys = key_encryption_keys(node)
+    delay_reads(node, 3)
+    with trio.fail_after(7):
+        async with trio.open_nursery() as nursery:
+            for _ in range(20):
+                nursery.start_soon(keys.current, "mine")

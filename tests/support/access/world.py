@@ -85,6 +85,17 @@ def over_drives(*, settings=None):
     return decorate
 
 
+def delay_reads(node, seconds):
+    """Makes each read of a register take longer, as on an overloaded cluster."""
+    read = node.registers.read
+
+    async def delayed(ref, **options):
+        await trio.sleep(seconds)
+        return await read(ref, **options)
+
+    node.registers.read = delayed
+
+
 async def refuse_drives(world):
     """Makes all drives but one hang, so that there is no quorum."""
     for drive in world.drives[1:]:
