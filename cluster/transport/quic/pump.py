@@ -13,7 +13,6 @@ from cluster.transport.quic.udp import Address, UdpSocket
 # transfer, which is wasted CPU: the data that an acknowledgement allows is sent when that arrives.
 _TIMER_SECONDS = 0.005
 _MAX_READS = 64  # datagrams that are read before other tasks may run
-_FULL_BYTES = 1200  # a shorter datagram is rarely followed by another at once
 
 
 class Router(Protocol):
@@ -101,8 +100,6 @@ class Pump:
             elif (link := router.find(data, address)) is not None:
                 link.receive(data, trio.current_time())
                 touched.add(link)
-                if len(data) < _FULL_BYTES and link.is_established:
-                    break
         for link in touched:
             link.take_events()
             due = link.delay_ack(trio.current_time())
