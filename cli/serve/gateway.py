@@ -47,10 +47,11 @@ from cluster.transport.tls.identity import PeerCredentials
 from ext.api import Extension, connect_consumers, connect_queries
 from ext.audit.recorder import Recorder
 
-_PEERS_SECONDS = 1.0  # how long to wait for peers before accepting clients
+_PEERS_SECONDS = 5.0  # to connect to the peers that are up, one of which may just have died
 _LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN before exiting
 _STOP_NOTICE_SECONDS = 1.0  # how long a gateway that got SIGTERM waits to hear that its node stops
-_HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0  # timeouts of forwarded health checks
+# The timeouts of forwarded health checks. They are fixed, because a load balancer has its own and needs an answer.
+_HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0
 _REQUESTS = msgspec.msgpack.Decoder(GatewayUpdate | EncodedQuery)
 _REPLIES = msgspec.msgpack.Decoder(StorageReply)
 _FILE_REPLIES = msgspec.msgpack.Decoder(list[FileReply])

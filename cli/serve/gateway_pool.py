@@ -190,7 +190,7 @@ class GatewayPool:
             return report
 
         async def watch() -> None:
-            await core.gateways.follow(send)
+            await core.gateways.follow(send, channel.heard_at)
             self._runtime.emit(GatewayHangs(number))
             nursery.cancel_scope.cancel()
 

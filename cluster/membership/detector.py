@@ -1,6 +1,6 @@
-"""The failure detector, which decides from pings and replies whether one peer is up. Pure (ADR 25).
+"""The failure detector, which decides from pings and traffic whether one peer is up. Pure (ADR 25, ADR 104).
 
-Each process runs one timeout-based detector per peer. The detector is unreliable in the sense of Chandra and Toueg
+Each process has one timeout-based detector per peer. The detector is unreliable in the sense of Chandra and Toueg
 (1996): it may be wrong, and two nodes may disagree. Only latency and the assignment of background work depend on it,
 never safety.
 """
@@ -12,10 +12,14 @@ import attrs
 
 from cluster.base.ids import NodeId
 
+_DELAY_FACTOR = 8  # the delays of a busy machine or a full link have a long tail
+_DECAY = 0.9  # for each answer
+_MAX_PATIENCE_SECONDS = 30.0
+
 
 @attrs.frozen(kw_only=True)
 class DetectorSettings:
-    """The failure detector's intervals, in seconds. A hung peer is marked down after the sum of the first two."""
+    """The failure detector's intervals, in seconds. A prompt peer that hangs is down after the first two."""
 
     ping_seconds: float = 0.75  # between the answer to a ping and the next ping
     ping_timeout_seconds: float = 1.25
@@ -31,6 +35,18 @@ class DetectorSettings:
         )
 
 
+class Patience:
+    """A timeout that follows the slowest recent answer, whichever side or link has delayed it."""
+
+    def __init__(self, least_seconds: float) -> None:
+        self.seconds = self._least_seconds = least_seconds
+
+    def add(self, delay_seconds: float) -> None:
+        """Records how long an answer took."""
+        wanted = min(_DELAY_FACTOR * delay_seconds, _MAX_PATIENCE_SECONDS)
+        self.seconds = max(self._least_seconds, _DECAY * self.seconds, wanted)
+
+
 class FailureDetector:
     """The state of one peer, which is down until it has answered a ping. Times are seconds of a monotonic clock."""
 
@@ -40,21 +56,24 @@ class FailureDetector:
         self.reason = reason  # why the peer is down; empty while it is up
         self.outages = 0  # how often it has gone down
         self.suspects: Collection[NodeId] = ()  # the nodes that the peer last reported as suspect
+        self.patience = Patience(settings.ping_timeout_seconds)
         self._down_since = self._silent_since = now
 
     def deadline(self, sent_at: float) -> float:
-        """Returns the time at which an unanswered ping fails. Replies to other RPCs postpone it."""
+        """Returns the time at which an unanswered ping fails. Any sign of life postpones it."""
         silence_begins = self._silent_since if self.is_up else max(self._silent_since, sent_at)
         due_at = max(sent_at, silence_begins + self._settings.ping_seconds)
-        return due_at + self._settings.ping_timeout_seconds
+        return due_at + (
+            self.patience.seconds if self.is_up else self._settings.ping_timeout_seconds
+        )
 
     def is_suspect(self, now: float) -> bool:
         """Returns whether the peer has been down continuously for `suspect_seconds`."""
         return not self.is_up and now - self._down_since >= self._settings.suspect_seconds
 
-    def reset_silence(self, now: float) -> None:
-        """Restarts the timeout, after a reply from the peer or a stall in which this process could not read one."""
-        self._silent_since = now
+    def reset_silence(self, at: float) -> None:
+        """Restarts the timeout at a sign of life, or at the end of a stall in which this process could not see one."""
+        self._silent_since = max(self._silent_since, at)
 
     def on_answer(self, now: float) -> bool:
         """Handles the answer to a ping. Returns whether the peer was down."""

@@ -1,5 +1,6 @@
 """Drives the failure detector of one peer: sends the pings, and cancels pending RPCs when the peer goes down."""
 
+import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
@@ -25,15 +26,35 @@ class PeerChanged(msgspec.Struct, frozen=True):
 class PeerMonitor:
     """The source of one peer's liveness for the whole process. `run` must be running."""
 
-    def __init__(self, name: Callable[[], str], settings: DetectorSettings, emit: Emit) -> None:
-        """`name` returns the peer's current name, for messages."""
+    def __init__(
+        self,
+        name: Callable[[], str],
+        settings: DetectorSettings,
+        emit: Emit,
+        *,
+        probe: Callable[[], float] = lambda: -math.inf,
+        is_told: Callable[[], bool] = lambda: False,
+        on_news: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Creates the monitor.
+
+        Args:
+            name: Returns the peer's current name, for messages.
+            settings: The intervals.
+            emit: Receives PeerChanged.
+            probe: See Transport.probe.
+            is_told: Returns whether another process watches the peer for this one, which then pings only on demand.
+            on_news: Called when the peer comes up or goes down, and repeatedly while it is late.
+        """
         self._name, self._settings, self._emit = name, settings, emit
+        self._probe, self._is_told, self._on_news = probe, is_told, on_news
         self.detector = FailureDetector(
             settings, trio.current_time(), f"node {name()} has not answered yet"
         )
         self._while_up: set[trio.CancelScope] = set()
         self._came_up = trio.Event()
         self._ping_wanted = trio.Event()
+        self.is_late = False  # the peer is up, but has not answered the current ping promptly
 
     async def run(
         self, ping: Callable[[], Awaitable[None]], after_ping: Callable[[float], None]
@@ -42,25 +63,44 @@ class PeerMonitor:
 
         Args:
             ping: Sends one ping, and calls `mark_up` or `mark_down`. It is cancelled if the peer stays silent.
-            after_ping: Called after each ping, with the Trio time at which that was sent.
+            after_ping: Called after each ping, even one that was not needed, with the Trio time at which it was due.
         """
+        self.ping_now()
         while True:
-            self._ping_wanted = trio.Event()
-            sent_at = trio.current_time()
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._time_out, sent_at, nursery.cancel_scope)
-                await ping()
-                nursery.cancel_scope.cancel()
+            sent_at, was_up = trio.current_time(), self.detector.is_up
+            if self._ping_wanted.is_set() or not self._is_told():
+                self._ping_wanted = trio.Event()
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._time_out, sent_at, nursery.cancel_scope)
+                    await ping()
+                    nursery.cancel_scope.cancel()
+                self.is_late = False
+                if was_up and self.detector.is_up:
+                    self.detector.patience.add(trio.current_time() - sent_at)
             after_ping(sent_at)
-            with trio.move_on_after(self._settings.ping_seconds):
+            due_at = trio.current_time() + self._settings.ping_seconds
+            with trio.move_on_at(due_at):
                 await self._ping_wanted.wait()
+            if trio.current_time() > due_at + _POLL_SECONDS:
+                self.detector.reset_silence(trio.current_time())
 
     async def _time_out(self, sent_at: float, ping: trio.CancelScope) -> None:
-        while (now := trio.current_time()) < (deadline := self.detector.deadline(sent_at)):
-            wake_at = min(deadline, now + _POLL_SECONDS)
+        """Ends the ping at its deadline, which the lateness of this process extends (Dadgar et al., Lifeguard)."""
+        detector, now = self.detector, sent_at
+        deadline = detector.deadline(sent_at)
+        while now < deadline:
+            slept_at, wake_at = now, min(deadline, now + _POLL_SECONDS)
             await trio.sleep_until(wake_at)
-            if trio.current_time() > wake_at + _POLL_SECONDS:
-                self.detector.reset_silence(trio.current_time())
+            now = trio.current_time()
+            if now > slept_at + 2 * _POLL_SECONDS or (detector.is_up and self._is_told()):
+                detector.reset_silence(now)
+            elif wake_at < deadline:
+                deadline += now - wake_at
+            detector.reset_silence(self._probe())
+            deadline = max(deadline, detector.deadline(sent_at))
+            self.is_late = detector.is_up
+            if self.is_late:
+                self._on_news()
         self.mark_down(f"node {self._name()} does not answer")
         ping.cancel()
 
@@ -72,6 +112,7 @@ class PeerMonitor:
         """Records that the peer has answered a ping."""
         if self.detector.on_answer(trio.current_time()):
             self._emit(PeerChanged(self._name(), is_up=True, reason=""))
+            self._on_news()
             self._came_up.set()
             self._came_up = trio.Event()
 
@@ -82,6 +123,7 @@ class PeerMonitor:
             for scope in self._while_up:
                 scope.cancel()
             self._emit(PeerChanged(self._name(), is_up=False, reason=reason))
+            self._on_news()
 
     async def wait_up(self) -> None:
         """Waits until the peer is up."""

@@ -125,7 +125,8 @@ class Coordinator(abc.ABC):
             start=runtime.rng.getrandbits(63), on_newer=self.gossip.fetch_layout,
             on_rumors=self.gossip.receive, is_gateway=own is None,
             name_of=lambda node: name_of(self.layout, node), on_excluded=self.excluded.set,
-            feature_level=lambda: self.layout.feature_level,
+            feature_level=lambda: self.layout.feature_level, is_told=self._is_told,
+            on_news=self._on_peer_news,
         )  # fmt: skip
         self.layout_drives = LayoutDrives(
             host, lambda: self.layout, self._own, self.peers.node, self._make_drive
@@ -181,7 +182,7 @@ class Coordinator(abc.ABC):
         """Returns why this node's wall clock cannot be trusted and what to do, or an empty string if it is trusted."""
 
     def is_up(self, node: NodeId) -> bool:
-        """Returns whether a node is this one or has answered its last ping."""
+        """Returns whether a node is this one or is up according to the failure detector."""
         return node == self.me or self.peers.node(node).is_up
 
     def describe_lost_quorum(self, *partitions: PartitionId) -> str:
@@ -217,6 +218,14 @@ class Coordinator(abc.ABC):
         self.store.drop_caches()
         for drive in self._own().values():
             drive.drop_caches()
+
+    def _is_told(self, peer: NodeId) -> bool:
+        """Returns whether another process watches the peer for this one."""
+        del peer
+        return False
+
+    def _on_peer_news(self) -> None:  # noqa: B027 - optional
+        """A hook that is called when a peer is late, or its state has changed."""
 
     def _on_layout(self, old: Layout, new: Layout) -> None:
         """A hook that is called after the layout has changed."""

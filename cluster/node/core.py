@@ -83,7 +83,7 @@ class Core(Coordinator):
             addresses=addresses,
         )
         self._state_numbers = count()
-        self.gateways = GatewayGroup(self._describe_node)
+        self.gateways = GatewayGroup(self._describe_node, self._on_heard)
         self._create_guards()
         self.background = self._make_background_control(background or BackgroundSwitch())
         self._create_healing()
@@ -239,7 +239,8 @@ class Core(Coordinator):
             node=self.me,
             layout=self.agreement.encoded if known_epoch < self.layout.epoch else b"",
             master_keys=self.vault.keys if self.vault.is_open else None,
-            peers_up=tuple(peer.peer for peer in self.peers.known() if peer.is_up),
+            peers={peer.peer: peer.view for peer in self.peers.known()},
+            addresses=self.addresses.to_gossip(),
             hybrid_clock=self.clock.tick(),
             clock_offset_ms=self.clock_watch.own().offset_ms,
             clock_doubt=self.clock_watch.doubt(),
@@ -306,6 +307,12 @@ class Core(Coordinator):
             },
             self.runtime.emit,
         )
+
+    def _on_peer_news(self) -> None:
+        self.gateways.wake()
+
+    def _on_heard(self, peer: NodeId, at: float) -> None:
+        self.peers.node(peer).monitor.detector.reset_silence(at)
 
     def _on_ping(self, peer: NodeId) -> None:
         if not self.is_up(peer):

@@ -31,8 +31,10 @@ from cluster.rpc.framing import MAX_MESSAGE
 from cluster.rpc.operations import OnAnswer, OpenOperations, StreamRequest
 from cluster.rpc.register_stream import RegisterStream, traffic_for
 from cluster.transport.base import (
+    NoAnswerError,
     PeerDownError,
     PeerRefusedError,
+    StreamBrokenError,
     Traffic,
     Transport,
     TransportError,
@@ -63,12 +65,25 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
     on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
     name_of: Callable[[NodeId], str] = str  # a node's display name
+    is_told: Callable[[NodeId], bool] = lambda _: False  # see PeerMonitor
+    on_news: Callable[[], None] = lambda: None  # likewise; also called if a drive's state changes
+
+
+class PeerView(msgspec.Struct, frozen=True, array_like=True):
+    """What a storage process knows about a peer. It tells its gateways, so that they need not ping."""
+
+    reason: str  # why the peer is down; empty while it is up
+    is_late: bool  # see PeerMonitor
+    pongs: int  # how many pings the peer has answered
+    states: dict[DriveId, DriveState]
+    latency_seconds: float
 
 
 @attrs.frozen(kw_only=True)
 class PeerSettings(DetectorSettings):
     """The timeouts and limits for RPCs to one peer."""
 
+    # The last resort against a lost answer. The detector notices a dead peer sooner, and the peer a hung drive.
     call_seconds: float = 30.0
     max_waiting: int = 4096  # register operations on one stream that are queued or unanswered
 
@@ -104,7 +119,16 @@ class RemoteNode:
         self._states: dict[DriveId, DriveState] = {}
         self.dropped: set[DriveId] = set()  # requested drives that the peer no longer has
         self.watermarks: rpc.Watermarks = {}  # replaced as a whole by each ping
-        self.monitor = PeerMonitor(lambda: self.name, self.settings, runtime.emit)
+        self.monitor = PeerMonitor(
+            lambda: self.name,
+            self.settings,
+            runtime.emit,
+            probe=lambda: transport.probe(peer),
+            is_told=self._is_told,
+            on_news=me.on_news,
+        )
+        self._pongs = 0
+        self._followed = PeerView("unknown", is_late=False, pongs=0, states={}, latency_seconds=0)
         self.wait_up, self.while_up = self.monitor.wait_up, self.monitor.while_up
         self.wall_clock: ClockReading | None = None  # None if the last ping failed
         self.may_be_copy = True  # as of the last ping
@@ -158,6 +182,31 @@ class RemoteNode:
         else:
             self._states.pop(drive, None)
             self.dropped.add(drive)
+
+    @property
+    def view(self) -> PeerView:
+        """The peer's state, for `follow` in another process."""
+        is_late, states = self.monitor.is_late, dict(self._states)
+        return PeerView(self.reason, is_late, self._pongs, states, self._latency.seconds)
+
+    def follow(self, view: PeerView) -> None:
+        """Adopts the view of the storage process. A peer that has returned is pinged once, which connects to it."""
+        before, self._followed = self._followed, view
+        if not self.is_up:
+            if view.reason:
+                self.monitor.mark_down(view.reason)
+            else:
+                self.monitor.ping_now()
+        elif view.reason and not before.reason:
+            self.monitor.mark_down(view.reason)
+            self._disconnect(trio.current_time())
+        elif view.pongs != before.pongs:  # otherwise replies may have brought newer states
+            self._states, self._latency.seconds = view.states, view.latency_seconds
+
+    def _is_told(self) -> bool:
+        """A gateway that has reached the peer before its storage process must watch it until then."""
+        is_ahead = self.is_up and bool(self._followed.reason)
+        return not is_ahead and self._me.is_told(self.peer)
 
     def _merge_watermarks(self, pong: rpc.Pong) -> None:
         """Keeps each drive's highest commit number across all its incarnations, so that any rollback is detected.
@@ -218,10 +267,24 @@ class RemoteNode:
         try:
             return Call(await self._transport.open_stream(self.peer, traffic, size))
         except PeerDownError as error:
-            if isinstance(error, PeerRefusedError) and error.wall_ms is not None:
-                self._note_clock(ClockReading(error.wall_ms - self._runtime.steady_ms()))
+            self._note_failed_dial(error)
+            if not self.is_up:
+                raise
+        with trio.move_on_after(self.settings.call_seconds), self.while_up():
+            while True:
+                await trio.sleep(self.settings.ping_seconds)
+                try:
+                    return Call(await self._transport.open_stream(self.peer, traffic, size))
+                except PeerDownError as error:
+                    self._note_failed_dial(error)
+        raise NoAnswerError(f"node {self.name} accepts no connection for {traffic.value}")
+
+    def _note_failed_dial(self, error: PeerDownError) -> None:
+        """Marks the peer as down, unless the attempt has only timed out. Silence is for the detector to judge."""
+        if isinstance(error, PeerRefusedError) and error.wall_ms is not None:
+            self._note_clock(ClockReading(error.wall_ms - self._runtime.steady_ms()))
+        if not self.is_up or not isinstance(error, NoAnswerError):
             self._mark_down("cannot be reached", error)
-            raise
 
     async def ask(self, request: rpc.NodeRequest) -> rpc.NodeReply:
         """Sends a request and returns its single reply. Raises CALL_ERRORS."""
@@ -317,7 +380,7 @@ class RemoteNode:
 
     # -- pings
 
-    async def _ping(self) -> None:
+    async def _ping(self, *, may_repeat: bool = True) -> None:
         asked_at, asked_ms = trio.current_time(), self._runtime.steady_ms()
         try:
             pong = await self.ask(rpc.Ping(self.watermarks, self._me.is_gateway))
@@ -326,12 +389,19 @@ class RemoteNode:
         except PeerDownError:
             return  # `open` has marked the peer down
         except CALL_ERRORS as error:
-            self._mark_down("does not answer", error)
+            is_broken = self.is_up and isinstance(error, StreamBrokenError)
+            if may_repeat and is_broken and self._transport.probe(self.peer) > asked_at:
+                await self._ping(may_repeat=False)  # one connection has ended, but others work
+            else:
+                self._mark_down("does not answer", error)
             return
         self._latency.add(trio.current_time() - asked_at)
         # Assume that the peer read its clock halfway through the round trip.
         offset_ms = pong.wall_ms - (asked_ms + self._runtime.steady_ms()) // 2
         self._note_clock(ClockReading(offset_ms, pong.jumped_ms))
+        self._pongs += 1
+        if pong.states != self._states:
+            self._me.on_news()
         self._states = {DriveId(drive): state for drive, state in pong.states.items()}
         self._merge_watermarks(pong)
         self.may_be_copy = pong.may_be_copy
@@ -340,11 +410,14 @@ class RemoteNode:
         self.monitor.detector.suspects = pong.rumors.suspects
         self.monitor.mark_up()
 
+    def _disconnect(self, silent_since: float) -> None:
+        self._transport.disconnect_silent(self.peer, silent_since)
+        self._streams[Traffic.SHARDS].fail(self.reason)
+
     def _after_ping(self, sent_at: float) -> None:
         if not self.is_up:
-            self._transport.disconnect_silent(self.peer, sent_at)
-            self._streams[Traffic.SHARDS].fail(self.reason)
+            self._disconnect(sent_at)
         if self._clock_read_at < sent_at:
             self.wall_clock = None
         for stream in self._streams.values():
-            stream.expire(trio.current_time() - self.settings.call_seconds)
+            stream.expire(trio.current_time(), self.settings.call_seconds)

@@ -1,5 +1,6 @@
 """The pure bookkeeping of unanswered register operations for one peer. RegisterStream does the I/O."""
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeAlias
 
@@ -38,6 +39,8 @@ class OpenOperations:
         self._learning: set[RowKey] = set()  # the rows of the LEARNs in `_one_way`
         self._next = self._unsent = 0  # numbers from `_unsent` on are not yet taken
         self._seen = 0  # `_next` at the last call of `is_idle`
+        self._oldest: int | None = None  # the first open operation after the last call of `forget`
+        self._advanced_at = -math.inf  # when `forget` last found that one answered
 
     def __len__(self) -> int:
         """Returns the number of queued and unanswered operations."""
@@ -140,18 +143,21 @@ class OpenOperations:
             if number in self._open:
                 self._remove(number).reply(Failed(reason))
 
-    def forget(self, before: float) -> None:
-        """Expires the operations submitted before the given time.
+    def forget(self, now: float, seconds: float) -> None:
+        """Expires the operations that have waited for `seconds`, unless the head of the queue has advanced meanwhile.
 
         Only shards get a reply, since rounds have a timer.
         """
+        if self._oldest is not None and self._oldest not in self._open:
+            self._advanced_at = now
         while self._open:
             number = next(iter(self._open))
-            if self._open[number].since >= before:
+            if max(self._open[number].since, self._advanced_at) >= now - seconds:
                 break
             operation = self._remove(number)
             if isinstance(operation.request, rpc.StoreShard):
                 operation.reply(Failed("the node did not confirm the shard in time"))
+        self._oldest = next(iter(self._open), None)
 
     def _remove(self, number: int) -> _Operation:
         operation = self._open.pop(number)

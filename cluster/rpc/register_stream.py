@@ -110,9 +110,9 @@ class RegisterStream:
         """Answers all operations with Failed. They may nevertheless have taken effect."""
         self._operations.fail(reason)
 
-    def expire(self, before: float) -> None:
-        """Forgets the operations from before this time, and ends the RPC if it has been idle since the last call."""
-        self._operations.forget(before)
+    def expire(self, now: float, seconds: float) -> None:
+        """Calls OpenOperations.forget, and ends the RPC if it has been idle since the last call."""
+        self._operations.forget(now, seconds)
         if self._operations.is_idle():  # lets an unused connection close
             self._exchanging.cancel()
 

@@ -72,7 +72,6 @@ class ServingSettings:
 
     max_calls: int = 1024  # concurrent RPCs from all peers together
     max_operations: int = 8192  # unanswered register operations per stream
-    first_message_seconds: float = 10.0
 
 
 async def _refuse_forward(_peer: NodeId, _request: rpc.Forward) -> rpc.Forwarded:
@@ -128,11 +127,8 @@ class DriveServer:
         """Serves the RPC on one stream. No input from a peer can make it raise."""
         call = Call(stream)
         try:
-            message = None
-            with trio.move_on_after(self._settings.first_message_seconds):
-                message = rpc.REQUESTS.decode(await call.receive_message())
-            if message is not None:
-                await self._answer(peer, call, message)
+            # The request may be queued behind others on a full link. If the peer dies, its connection is closed.
+            await self._answer(peer, call, rpc.REQUESTS.decode(await call.receive_message()))
         except (FramingError, WireError) as error:
             self._runtime.emit(CallMalformed(peer, str(error)))
         except TransportError:

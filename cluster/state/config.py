@@ -98,7 +98,7 @@ class Config:
     peer_timeout_seconds: float = _setting(
         "node.peer_timeout_seconds",
         2.0,
-        "How long another node may be silent before it counts as down. Pings become rarer in proportion, which saves "
+        "The shortest silence after which another node counts as down. Pings become rarer in proportion, which saves "
         "CPU time in a large cluster.",
         least=2,
         most=10,

@@ -25,12 +25,20 @@ from cluster.transport.claims import (
 from cluster.transport.dedicated.handover import SocketHandover, announces_dedicated
 from cluster.transport.dedicated.pool import MAX_ACCEPTED
 from cluster.transport.dedicated.stream import DedicatedStream
-from cluster.transport.greeting import GREETING_SECONDS, GreetingError, Hello, answer, read_hello
+from cluster.transport.greeting import (
+    GREETING_SECONDS,
+    MAX_GREETING_SECONDS,
+    GreetingError,
+    Hello,
+    answer,
+    read_hello,
+)
 from cluster.transport.join_channel import JOINING_SECONDS, MAX_JOINING, JoinHandler, serve_joining
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import Pipe, SocketPipe
 from cluster.transport.quic.link import QuicLink
 from cluster.transport.slots import MAX_HANDSHAKES, FairSlots
+from cluster.transport.timeouts import move_on_after_waiting
 from cluster.transport.tls.contexts import JOIN_ALPN, PEER_ALPN
 from cluster.transport.tls.identity import IdentityError, PeerName, ValidityError
 from cluster.transport.tls.keyring import Keyring
@@ -89,11 +97,13 @@ class PeerAcceptor:
     async def _serve_quic(self, link: QuicLink, on_accepted: Callable[[], None]) -> None:
         hello = holder = None
         try:
-            with trio.move_on_after(GREETING_SECONDS):
+            async with move_on_after_waiting(GREETING_SECONDS):
                 await link.wait_established()
-                hello, holder = await self._answer_greeting(
-                    link, self._identify(link.core.peer_certificate), link.address[0]
-                )
+            if link.is_established:
+                with trio.move_on_after(MAX_GREETING_SECONDS):
+                    hello, holder = await self._answer_greeting(
+                        link, self._identify(link.core.peer_certificate), link.address[0]
+                    )
         except _CLIENT_ERRORS as error:
             link.close(str(error))
         if hello is None:
@@ -116,11 +126,12 @@ class PeerAcceptor:
             return
         stream = TlsStream(tcp, self._keyring.server_context, server_side=True)
         protocol = hello = holder = None
-        with _in_slot(self._handshakes, host, GREETING_SECONDS):
-            if self.gateways and await announces_dedicated(tcp) and self._hand_over(tcp):
-                return
-            await stream.do_handshake()
-            protocol = stream.protocol
+        with _in_slot(self._handshakes, host, MAX_GREETING_SECONDS):
+            async with move_on_after_waiting(GREETING_SECONDS):  # the client may be a stranger
+                if self.gateways and await announces_dedicated(tcp) and self._hand_over(tcp):
+                    return
+                await stream.do_handshake()
+                protocol = stream.protocol
             if protocol == PEER_ALPN:
                 hello, holder = await self._answer_greeting(
                     stream, self._identify(stream.peer_certificate), host

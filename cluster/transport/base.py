@@ -4,6 +4,7 @@ Each RPC uses one stream. A stream is reliable and ordered, and a stalled stream
 """
 
 import enum
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
@@ -39,6 +40,10 @@ class TransportError(Exception):
 
 class PeerDownError(TransportError):
     """The peer is unreachable and has not received the RPC."""
+
+
+class NoAnswerError(PeerDownError):
+    """A connection attempt has timed out at either end. The peer or the link may merely be busy."""
 
 
 class PeerRefusedError(PeerDownError):
@@ -181,6 +186,13 @@ class Transport(Protocol):
         """Runs `handler` for every stream that a peer opens, each in its own task, until cancelled."""
         ...
 
+    def probe(self, peer: NodeId) -> float:
+        """Returns the latest Trio time at which the peer is known to have sent or taken bytes, or minus infinity.
+
+        The failure detector calls this repeatedly while a ping is late. Only bytes after the first call need to count.
+        """
+        ...
+
     def disconnect_silent(self, peer: NodeId, since: float) -> None:
         """Closes the connections to a peer that have received nothing since the Trio time `since`.
 
@@ -205,6 +217,11 @@ class NoTransport:
         """See Transport."""
         del handler
         await trio.sleep_forever()
+
+    def probe(self, peer: NodeId) -> float:
+        """See Transport."""
+        del peer
+        return -math.inf
 
     def disconnect_silent(self, peer: NodeId, since: float) -> None:
         """See Transport."""

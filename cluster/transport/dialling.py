@@ -13,6 +13,7 @@ from cluster.base.supervision import Background
 from cluster.transport.base import (
     PREFERRED_MEDIUM,
     Medium,
+    NoAnswerError,
     PeerDownError,
     PeerRefusedError,
     Traffic,
@@ -20,16 +21,23 @@ from cluster.transport.base import (
 from cluster.transport.claims import MUST_CLAIM, Claim, MakeClaim, answer_challenge, receive_claim
 from cluster.transport.dedicated.handover import DEDICATED_SERVER_NAME
 from cluster.transport.dedicated.stream import DedicatedStream
-from cluster.transport.greeting import GREETING_SECONDS, Hello, receive_answer, send_hello
+from cluster.transport.greeting import (
+    GREETING_SECONDS,
+    MAX_GREETING_SECONDS,
+    Hello,
+    receive_answer,
+    send_hello,
+)
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import SocketPipe
 from cluster.transport.quic.dial import dial_quic, find_path
+from cluster.transport.timeouts import move_on_after_waiting
 from cluster.transport.tls.identity import IdentityError, ValidityError
 from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
 
 DIAL_SECONDS = 2.0  # until the first answer; the handshake may then take longer
-_PROBE_SECONDS = 5.0
+_PROBE_SECONDS = 5.0  # a node that answers later is judged by the commits of its drives instead
 _INQUIRER = 2  # as Hello.gateway, so that the peer sends no RPCs; those of gateways are odd
 _INVALID_NODE = NodeId(0)  # never assigned to a node
 Preference = Literal["auto", "quic", "tcp"]
@@ -45,6 +53,7 @@ class Dialler:
     ) -> None:
         self._keyring, self._background, self._gateway = keyring, background, gateway
         self.make_claim: MakeClaim | None = None  # None while this process is not a member yet
+        self._timeouts: dict[NodeId, float] = {}  # of peers whose last handshake took too long
         self._protocols: list[tuple[Medium, _Dial]] = []
         if prefer != "tcp":
             self._protocols.append((Medium.QUIC, self._dial_quic))
@@ -61,30 +70,42 @@ class Dialler:
         *,
         may_fall_back: bool = True,
     ) -> tuple[MuxLink, Medium]:
-        """Connects to the peer, and exchanges the greeting. Raises PeerDownError."""
+        """Connects to the peer, and exchanges the greeting. Raises PeerDownError.
+
+        A handshake that times out doubles the time for the next call, so that even a very slow peer completes one.
+        """
         hello = Hello(self._keyring.name, peer, traffic, self._gateway)
         protocols = [one for one in self._protocols if one[0] is PREFERRED_MEDIUM[traffic]]
         if may_fall_back:
             protocols += [one for one in self._protocols if one not in protocols]
-        errors = []
+        errors, is_certain = [], False
+        seconds = self._timeouts.pop(peer, GREETING_SECONDS)
         for medium, dial in protocols:
             try:
-                with trio.fail_after(GREETING_SECONDS):
+                async with move_on_after_waiting(seconds):
                     return await dial(hello, address, on_stream), medium
             except PeerRefusedError:
                 raise
             except PeerDownError as error:
                 errors.append(f"{medium.value}: {error}")
-            except trio.TooSlowError:
-                errors.append(f"{medium.value}: no handshake in {GREETING_SECONDS:.0f} s")
-        raise PeerDownError("; ".join(errors))
+                # A firewall may reject UDP although the peer is running.
+                if medium is Medium.TCP or not self.may_use_tcp:
+                    is_certain = not isinstance(error, NoAnswerError)
+            else:
+                errors.append(f"{medium.value}: no handshake in {seconds:.0f} s")
+                self._timeouts[peer] = min(2 * seconds, MAX_GREETING_SECONDS)
+        raise (PeerDownError if is_certain else NoAnswerError)("; ".join(errors))
+
+    def reset_timeout(self, peer: NodeId) -> None:
+        """Forgets the handshakes that have timed out, because the peer is down rather than slow."""
+        self._timeouts.pop(peer, None)
 
     async def dial_dedicated(
         self, peer: NodeId, address: str, on_end: Callable[[DedicatedStream], None]
     ) -> DedicatedStream | None:
         """Opens a dedicated connection, or returns None if that fails. See DedicatedStream for `on_end`."""
         hello = Hello(self._keyring.name, peer, Traffic.SHARDS, self._gateway, is_dedicated=True)
-        with trio.move_on_after(DIAL_SECONDS), suppress(PeerDownError):
+        with trio.move_on_after(MAX_GREETING_SECONDS), suppress(PeerDownError):
             return DedicatedStream(*await self._connect_tcp(hello, address), on_end)
         return None
 
@@ -193,9 +214,9 @@ async def is_running_at(keyring: Keyring, address: str) -> bool:
 
 async def _reach(connect: Callable[[str, int], Awaitable[_T]], host: str, port: int) -> _T:
     """Calls `connect`, and raises PeerDownError if the address does not answer in time."""
-    with trio.move_on_after(DIAL_SECONDS):
+    async with move_on_after_waiting(DIAL_SECONDS):
         return await connect(host, port)
-    raise PeerDownError(f"no answer in {DIAL_SECONDS:.0f} s")
+    raise NoAnswerError(f"no answer in {DIAL_SECONDS:.0f} s")
 
 
 @asynccontextmanager
@@ -205,7 +226,8 @@ async def _closing_on_error(stream: Stream) -> AsyncIterator[None]:
         yield
     except (trio.BrokenResourceError, trio.ClosedResourceError, ssl.SSLError) as error:
         await trio.aclose_forcefully(stream)
-        raise PeerDownError(f"the handshake failed: {error.__cause__ or error}") from error
+        kind = PeerDownError if isinstance(error, ssl.SSLError) else NoAnswerError
+        raise kind(f"the handshake failed: {error.__cause__ or error}") from error
     except BaseException:
         await trio.aclose_forcefully(stream)  # noqa: ASYNC102 - does not block
         raise

@@ -14,7 +14,7 @@ import msgspec
 from trio.abc import ReceiveStream, Stream
 
 from cluster.base.ids import ClusterId, NodeId
-from cluster.transport.base import PeerDownError, Traffic
+from cluster.transport.base import NoAnswerError, PeerDownError, Traffic
 from cluster.transport.tls.identity import PeerName
 
 _VERSION: Final = 1
@@ -28,6 +28,7 @@ _MAX_REASON = 255
 # For the TLS handshake and the greeting. A node that starts has a handshake with every process of the cluster at once,
 # which can take seconds of CPU time. If they timed out and were repeated, none might ever finish.
 GREETING_SECONDS = 10.0
+MAX_GREETING_SECONDS = 80.0  # for a peer that is known to be alive
 
 
 class GreetingError(Exception):
@@ -116,6 +117,6 @@ async def receive_exactly(stream: ReceiveStream, size: int) -> bytes:
     while len(data) < size:
         piece = await stream.receive_some(size - len(data))
         if not piece:
-            raise PeerDownError("the peer has closed the connection")
+            raise NoAnswerError("the peer has closed the connection")
         data += piece
     return data

@@ -1,7 +1,8 @@
 """The pool of peer connections. It selects one for each new stream, and closes dead and redundant ones.
 
 Whether a peer is up is decided by cluster.membership.detector, not here. The keepalive exists for the connections that
-the detector's pings do not use, such as those for shards, which a firewall or a crash may end silently.
+the detector's pings do not use, such as those for shards, which a firewall or a crash may end silently. Its limits
+are counted in sweeps, so the time by which this process is late does not count.
 """
 
 import math
@@ -20,7 +21,10 @@ from cluster.transport.mux.link import MuxLink
 SWEEP_SECONDS: Final = 1.0
 PEER_TIMEOUT_SECONDS: Final = 2.0  # the default of the setting node.peer_timeout_seconds
 _KEEPALIVE_TIMEOUTS = 0.75  # of silence before a connection is pinged
-_IDLE_TIMEOUTS = 2.5  # of silence before it is closed
+# Closing a connection fails its RPCs, and on a full link TCP can back off for tens of seconds. Nothing waits this long
+# for a peer that is down, because the failure detector closes those connections.
+_SILENT_SWEEPS = 60
+_LOST_SWEEPS = 4  # suffice if something other than load explains the silence
 _REDUNDANT_SWEEPS = 2  # grace period for a duplicate connection, which the peer may still use
 Key = tuple[NodeId, Traffic]
 _ProcessKey = tuple[NodeId, Traffic, int]  # the last element is Hello.gateway
@@ -49,6 +53,9 @@ class LinkEntry:
     gateway: int = 0  # of the remote process; see Hello
     holder: Claimant | None = None  # the process that has dialled it, if it was challenged
     unused_sweeps: int = 0  # consecutive sweeps that found it redundant
+    pinged_at: float = -math.inf  # when it got the first keepalive of its latest silence
+    silent_sweeps: int = 0  # consecutive sweeps that have sent it a keepalive
+    overtaken_sweeps: int = 0  # those of them before which the peer was heard on another connection
 
     @property
     def key(self) -> _ProcessKey:
@@ -67,6 +74,11 @@ class LinkEntry:
             self.peer, self.traffic, self.medium, self.address, self.link.open_streams
         )
 
+    def has_answered(self, now: float) -> bool:
+        """Returns whether the peer has sent bytes since `pinged_at`, or taken some that are ahead of the keepalive."""
+        link = self.link
+        return link.heard_at >= self.pinged_at or link.poll_progress(now) >= self.pinged_at
+
 
 class Links:
     """The established connections.
@@ -81,11 +93,12 @@ class Links:
         me: NodeId,
         is_member: Callable[[NodeId], bool],
         timeout_seconds: float = PEER_TIMEOUT_SECONDS,
+        *,
+        is_gateway: bool = False,
     ) -> None:
-        self._me, self._is_member = me, is_member
+        self._me, self._is_member, self._is_gateway = me, is_member, is_gateway
         self._keepalive_seconds = _KEEPALIVE_TIMEOUTS * timeout_seconds
-        self._idle_seconds = _IDLE_TIMEOUTS * timeout_seconds
-        self._swept_at = self._awake_since = -math.inf
+        self._swept_at = -math.inf
         self._entries: dict[_ProcessKey, list[LinkEntry]] = {}
 
     def __iter__(self) -> Iterator[LinkEntry]:
@@ -135,17 +148,35 @@ class Links:
             and entry.link is self.find((entry.peer, entry.traffic))
         ]
 
-    def close_silent(self, peer: NodeId, since: float) -> None:
-        """See Transport.disconnect_silent."""
+    def probe(self, peer: NodeId, now: float) -> float:
+        """See Transport. It also pings the connections, since a PONG needs less work and less luck than a reply.
+
+        The connections of the peer's gateways do not count, because they stay in use if its storage process hangs.
+        """
+        alive_at = -math.inf
+        for traffic in Traffic:
+            if (link := self.find((peer, traffic))) is not None:
+                alive_at = max(alive_at, link.poll_progress(now))
+                if not self._is_gateway:
+                    link.ping()
+        return alive_at
+
+    def close_silent(self, peer: NodeId, since: float, now: float) -> None:
+        """See Transport.disconnect_silent. A gateway may just have had nothing to send, so it is pinged first."""
         for entry in self:
-            if entry.peer == peer and not entry.gateway and entry.link.heard_at < since:
+            if entry.peer != peer or entry.link.heard_at >= since:
+                continue
+            if not entry.gateway or entry.silent_sweeps >= _LOST_SWEEPS:
                 entry.link.close(f"node {peer} is silent")
+            elif not entry.silent_sweeps:
+                self._keep_alive(entry, now)
 
     def sweep(self, now: float) -> None:
-        """Sends keepalives, and closes dead and redundant connections. Call it every SWEEP_SECONDS."""
-        if now - self._swept_at > 2 * SWEEP_SECONDS:
-            self._awake_since = now  # do not count a stall of this process as silence of the peers
-        self._swept_at = now
+        """Sends keepalives, and closes dead and redundant connections. Call it every SWEEP_SECONDS.
+
+        The idle connections of a peer's gateways take turns, so that the cost does not depend on their number.
+        """
+        idle: dict[NodeId, list[LinkEntry]] = {}
         for entry in self:
             link = entry.link
             is_superseded = not entry.gateway and link is not self.find((entry.peer, entry.traffic))
@@ -153,11 +184,41 @@ class Links:
                 link.supersede()
             is_redundant = is_superseded and not link.open_streams and entry.dialler == self._me
             entry.unused_sweeps = entry.unused_sweeps + 1 if is_redundant else 0
+            if entry.silent_sweeps and entry.has_answered(now):
+                entry.silent_sweeps = entry.overtaken_sweeps = 0
             if not self._is_member(entry.peer):
                 link.close(f"node {entry.peer} {NOT_A_MEMBER}")
-            elif now - max(link.heard_at, self._awake_since) >= self._idle_seconds:
-                link.close("the connection has timed out")
             elif entry.unused_sweeps > _REDUNDANT_SWEEPS:
                 link.close("there is another connection")
-            elif now - link.heard_at >= self._keepalive_seconds:
-                link.ping()
+            elif entry.silent_sweeps or now - link.heard_at >= self._keepalive_seconds:
+                is_of_gateway = entry.gateway or self._is_gateway
+                if not is_of_gateway or link.open_streams or entry.silent_sweeps:
+                    self._keep_alive(entry, now)
+                elif entry.gateway:
+                    idle.setdefault(entry.peer, []).append(entry)
+        for entries in idle.values():
+            self._keep_alive(min(entries, key=lambda one: one.link.heard_at), now)
+        self._swept_at = now
+
+    def _keep_alive(self, entry: LinkEntry, now: float) -> None:
+        if not entry.silent_sweeps:
+            entry.pinged_at = now
+        elif entry.traffic is Traffic.CALLS or entry.medium is Medium.QUIC:  # which has no resets
+            entry.overtaken_sweeps += self._is_overtaken(entry)
+        entry.silent_sweeps += 1
+        if entry.silent_sweeps > _SILENT_SWEEPS or entry.overtaken_sweeps >= _LOST_SWEEPS:
+            entry.link.close("the connection has timed out")
+        else:
+            entry.link.ping()
+
+    def _is_overtaken(self, silent: LinkEntry) -> bool:
+        """Returns whether the other connection to the same process has been heard since the last sweep.
+
+        If there is none, the two processes exchange too little to explain the silence.
+        """
+        traffic = Traffic.SHARDS if silent.traffic is Traffic.CALLS else Traffic.CALLS
+        other = self.find_entry(silent.peer, traffic, silent.gateway)
+        if other is None:
+            return True
+        other.link.ping()
+        return other.link.heard_at >= self._swept_at

@@ -50,7 +50,7 @@ _RETURN_SECONDS = 10.0  # how often the preferred protocol is tried again after 
 # A longer stream waits for a new dedicated connection, because the multiplexer would limit it to one window for each
 # round trip.
 _LONG_STREAM_BYTES = 4 * STREAM_WINDOW
-_DIAL_PATIENCE_SECONDS = 0.5
+_DIAL_PATIENCE_SECONDS = 0.5  # then it uses the multiplexer after all
 _SPARE_STREAMS = 4  # that shards leave free, so that slow uploads cannot block register operations
 
 
@@ -89,7 +89,10 @@ class PeerTransport:
         self._keyring, self._emit, self._peers = keyring, emit, peers
         self._background = Background(nursery, emit)
         self._links = Links(
-            keyring.name.node, lambda node: not peers.why_refused(node), timeout_seconds
+            keyring.name.node,
+            lambda node: not peers.why_refused(node),
+            timeout_seconds,
+            is_gateway=bool(gateway),
         )
         self._pool = DedicatedPool(is_gateway=bool(gateway))
         self._searching = set[NodeId]()
@@ -136,9 +139,15 @@ class PeerTransport:
             finally:
                 self._serving = None
 
+    def probe(self, peer: NodeId) -> float:
+        """See Transport."""
+        now = trio.current_time()
+        return max(self._links.probe(peer, now), self._pool.poll_progress(peer, now))
+
     def disconnect_silent(self, peer: NodeId, since: float) -> None:
         """See Transport."""
-        self._links.close_silent(peer, since)
+        self._links.close_silent(peer, since, trio.current_time())
+        self._dialler.reset_timeout(peer)
 
     # -- for the node
 
@@ -151,6 +160,8 @@ class PeerTransport:
         self.is_cut_off = is_cut_off
         for entry in self._links:
             entry.link.is_cut |= is_cut_off
+            if entry.link.is_cut and not is_cut_off:
+                entry.link.close("the connection has lost bytes in a simulated partition")
         self._pool.sweep(self._why_unlinked)
 
     @property

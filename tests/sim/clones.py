@@ -5,6 +5,7 @@ CopyGuard judges it, and both then use the newest connection that they have with
 """
 
 import copy
+import math
 from contextlib import suppress
 
 import trio
@@ -68,6 +69,12 @@ class ClaimingTransport:
         if is_cut or other is None or other.died.is_set():
             raise PeerDownError("no answer")
         return other
+
+    def probe(self, peer):
+        other, network = self.connected.get(peer), self._world.network
+        if other is None:
+            return -math.inf
+        return network.transport(self._process.endpoint).probe(other.endpoint)
 
     def disconnect_silent(self, peer, since):
         self.connected.pop(peer, None)

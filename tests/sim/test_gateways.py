@@ -123,3 +123,60 @@ def test_rpcs_to_other_nodes_do_not_make_a_delayed_rpc_a_duplicate():
         await call.abandon()
 
     in_quiet_world(work)
+
+
+def test_the_traffic_between_idle_nodes_does_not_grow_with_their_gateways():
+    async def count_bytes(world):
+        await trio.sleep(2)
+        link = world.network.link(FIRST, SECOND)
+        before = link.sent
+        await trio.sleep(15)
+        return link.sent - before
+
+    async def work(world, _):
+        with_two = await count_bytes(world)
+        for number in range(2, 16):
+            world.start_gateway(FIRST, number)
+        assert await count_bytes(world) < 1.1 * with_two
+
+    in_quiet_world(work)
+
+
+def test_a_gateway_learns_at_once_that_a_peer_is_down_or_back():
+    async def work(world, _):
+        peer = world.gateways[FIRST, 0].core.peers.node(THIRD)
+        world.network.partition(FIRST, THIRD)
+        await trio.sleep(2.05)
+        assert not peer.is_up
+        world.network.heal()
+        await world.processes[FIRST].peers.node(THIRD).wait_up()
+        with trio.fail_after(0.1):
+            await peer.wait_up()
+
+    in_quiet_world(work)
+
+
+def test_a_gateway_watches_the_peers_itself_while_its_storage_process_is_silent():
+    async def work(world, _):
+        gateway = world.gateways[FIRST, 0]
+        world.network.block(FIRST, FIRST)
+        await trio.sleep(12)
+        gateway.is_hung = True  # it gets no more news
+        world.network.partition(FIRST, THIRD)
+        await trio.sleep(2.05)
+        assert [gateway.core.is_up(node) for node in (SECOND, THIRD)] == [True, False]
+
+    in_quiet_world(work)
+
+
+@pytest.mark.parametrize(("delay", "heard_at"), [(10, lambda: 0), (60, trio.current_time)])
+def test_a_busy_gateway_is_kept_if_it_answers_late_or_sends_other_bytes(delay, heard_at):
+    async def work(world, _):
+        async def send(state):
+            await trio.sleep(delay)
+            return await world.gateways[FIRST, 0].core.apply(state)
+
+        with pytest.raises(trio.TooSlowError), trio.fail_after(25):
+            await world.processes[FIRST].core.gateways.follow(send, heard_at)
+
+    in_quiet_world(work)

@@ -5,6 +5,7 @@ connections that the gateway serves for its node. The sockets are anonymous and 
 connect and no greeting is needed. They are never reopened: if one breaks, the gateway exits and is replaced.
 """
 
+import math
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing, suppress
@@ -96,6 +97,10 @@ class GatewayChannel:
                 for link in self._links:
                     nursery.start_soon(run_link, link)
 
+    def heard_at(self) -> float:
+        """Returns the Trio time at which the other process last sent bytes."""
+        return max(link.heard_at for link in self._links)
+
     def _accept_stream(self, stream: CallStream, *, is_control: bool) -> None:
         self._background.start_soon(self._serve, stream, is_control)
 
@@ -135,6 +140,12 @@ class GatewayTransport:
         if self.network is None:
             raise PeerDownError("this node has no peer port")
         return await self.network.open_stream(peer, traffic, size)
+
+    def probe(self, peer: NodeId) -> float:
+        """See Transport."""
+        if peer == self._me:
+            return self._channel.heard_at()
+        return -math.inf if self.network is None else self.network.probe(peer)
 
     def disconnect_silent(self, peer: NodeId, since: float) -> None:
         """See Transport. The channel is kept, because it cannot be reopened."""

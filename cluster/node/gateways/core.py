@@ -1,8 +1,8 @@
 """The store as a gateway sees it, for both production and the simulator.
 
-A gateway coordinates requests as a storage process does, but has no index of a drive. It pings all storage
-processes, including its own, and so learns the state of all drives directly. Node-wide state and decisions come from
-its own storage process (cluster.node.gateways.group).
+A gateway coordinates requests as a storage process does, but has no index of a drive. Node-wide state and
+decisions come from its own storage process (cluster.node.gateways.group), and so does the state of the other nodes. It
+pings those only to connect, to exchange a new layout, or while its storage process does not answer.
 """
 
 from functools import partial
@@ -30,6 +30,7 @@ from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import PeerSettings, RemoteNode
 from cluster.rpc.server import DriveServer
 from cluster.transport.base import Transport
+from cluster.transport.timeouts import move_on_after_waiting
 
 # If the storage process exits, its sockets close at once. Silence therefore only means that the machine is busy.
 _OWN_PING_TIMEOUT_SECONDS = 10.0
@@ -75,8 +76,9 @@ class GatewayCore(Coordinator):
 
     async def wait_for_peers(self, seconds: float) -> None:
         """Waits at most `seconds` until the storage process and the other nodes that are up have answered a ping."""
-        with trio.move_on_after(seconds):
-            for node in (self.me, *self._state.peers_up):
+        up = [node for node, view in self._state.peers.items() if not view.reason]
+        async with move_on_after_waiting(seconds):
+            for node in (self.me, *up):
                 await self.peers.node(node).wait_up()
 
     async def apply(self, state: NodeState) -> GatewayReport:
@@ -95,9 +97,12 @@ class GatewayCore(Coordinator):
             await self.agreement.adopt(state.layout)
         if self._files is not None:
             self._files.row_bytes = row_shard_limit(self.layout)
+        for one in self._state.addresses:
+            self.addresses.confirm(one.node, one.address)
         for peer in self.peers.known():
-            if not peer.is_up and peer.peer in self._state.peers_up:
-                peer.monitor.ping_now()
+            if peer.peer in self._state.peers:
+                peer.follow(self._state.peers[peer.peer])
+        late = [node for node, view in self._state.peers.items() if view.is_late]
         now, senders = trio.current_time(), [notice.sender for notice in self._state.notices]
         return GatewayReport(
             epoch=self.layout.epoch,
@@ -107,6 +112,7 @@ class GatewayCore(Coordinator):
             uploads={sender: notices.count_earlier_uploads(sender) for sender in senders},
             settle_seconds={sender: notices.seconds_to_settle(sender, now) for sender in senders},
             all_settle_seconds=notices.seconds_to_settle(None, now),
+            silent_seconds={node: now - self._transport.probe(node) for node in late},
         )
 
     def clock_doubt(self) -> str:
@@ -116,6 +122,9 @@ class GatewayCore(Coordinator):
         if abs(clock.jumped_ms) <= MAX_SKEW_MS:
             return self._state.clock_doubt
         return explain_doubt(self.layout, self.me, describe_problem(clock, [clock]))
+
+    def _is_told(self, peer: NodeId) -> bool:
+        return peer != self.me and self.peers.node(self.me).is_up
 
     def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:
         if node == self.me:

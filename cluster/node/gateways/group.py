@@ -4,6 +4,7 @@ Other nodes do not address gateways. When they notify this node, for example of 
 storage process forwards the notification to every gateway before it replies.
 """
 
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import TypeVar
@@ -13,6 +14,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
+from cluster.membership.detector import Patience
 from cluster.node.gateways.messages import GatewayReport, NodeState
 from cluster.node.queries import EncodedQuery, ProcessQuery
 from cluster.rpc.messages import StopOutlook
@@ -21,9 +23,10 @@ from cluster.transport.base import TransportError
 HEARTBEAT_SECONDS = 0.5
 # Equal to the lease on access keys, after which a gateway that has not answered rereads them anyway.
 _SYNC_SECONDS = 2.0
-_HEARTBEAT_TIMEOUT_SECONDS = 4.0
-# Misses are counted rather than timed, so that a pause of the whole machine costs only one heartbeat.
-_MISSED_HEARTBEATS = 3
+_HUNG_SECONDS = (
+    12.0  # of silence, at least. It is long, because killing a gateway fails its requests.
+)
+_POLLS = 6  # they are counted, so that a pause of the whole machine costs only one
 
 _R = TypeVar("_R")
 
@@ -42,24 +45,44 @@ class _Gateway:
 class GatewayGroup:
     """The running gateways of a node. If there are none, all methods return at once."""
 
-    def __init__(self, describe: DescribeNode) -> None:
-        self._describe = describe
+    def __init__(self, describe: DescribeNode, on_heard: Callable[[NodeId, float], None]) -> None:
+        """`on_heard` is called with a late peer, and the Trio time at which a gateway last had a sign of its life."""
+        self._describe, self._on_heard = describe, on_heard
         self._gateways: list[_Gateway] = []
         self._woken = trio.Event()
         self.serving: dict[int, SendQuery] = {}  # the gateways that accept clients, by number
 
-    async def follow(self, send: SendState) -> None:
-        """Sends heartbeats to one gateway. Returns when it no longer answers."""
-        gateway, missed = _Gateway(send), 0
-        self._gateways.append(gateway)
-        try:
-            while missed < _MISSED_HEARTBEATS:
-                woken, missed = self._woken, missed + 1
-                with trio.move_on_after(_HEARTBEAT_TIMEOUT_SECONDS):
-                    if await self._update(gateway) is not None:
-                        missed = 0
+    async def follow(
+        self, send: SendState, heard_at: Callable[[], float] = lambda: -math.inf
+    ) -> None:
+        """Sends heartbeats to one gateway. Returns when it neither answers nor sends anything else.
+
+        `heard_at` returns the Trio time of its latest bytes.
+        """
+        gateway, patience = _Gateway(send), Patience(_HUNG_SECONDS)
+        silent_polls, is_failing = 0, False
+
+        async def beat() -> None:
+            nonlocal silent_polls, is_failing
+            while True:
+                woken, sent_at = self._woken, trio.current_time()
+                is_failing = await self._update(gateway) is None
+                if not is_failing:
+                    silent_polls = 0
+                    patience.add(trio.current_time() - sent_at)
                 with trio.move_on_after(HEARTBEAT_SECONDS):
                     await woken.wait()
+
+        self._gateways.append(gateway)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(beat)
+                while silent_polls <= _POLLS:
+                    since = trio.current_time()
+                    await trio.sleep(patience.seconds / _POLLS)
+                    is_working = heard_at() > since and not is_failing
+                    silent_polls = 1 if is_working else silent_polls + 1
+                nursery.cancel_scope.cancel()
         finally:
             self._gateways.remove(gateway)
 
@@ -132,5 +155,7 @@ class GatewayGroup:
         epoch = 0 if gateway.report is None else gateway.report.epoch
         with suppress(TransportError):
             gateway.report = await gateway.send(self._describe(epoch, invalidated))
+            for peer, seconds in gateway.report.silent_seconds.items():
+                self._on_heard(peer, trio.current_time() - seconds)
             return gateway.report
         return None

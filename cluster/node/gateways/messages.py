@@ -14,7 +14,9 @@ from cluster.base.clock import Ballot
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import DriveState
 from cluster.erasure.shard_format import ShardHeader
+from cluster.membership.addresses import NodeAddress
 from cluster.objects.stop_notices import NoticeCopy
+from cluster.rpc.node import PeerView
 from cluster.state.secrets import MasterKeys
 
 
@@ -26,7 +28,8 @@ class NodeState:
     node: NodeId
     layout: bytes  # serialized; empty if the gateway already has this epoch
     master_keys: MasterKeys | None  # None until the node has them
-    peers_up: tuple[NodeId, ...]  # the other nodes that answer the storage process
+    peers: Mapping[NodeId, PeerView]
+    addresses: tuple[NodeAddress, ...]  # see AddressBook.to_gossip
     hybrid_clock: Ballot  # a reading; data ids below the clock of the cluster would count as old
     clock_doubt: str  # see ClockWatch.doubt
     clock_offset_ms: int  # wall clock minus steady clock when `clock_doubt` was determined
@@ -71,6 +74,7 @@ class GatewayReport(msgspec.Struct, frozen=True, kw_only=True):
     uploads: Mapping[NodeId, int]  # by sender of a stop notice: in-flight uploads that predate it
     settle_seconds: Mapping[NodeId, float]  # by sender; see StopNotices.seconds_to_settle
     all_settle_seconds: float  # likewise, over all uploads
+    silent_seconds: Mapping[NodeId, float]  # since each late peer last sent or took its bytes
 
 
 HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop"]

@@ -4,6 +4,7 @@ They are an addition to the multiplexed connection for shards, which carries eve
 with that connection, so its keepalive, the failure detector and the removal of a node apply to them, too.
 """
 
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -77,6 +78,13 @@ class DedicatedPool:
             peer.retry_at = trio.current_time() + _RETRY_SECONDS
         else:
             self.put(node, stream)
+
+    def poll_progress(self, node: NodeId, now: float) -> float:
+        """Returns the latest result of Progress.poll among the connections to and from a node."""
+        streams = [stream for stream, (peer, _) in self.accepted.items() if peer == node]
+        if node in self._peers:
+            streams += self._peers[node].streams
+        return max((stream.poll_progress(now) for stream in streams), default=-math.inf)
 
     def sweep(self, why_unlinked: Callable[[NodeId, int], str]) -> None:
         """Closes the connections that have been idle for long, and those whose multiplexed connection has ended.

@@ -15,6 +15,7 @@ import trio
 
 from cluster.base.low_water import wait_for_bytes
 from cluster.transport.base import Blob, CallStream
+from cluster.transport.progress import Progress, count_tcp_bytes
 from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
 
 # An ssl.MemoryBIO never shrinks, so this bounds the memory of each direction of a connection.
@@ -34,6 +35,7 @@ class DedicatedStream(CallStream):
         self._tls, self._incoming, self._outgoing = tls.session, tls.incoming, tls.outgoing
         self._has_input = tls.has_input
         self._is_kept = self._is_receiving = False
+        self._progress = Progress()
         self.is_in_use = False
         self.idle_since = trio.current_time()
         self.broken = ""  # why the connection was closed; empty while it is open
@@ -43,6 +45,10 @@ class DedicatedStream(CallStream):
     def begin(self) -> None:
         """Starts the stream of the next RPC."""
         self.is_in_use, self._is_kept = True, False
+
+    def poll_progress(self, now: float) -> float:
+        """See Progress.poll."""
+        return self._progress.poll(count_tcp_bytes(self._socket), now)
 
     def is_quiet(self) -> bool:
         """Returns whether the idle connection is open, and the peer has neither closed it nor sent anything."""

@@ -1,5 +1,6 @@
 """Runs a Mux over one connection: QUIC, TLS over TCP, or a socket pair."""
 
+import math
 from collections.abc import Callable
 
 import trio
@@ -8,6 +9,7 @@ from cluster.transport.base import PeerDownError
 from cluster.transport.mux.frames import MAX_STREAMS, Frame, Kind, Mux, MuxError
 from cluster.transport.mux.pipe import Pipe
 from cluster.transport.mux.stream import PeerStream, Waiter
+from cluster.transport.progress import Progress
 
 # A CLOSE or RESET waits this long for other frames. Most RPCs are soon followed by another, so this saves a datagram
 # and its acknowledgement.
@@ -41,6 +43,7 @@ class MuxLink:
         self._scope = trio.CancelScope()
         self._reason = ""
         self.heard_at = trio.current_time()  # when bytes last arrived
+        self._progress = Progress()
         self.is_cut = False  # drops all traffic; see PeerTransport.cut_off
 
     @property
@@ -67,6 +70,10 @@ class MuxLink:
         """Tells the open streams that new streams use another connection."""
         for stream in self._streams.values():
             stream.is_superseded = True
+
+    def poll_progress(self, now: float) -> float:
+        """See Progress.poll."""
+        return -math.inf if self.is_cut else self._progress.poll(self._pipe.count_bytes(), now)
 
     def ping(self) -> None:
         """Sends a PING. The peer's PONG updates `heard_at`."""

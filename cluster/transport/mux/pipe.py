@@ -8,6 +8,7 @@ import trio
 
 from cluster.base.low_water import wait_for_bytes
 from cluster.transport.mux.stream import Waiter
+from cluster.transport.progress import ByteCounts, count_tcp_bytes
 from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
 
 _READ_BYTES: Final = 256 << 10
@@ -20,6 +21,10 @@ class Pipe(Protocol):
     @property
     def is_ready(self) -> bool:
         """Whether `write` may be called. If it is false, the `on_ready` callback of `run` is called when it changes."""
+        ...
+
+    def count_bytes(self) -> ByteCounts:
+        """Returns how far both directions have got."""
         ...
 
     def write(self, data: bytes) -> None:
@@ -52,6 +57,10 @@ class SocketPipe:
     def is_ready(self) -> bool:
         """See Pipe."""
         return not self._unsent
+
+    def count_bytes(self) -> ByteCounts:
+        """See Pipe."""
+        return count_tcp_bytes(self._stream.socket)
 
     def write(self, data: bytes) -> None:
         """See Pipe."""

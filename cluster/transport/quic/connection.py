@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import serialization
 from cluster.transport.tls.contexts import PEER_ALPN
 from cluster.transport.tls.identity import PeerCredentials
 
-_IDLE_SECONDS: Final = 30.0  # cluster.transport.links closes a silent connection sooner
+_IDLE_SECONDS: Final = 600.0  # cluster.transport.links closes a silent connection sooner
 _WINDOW_BYTES: Final = 256 << 10  # may grow sixteenfold, and must still fit the socket buffer
 
 # Without a handler, Python prints aioquic's warning about each failed handshake into the node's log, in another format.

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import trio
 
 from cluster.base.supervision import Background
-from cluster.transport.base import PeerDownError
+from cluster.transport.base import NoAnswerError, PeerDownError
 from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.link import QuicLink
 from cluster.transport.quic.path import ProbedPath, probe_path
@@ -86,6 +86,8 @@ async def find_path(host: str, port: int) -> ProbedPath:
             if path is not None and not answered:
                 answered.append(path)
                 scope.cancel()
+            elif udp.is_refused:
+                errors.append(ConnectionRefusedError("the UDP port is closed"))
         finally:
             if path not in answered:
                 udp.close()
@@ -99,10 +101,11 @@ async def find_path(host: str, port: int) -> ProbedPath:
         for path in answered:
             path.udp.close()
         raise
-    if not answered:
-        reason = errors[0] if errors else "no answer over UDP"
-        raise PeerDownError(f"{host}:{port}: {reason}")
-    return answered[0]
+    if answered:
+        return answered[0]
+    if errors:
+        raise PeerDownError(f"{host}:{port}: {errors[0]}")
+    raise NoAnswerError(f"{host}:{port}: no answer over UDP")
 
 
 async def _serve(pump: Pump, link: QuicLink) -> None:

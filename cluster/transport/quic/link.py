@@ -10,6 +10,7 @@ from aioquic.quic import events
 from trio.abc import Stream
 
 from cluster.transport.base import PeerDownError
+from cluster.transport.progress import ByteCounts
 from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.udp import Address, Datagrams
 
@@ -46,6 +47,7 @@ class QuicLink(Stream):
         self._ack_bytes = max(_ACK_BYTES, 2 * core.configuration.max_datagram_size)
         self._is_held_up = False  # written bytes may be waiting for the peer's acknowledgements
         self._written = 0  # bytes written since the last call of `take_datagrams`
+        self._total_written = self._total_received = 0
         self._greeting = bytearray()  # bytes received before `run` was called
         self.max_greeting = _MAX_GREETING  # raised for a client that has to send a claim
         self._has_ended = False
@@ -123,12 +125,20 @@ class QuicLink(Stream):
         self._is_full = self.core.buffered >= _QUEUE_BYTES
         return not self._is_full
 
+    def count_bytes(self) -> ByteCounts:
+        """See Pipe. Every byte in flight waits for the peer's process, since its kernel acknowledges nothing."""
+        waiting = self.core.buffered
+        acknowledged = self._total_written - waiting
+        return ByteCounts(self._total_received, acknowledged, waiting > 0, waiting > 0)
+
     def write(self, data: bytes) -> None:
         """See Pipe."""
         if not self.reason:
             with self._isolated():
                 self.core.send_stream_data(_STREAM, data)
-            self._written += len(data)
+            size = len(data)
+            self._written += size
+            self._total_written += size
             self._flush(self)
 
     def close(self, reason: str) -> None:
@@ -209,6 +219,7 @@ class QuicLink(Stream):
             self._unreachable_at = None
             self._handle_event(event, arrived)
         if data := b"".join(arrived):
+            self._total_received += len(data)
             self._deliver(data)
         reason = self.core.end_reason
         if reason is not None:

@@ -25,7 +25,7 @@ MIN_DATAGRAM: Final = 1200  # RFC 9000, section 14
 _PROBE, _PROOF, _ECHO = b"\x01size", b"\x02size", b"\x03size"
 _COOKIE = slice(5, 13)
 _PROOF_BYTES = 15
-_ATTEMPT_SECONDS = (0.15, 0.3, 0.6)  # a busy machine answers late
+_ATTEMPT_SECONDS = (0.15, 0.3, 0.6)  # short, because TCP is tried next and QUIC again later
 _MAX_VALIDATED = 4096
 
 

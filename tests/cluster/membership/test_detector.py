@@ -5,11 +5,12 @@ from contextlib import suppress
 import pytest
 import trio
 
-from cluster.membership.detector import DetectorSettings, FailureDetector
+from cluster.membership.detector import DetectorSettings, FailureDetector, Patience
 from cluster.membership.monitor import PeerChanged, PeerMonitor
 from cluster.node.settings import core_settings
 from cluster.rpc import messages as rpc
 from cluster.rpc.errors import CALL_ERRORS
+from cluster.rpc.framing import frame_message
 from cluster.rpc.node import PeerSettings
 from cluster.rpc.server import ServingSettings
 from cluster.state.config import Config
@@ -106,3 +107,48 @@ def test_the_peer_timeout_scales_both_intervals_of_a_ping():
     )
     assert default == PeerSettings(call_seconds=2 * Config().drive_timeout_seconds)
     assert (longer.ping_seconds, longer.ping_timeout_seconds) == (3.75, 6.25)
+
+
+@pytest.mark.parametrize(
+    ("delays", "seconds"),
+    [([0.001], 2), ([1], 8), ([1, 0.001], 7.2), ([1] + [0.001] * 14, 2), ([100], 30)],
+)
+def test_the_timeout_follows_the_slowest_recent_answer(delays, seconds):
+    patience = Patience(2)
+    for delay in delays:
+        patience.add(delay)
+    assert patience.seconds == pytest.approx(seconds)
+
+
+async def test_a_process_that_is_always_a_little_late_waits_longer(autojump_clock):
+    monitor = PeerMonitor(lambda: "peer", SETTINGS, lambda _: None)
+    monitor.mark_up()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(monitor.run, trio.sleep_forever, lambda _: None)
+        while monitor.detector.is_up:
+            await trio.testing.wait_all_tasks_blocked()
+            autojump_clock.jump(0.55)
+        assert 5 < trio.current_time() < 7
+        nursery.cancel_scope.cancel()
+
+
+@between_two_nodes()
+async def test_a_peer_that_takes_bytes_stays_up_while_the_ping_is_queued_behind_them(pair):
+    pair.network.link(HERE, THERE).settings.bandwidth = 1000
+    stream = await pair.network.transport(HERE).open_stream(THERE)
+    message = frame_message(bytes(20_000))
+    for at in range(0, len(message), 500):
+        await stream.send_all(message[at : at + 500])
+    await trio.sleep(30)
+    assert pair.node.monitor.detector.outages == 0
+
+
+@between_two_nodes()
+async def test_a_peer_that_becomes_slow_stays_up_and_is_later_passed_over_as_fast_as_before(pair):
+    for delay in (0.5, 3, 10, 0.001, 0.001):
+        pair.network.link(THERE, HERE).settings.delay = delay
+        await trio.sleep(20)
+    assert pair.node.monitor.detector.outages == 0
+    pair.network.partition(HERE, THERE)
+    await trio.sleep(2.02)
+    assert not pair.node.is_up

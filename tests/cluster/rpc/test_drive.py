@@ -217,13 +217,12 @@ async def test_a_malformed_message_ends_only_its_own_rpc(pair):
     assert isinstance(await ask(pair.drives[0]), Value)
 
 
-@between_two_nodes(bounds=ServingSettings(first_message_seconds=5))
-async def test_a_silent_caller_is_dropped(pair):
-    stream = await pair.network.transport(HERE).open_stream(THERE)
-    begun = trio.current_time()
-    with pytest.raises(StreamBrokenError):
-        await Call(stream).receive_message()
-    assert trio.current_time() - begun == pytest.approx(5, abs=0.1)
+@between_two_nodes()
+async def test_a_request_that_is_long_on_its_way_is_served(pair):
+    call = Call(await pair.network.transport(HERE).open_stream(THERE))
+    await trio.sleep(20)
+    await call.send(pair.node.encode(rpc.Ping({}), 30))
+    assert isinstance(await pair.node.receive(call), rpc.Pong)
 
 
 # -- register operations

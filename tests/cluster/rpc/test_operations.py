@@ -2,6 +2,7 @@
 
 from cluster.base.ids import DriveId
 from cluster.register.messages import Failed
+from cluster.rpc.messages import Answer
 from cluster.rpc.operations import OpenOperations
 from tests.support.transport.pair import QUERY
 
@@ -31,3 +32,17 @@ def test_a_message_that_needs_no_reply_is_sent_with_the_next_request():
     (call,) = operations.take()
     assert call.drives == ((DRIVE, None), (DRIVE, 0))
     assert not operations.has_unsent
+
+
+def test_operations_expire_only_when_their_queue_stops_advancing():
+    operations = OpenOperations(lambda *_: None)
+    for _ in range(4):
+        operations.add(DRIVE, QUERY, lambda _: None, 0.0)
+    operations.take()
+    for number, now in enumerate((20, 40, 60)):
+        operations.answer(Answer(number=number, state=None, reply=Failed("any answer")))
+        operations.forget(now, 30)
+    operations.forget(90, 30)
+    assert len(operations) == 1
+    operations.forget(91, 30)
+    assert not operations

@@ -12,7 +12,7 @@ from cluster.base.clock import HybridClock
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveError, DriveFullError, ShardMissingError
 from cluster.rpc.drive import RemoteDrive
-from cluster.rpc.node import CallerIdentity, PeerSettings, RemoteNode
+from cluster.rpc.node import CallerIdentity, RemoteNode
 from cluster.rpc.server import DriveServer
 from cluster.transport import acceptor, dialling, peer_transport
 from cluster.transport.base import Traffic
@@ -73,7 +73,6 @@ async def open_served():
             clock=clock,
             runtime=runtime,
             numbers=count(),
-            settings=PeerSettings(ping_timeout_seconds=60),
         )
         nodes.nursery.start_soon(nodes.two.serve, server.handle)
         nodes.nursery.start_soon(node.run)

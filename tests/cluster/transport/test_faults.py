@@ -29,6 +29,21 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow  # these tests wait for real timers
 
 
+async def start_client(nodes, nursery):
+    """Returns the client of ONE for TWO, which has no drives, once that is up."""
+    runtime = RealRuntime()
+    clock = HybridClock(runtime.wall_ms, 1)
+    server = DriveServer(
+        cluster=CLUSTER, node=TWO, epoch=lambda: 1, drives=dict, clock=clock, runtime=runtime
+    )
+    me = CallerIdentity(cluster=CLUSTER, node=ONE, epoch=lambda: 1, start=1)
+    peer = RemoteNode(nodes.one, TWO, me=me, clock=clock, runtime=runtime, numbers=count())
+    nursery.start_soon(nodes.two.serve, server.handle)
+    nursery.start_soon(peer.run)
+    await peer.wait_up()
+    return peer
+
+
 @in_time
 async def test_loss_reordering_and_duplication_do_not_affect_the_received_data():
     data = Random(1).randbytes(400_000)
@@ -128,16 +143,7 @@ async def test_a_peer_that_falls_silent_is_dead_and_found_again(prefer):
         trio.open_nursery() as nursery,
     ):
         streams = [(await nodes.connect(traffic))[0] for traffic in Traffic]
-        runtime = RealRuntime()
-        clock = HybridClock(runtime.wall_ms, 1)
-        server = DriveServer(
-            cluster=CLUSTER, node=TWO, epoch=lambda: 1, drives=dict, clock=clock, runtime=runtime
-        )
-        me = CallerIdentity(cluster=CLUSTER, node=ONE, epoch=lambda: 1, start=1)
-        peer = RemoteNode(nodes.one, TWO, me=me, clock=clock, runtime=runtime, numbers=count())
-        nursery.start_soon(nodes.two.serve, server.handle)
-        nursery.start_soon(peer.run)
-        await peer.wait_up()
+        peer = await start_client(nodes, nursery)
         relay.is_silent = True
         for stream in streams:
             with pytest.raises(trio.BrokenResourceError, match="silent"):
@@ -227,3 +233,20 @@ async def test_a_peer_that_is_busy_with_handshakes_gets_more_time_than_a_silent_
     monkeypatch.setattr(dialling, "DIAL_SECONDS", 1.0)
     async with over_relay(prefer=prefer) as (nodes, _):
         await nodes.connect()
+
+
+@in_time
+async def test_a_slow_handshake_for_shards_is_repeated_and_leaves_the_peer_up(monkeypatch):
+    read_hello = acceptor.read_hello
+
+    async def read_late(stream):
+        await trio.sleep(0.3)
+        return await read_hello(stream)
+
+    async with over_relay(prefer="tcp") as (nodes, _), trio.open_nursery() as nursery:
+        peer = await start_client(nodes, nursery)
+        monkeypatch.setattr(acceptor, "read_hello", read_late)
+        monkeypatch.setattr(dialling, "GREETING_SECONDS", 0.2)
+        await peer.open(Traffic.SHARDS)
+        assert peer.monitor.detector.outages == 0
+        nursery.cancel_scope.cancel()

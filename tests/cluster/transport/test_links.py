@@ -1,6 +1,7 @@
 """Tests, without a network, which connections are used and which are dead or redundant."""
 
 import attrs
+import pytest
 
 from cluster.transport.base import Medium, Traffic
 from cluster.transport.links import LinkEntry, Links
@@ -13,6 +14,7 @@ class FakeLink:
     """A connection that records its pings and its end."""
 
     heard_at: float = 0.0
+    alive_at: float = 0.0
     is_up: bool = True
     is_cut: bool = False
     open_streams: int = 0
@@ -22,6 +24,9 @@ class FakeLink:
 
     def supersede(self):
         self.is_superseded = True
+
+    def poll_progress(self, now):
+        return self.alive_at
 
     def ping(self):
         self.pings += 1
@@ -45,14 +50,63 @@ def sweep(table, *times):
         table.sweep(now)
 
 
-def test_a_quiet_connection_gets_keepalives_and_times_out_without_an_answer():
-    table, links = make(calls=ME, shards=ME)
-    links["calls"].heard_at = 4.0
-    sweep(table, *range(5))
-    assert (links["shards"].is_up, links["shards"].pings) == (True, 3)
-    sweep(table, 5)
-    assert links["shards"].reason == "the connection has timed out"
-    assert (links["calls"].is_up, links["calls"].pings) == (True, 0)
+@pytest.mark.parametrize(
+    ("silent", "heard", "closed_at"),
+    [("calls", "shards", 6), ("shards", "calls", 62), ("calls", None, 62)],
+)
+def test_a_silent_connection_is_closed_soon_only_if_load_cannot_explain_it(
+    silent, heard, closed_at
+):
+    table, links = make(medium=Medium.TCP, calls=ME, shards=ME)
+    for now in range(closed_at + 1):
+        assert links[silent].is_up
+        if heard:
+            links[heard].heard_at = now
+        table.sweep(now)
+    assert links[silent].reason == "the connection has timed out"
+
+
+def test_a_connection_stays_open_while_the_peer_takes_the_bytes_ahead_of_its_keepalive():
+    table, links = make(shards=ME)
+    for now in range(200):
+        links["shards"].alive_at = now - 1
+        table.sweep(now)
+    assert links["shards"].is_up
+
+
+@pytest.mark.parametrize("gateways", [1, 4, 32])
+def test_the_idle_gateways_of_a_peer_share_one_keepalive_in_each_sweep(gateways):
+    table, links = Links(ME, bool), []
+    for gateway in range(1, gateways + 1):
+        for traffic in Traffic:
+            links.append(FakeLink())
+            table.add(LinkEntry(links[-1], PEER, traffic, Medium.TCP, "", PEER, gateway))
+    for now in range(2, 130):
+        before = {link: link.pings for link in links}
+        table.sweep(now)
+        (pinged,) = (link for link in links if link.pings > before[link])
+        pinged.heard_at = now
+    assert {(link.is_up, link.pings) for link in links} == {(True, 64 // gateways)}
+
+
+def test_a_gateway_sends_keepalives_only_while_it_waits_for_something():
+    table, link = Links(ME, bool, is_gateway=True), FakeLink()
+    table.add(LinkEntry(link, PEER, Traffic.CALLS, Medium.QUIC, "", ME))
+    sweep(table, *range(100))
+    assert (link.is_up, link.pings) == (True, 0)
+    link.open_streams = 1
+    sweep(table, *range(100, 105))
+    assert (link.is_up, link.pings) == (False, 4)
+
+
+def test_the_gateway_of_a_peer_that_is_down_is_asked_before_it_is_disconnected():
+    table, link = Links(ME, bool), FakeLink()
+    table.add(LinkEntry(link, PEER, Traffic.SHARDS, Medium.TCP, "", PEER, gateway=1))
+    for now in range(2, 6):
+        assert link.is_up
+        table.close_silent(PEER, now - 1, now)
+        table.sweep(now + 0.5)
+    assert not link.is_up
 
 
 def test_no_connection_times_out_because_this_process_was_stalled():
@@ -65,8 +119,8 @@ def test_a_peer_that_is_down_keeps_only_the_connections_that_it_has_just_used():
     """It may have restarted, and dialled again."""
     table, links = make(before=ME, shards=ME, after=PEER)
     links["after"].heard_at = 2.0
-    table.close_silent(OTHER, 3.0)
-    table.close_silent(PEER, 1.0)
+    table.close_silent(OTHER, 3.0, 3.0)
+    table.close_silent(PEER, 1.0, 3.0)
     assert [name for name, link in links.items() if link.is_up] == ["after"]
 
 
@@ -111,5 +165,5 @@ def test_a_longer_peer_timeout_delays_the_keepalive_and_the_end_of_a_connection(
     assert link.pings == 0
     sweep(table, *range(8, 25))
     assert (link.is_up, link.pings) == (True, 17)
-    sweep(table, 25)
+    sweep(table, *range(25, 69))
     assert not link.is_up

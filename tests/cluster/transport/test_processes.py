@@ -48,7 +48,8 @@ async def test_a_waiting_caller_notices_the_death_of_the_peer_process(prefer):
 
 @both_ways
 @in_time
-async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefer):
+async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefer, monkeypatch):
+    monkeypatch.setattr("cluster.transport.links._SILENT_SWEEPS", 3)
     with peer(prefer) as (process, address, credentials):
         async with open_client(credentials, prefer, {SERVER: address}) as transport:
             assert await call(transport) == CALL

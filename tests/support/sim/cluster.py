@@ -97,6 +97,9 @@ class ProcessTransport:
             raise PeerDownError("we are dead")
         return await self._transport.open_stream(peer, traffic)
 
+    def probe(self, peer):
+        return self._transport.probe(peer)
+
     def disconnect_silent(self, peer, since):
         """Does nothing. The network times out idle connections, and may deliver until then."""
 

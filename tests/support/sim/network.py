@@ -7,6 +7,7 @@ the connection and all its streams at both ends. A duplicate is a whole RPC that
 0-RTT data can. All randomness comes from one Random.
 """
 
+import math
 import operator
 from collections import deque
 from collections.abc import Callable
@@ -17,7 +18,14 @@ import attrs
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Take, Traffic
+from cluster.transport.base import (
+    CallStream,
+    NoAnswerError,
+    PeerDownError,
+    StreamHandler,
+    Take,
+    Traffic,
+)
 from cluster.transport.mux.stream import Waiter
 from tests.support.sim.clock import call_at
 from tests.support.sim.ports import Port
@@ -57,6 +65,7 @@ class Link:
     free_at: float = 0.0
     held: "list[tuple[Pipe, bytes | None]]" = attrs.field(factory=list)
     sent: int = 0
+    read_at: float = -math.inf  # when the receiving process last read bytes
     ports: tuple[Port, ...] = ()  # of the two machines, if their rates are limited
 
     def send(self, pipe: "Pipe", data: bytes | None) -> None:
@@ -284,6 +293,7 @@ class SimStream(CallStream, trio.abc.HalfCloseableStream):
         else:
             pipe.segments.popleft()
         pipe.size -= len(data)
+        pipe.link.read_at = trio.current_time()
         pipe.sender.wake()
         return data
 
@@ -458,7 +468,7 @@ class SimNetwork:
             while there.blocked or back.blocked:  # noqa: ASYNC110 - a simulator may poll
                 await trio.sleep(settings.dial_seconds / 8)
             return
-        raise PeerDownError("no answer to the handshake")
+        raise NoAnswerError("no answer to the handshake")
 
     async def serve(self, node: NodeId, handler: StreamHandler) -> None:
         async with trio.open_nursery() as nursery:
@@ -482,6 +492,11 @@ class SimTransport:
     ) -> CallStream:
         del traffic  # all kinds of traffic share one connection here
         return await self.network.open_stream(self.node, peer)
+
+    def probe(self, peer: NodeId) -> float:
+        """Returns when bytes last moved. As on a real connection, they count only if both directions work."""
+        there, back = self.network.link(self.node, peer), self.network.link(peer, self.node)
+        return -math.inf if there.blocked or back.blocked else max(there.read_at, back.read_at)
 
     def disconnect_silent(self, peer, since):
         """Does nothing. The network times out idle connections, and may deliver until then."""
