@@ -1,8 +1,7 @@
-"""Measures one node of a large cluster: `python -m tests.bench.hundred [--nodes 100] [--transport tcp] [--timeout 10]`.
+"""Measures one node of a large cluster: `python -m tests.bench.hundred [--nodes 100] [--transport tcp]`.
 
 All nodes run in this process, with real connections on loopback and twelve drives in memory each. Only the first node
 sends requests, and the others answer. Each figure is the CPU time of both sides together, without the work of disks.
-It includes the pings that fall into the measurement, so use a long timeout to measure requests on a busy machine.
 """
 
 import argparse
@@ -40,6 +39,7 @@ from tests.support.transport.networks import CLUSTER, Cluster, issue
 
 DRIVES, PER_RACK, CODE = 12, 10, Profile(8, 4)
 OBJECTS = 20
+HEARTBEAT_SECONDS = 1000  # so that the cost of heartbeats is not attributed to requests
 
 
 @contextmanager
@@ -96,7 +96,7 @@ async def open_cores(stack, nursery, layout, options):
             drives[position.node][position.drive] = MemoryDrive(
                 position.drive, runtime, nursery, set_id=one.set_id, position=number
             )
-    cores, settings = [], CoreSettings(peers=PeerSettings().with_timeout(options.timeout))
+    cores, settings = [], CoreSettings(peers=PeerSettings(ping_seconds=HEARTBEAT_SECONDS))
     for node, own in drives.items():
         credentials = issue(network.authority, node, now_ms=now_ms)
         opened = await stack.enter_async_context(
@@ -104,7 +104,7 @@ async def open_cores(stack, nursery, layout, options):
                 node,
                 credentials=credentials,
                 prefer=options.transport,
-                timeout_seconds=options.timeout,
+                timeout_seconds=HEARTBEAT_SECONDS,
             )
         )
         core = Core(
@@ -188,5 +188,4 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--nodes", type=int, default=100)
     parser.add_argument("--transport", choices=["auto", "tcp"], default="auto")
-    parser.add_argument("--timeout", type=float, default=2.0, help="node.peer_timeout_seconds")
     trio.run(main, parser.parse_args())

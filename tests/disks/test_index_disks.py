@@ -42,10 +42,7 @@ def count_external(store):
 
 @pytest.mark.parametrize("shape", SHAPES, ids=str)
 def test_no_request_fails_while_the_indexes_move(tmp_path, shape):
-    patient = {
-        "STORECTL_NODE_PEER_TIMEOUT_SECONDS": "10"
-    }  # a node that seems down would be a second fault
-    with running_store(tmp_path, shape, settings=patient) as store, ThreadPoolExecutor() as pool:
+    with running_store(tmp_path, shape) as store, ThreadPoolExecutor() as pool:
         done = threading.Event()
 
         def work(size):

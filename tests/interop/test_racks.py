@@ -45,7 +45,6 @@ def nodes_of(rack):
 
 def place_of(lan, number):
     settings = {
-        "STORECTL_NODE_PEER_TIMEOUT_SECONDS": "10",  # the nodes may share one core
         "STORECTL_NODE_NAME": f"store{number}",
         "STORECTL_NODE_MACHINE": f"rack{number // PER_RACK}",
     }
