@@ -20,6 +20,7 @@ from cluster.state.locations import DriveLocation, parse_location
 class AbsentDrive:
     """A Drive that never votes and never claims that a shard does not exist (I12)."""
 
+    inflow = None
     cost = math.inf
     layout: LayoutCopy | None = None
     reference_checks = None

@@ -65,3 +65,30 @@ def prefer_data_shards(
     return sorted(
         nearest, key=lambda position: position not in data or drives[position].cost > limit
     )
+
+
+def predict_rate(drives: Sequence[Drive], k: int) -> float:
+    """Returns the bytes per second at which each of the k fastest shards would arrive.
+
+    It is infinite unless the network is the limit.
+    """
+    shares = [
+        math.inf if drive.inflow is None else drive.inflow.share
+        for drive in drives
+        if drive.cost < math.inf
+    ]
+    return sorted(shares)[-k] if len(shares) >= k else math.inf
+
+
+def order_by_arrival(
+    drives: Sequence[Drive], nearest: Sequence[int], size: int, now: float
+) -> Sequence[int]:
+    """Sorts `nearest` by when a shard of `size` bytes would arrive over limited links, so local parity comes first."""
+
+    def predict(position: int) -> float:
+        cost, inflow = drives[position].cost, drives[position].inflow
+        if inflow is None or inflow.is_stale(now):
+            return cost
+        return cost + inflow.predict_seconds(size)
+
+    return sorted(nearest, key=predict)

@@ -13,6 +13,7 @@ import msgspec
 from cluster.base.ids import DataId, DriveId, RowKey
 from cluster.base.wire import Uint63
 from cluster.drives.disk_errors import DiskErrors
+from cluster.drives.inflow import Inflow
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
@@ -228,6 +229,11 @@ class Drive(Protocol):
     @property
     def state(self) -> DriveState:
         """The drive's state, as far as this process knows."""
+        ...
+
+    @property
+    def inflow(self) -> Inflow | None:
+        """The measurements of the link from the drive's node, or None if no network lies in between."""
         ...
 
     @property

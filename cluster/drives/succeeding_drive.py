@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from cluster.base.ids import DataId, DriveId
 from cluster.drives.drive import SERVING_FILES, Drive, DriveError, DriveState, DriveStatus
+from cluster.drives.inflow import Inflow
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.remote_bodies import ReferenceCheck
 
@@ -35,6 +36,11 @@ class SucceedingDrive:
     def state(self) -> DriveState:
         """See Drive."""
         return self.successor.state
+
+    @property
+    def inflow(self) -> Inflow | None:
+        """See Drive."""
+        return self.successor.inflow
 
     @property
     def cost(self) -> float:

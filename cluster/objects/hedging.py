@@ -76,10 +76,15 @@ class ReadTimes:
         else:
             known.mean += (seconds - known.mean) * _WEIGHT
             known.read_at = now
-        if self._median and known.mean > max(_SLOW_FACTOR * self._median, _SLOW_SECONDS):
+        if self._median and known.mean > self.slow_seconds:
             self._slow.add(drive)
         else:
             self._slow.discard(drive)
+
+    @property
+    def slow_seconds(self) -> float:
+        """The latency beyond which a read is far slower than the usual one."""
+        return max(_SLOW_FACTOR * self._median, _SLOW_SECONDS)
 
     @property
     def are_alike(self) -> bool:

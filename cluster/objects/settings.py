@@ -28,7 +28,7 @@ class ObjectSettings:
         client_seconds: A client may hold as much memory as it fills or drains in this time.
         hedge_share: The fraction of shard reads that may be hedged. Zero disables hedging of late reads.
         hedge_min_seconds: The minimum time before a read counts as late.
-        stall_seconds: A shard read that takes longer is hedged regardless of the budget.
+        stall_seconds: The least time without progress after which a shard read is hedged regardless of the budget.
     """
 
     ack: AckPolicy = "shards"

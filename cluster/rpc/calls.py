@@ -7,7 +7,14 @@ from typing import NoReturn
 import trio
 
 from cluster.rpc.framing import FrameReader, FramingError, frame_message
-from cluster.transport.base import Blob, CallStream, StreamBrokenError, Take, TransportError
+from cluster.transport.base import (
+    Blob,
+    CallStream,
+    OnBytes,
+    StreamBrokenError,
+    Take,
+    TransportError,
+)
 
 
 class Call:
@@ -66,12 +73,14 @@ class Call:
             raise StreamBrokenError("the peer has closed the stream")
         return message
 
-    async def receive_body(self, into: Sequence[memoryview]) -> None:
+    async def receive_body(
+        self, into: Sequence[memoryview], on_bytes: OnBytes = lambda _: None
+    ) -> None:
         """Fills the buffers with the body that the last message announced, without a task switch for each piece."""
         buffers = list(reversed(into))
         if not self._reader.take_body(buffers):
             try:
-                self._reader.feed(await self._stream.fill(buffers))
+                self._reader.feed(await self._stream.fill(buffers, on_bytes))
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
                 raise StreamBrokenError("the stream was broken") from error
         if buffers:

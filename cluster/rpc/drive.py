@@ -20,6 +20,7 @@ from cluster.drives.drive import (
     LocalShard,
     Stage,
 )
+from cluster.drives.inflow import Inflow
 from cluster.erasure.shard_format import ShardHeader, block_crcs
 from cluster.register.messages import ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
@@ -54,6 +55,11 @@ class RemoteDrive:
         return self._node.state(self._drive_id)
 
     @property
+    def inflow(self) -> Inflow | None:
+        """See Drive."""
+        return self._node.inflow
+
+    @property
     def cost(self) -> float:
         """See Drive."""
         return self._node.cost
@@ -79,10 +85,14 @@ class RemoteDrive:
     ) -> Sequence[memoryview]:
         """See Drive. The CRCs are verified here. If one is wrong, the peer is asked to verify its own copy."""
         blocks = into or [memoryview(bytearray(length)) for length in lengths]
-        shard = rpc.pack_shard(header)
+        shard, size, inflow = rpc.pack_shard(header), sum(lengths), self._node.inflow
         for verify in (False, True):
             read = rpc.ReadBlocks(self._drive_id, shard, first, tuple(lengths), verify)
-            result = await transfer_shard(self._node, read, blocks)
+            inflow.open_read(size, trio.current_time())
+            try:
+                result = await transfer_shard(self._node, read, blocks)
+            finally:
+                inflow.close_read(size, trio.current_time())
             reply = _check_reply(self._node, self._drive_id, result, rpc.Blocks)
             if reply.crcs == block_crcs(header, first, blocks):
                 return blocks

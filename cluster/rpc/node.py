@@ -18,6 +18,7 @@ from cluster.base.wire import CallRefused, Header, WireError, make_header, merge
 from cluster.drives.contention import NodeLoad
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import DriveState
+from cluster.drives.inflow import Inflow
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL
 from cluster.layout.members import EXCLUDED
 from cluster.membership.detector import DetectorSettings
@@ -134,6 +135,7 @@ class RemoteNode:
         self.may_be_copy = True  # as of the last ping
         self.load = NodeLoad()  # likewise
         self._clock_read_at = -math.inf
+        self.inflow = Inflow()
         self._latency = SmoothedLatency()
         self._refusal = ""
 

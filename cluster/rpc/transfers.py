@@ -25,6 +25,7 @@ from cluster.transport.mux.stream import Waiter
 WRITE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
 # An unwanted read gets this long to end by itself, because cancelling it would close a dedicated connection.
 _DRAIN_SECONDS = 0.5
+_RENEWAL_SECONDS = 0.1  # moving a deadline costs too much to do it for every piece
 
 
 @attrs.define(eq=False)
@@ -108,10 +109,10 @@ async def _run(key: _Key, batch: _Batch) -> None:
             batch.is_sent = True
             if first is None:
                 with node.while_up():
-                    await _exchange(node, batch.transfers, WRITE_SECONDS)
+                    await _exchange(node, batch)
             else:
-                batch.scope.relative_deadline = node.settings.call_seconds
-                await _exchange(node, batch.transfers, node.settings.call_seconds)
+                _renew_deadline(node, batch)
+                await _exchange(node, batch)
     except (*CALL_ERRORS, MemoryError) as error:
         reason = str(error) or repr(error)
     finally:
@@ -120,7 +121,15 @@ async def _run(key: _Key, batch: _Batch) -> None:
                 transfer.finish(DriveError(reason))
 
 
-async def _exchange(node: RemoteNode, transfers: Sequence[_Transfer], seconds: float) -> None:
+def _renew_deadline(node: RemoteNode, batch: _Batch) -> None:
+    """Limits the time until the next bytes of a read, which may be queued behind those of all other reads."""
+    if batch.waiting:
+        batch.scope.relative_deadline = node.settings.call_seconds + node.inflow.patience
+
+
+async def _exchange(node: RemoteNode, batch: _Batch) -> None:
+    """Runs the RPC. The peer gets the longest timeout even for reads, because only this side sees their progress."""
+    transfers = batch.transfers
     request = rpc.TransferShards(tuple(transfer.operation for transfer in transfers))
     writes = (one for one in transfers if isinstance(one.operation, rpc.WriteShard))
     body = [block for transfer in writes for block in transfer.blocks]
@@ -128,15 +137,16 @@ async def _exchange(node: RemoteNode, transfers: Sequence[_Transfer], seconds: f
     call = await node.open(rpc.traffic_of(request), size)
     try:
         with suppress(StreamBrokenError):  # if the peer has refused the RPC, its reply says why
-            await call.send(node.encode(request, seconds), body)
+            await call.send(node.encode(request, WRITE_SECONDS), body)
         for _ in transfers:
-            await _receive_result(node, call, transfers)
+            await _receive_result(node, call, batch)
         call.note_all_received()
     finally:
         await call.abandon()  # noqa: ASYNC102 - shielded in itself
 
 
-async def _receive_result(node: RemoteNode, call: Call, transfers: Sequence[_Transfer]) -> None:
+async def _receive_result(node: RemoteNode, call: Call, batch: _Batch) -> None:
+    transfers = batch.transfers
     reply = await node.receive(call)
     if not isinstance(reply, rpc.Transferred) or reply.index >= len(transfers):
         raise WireError(f"{type(reply).__name__} is not a valid reply to this RPC")
@@ -147,8 +157,30 @@ async def _receive_result(node: RemoteNode, call: Call, transfers: Sequence[_Tra
         operation = transfer.operation
         if not isinstance(operation, rpc.ReadBlocks) or result.lengths != operation.lengths:
             raise WireError("the reply does not match the requested blocks")
-        await call.receive_body([memoryview(block) for block in transfer.blocks])
+        await _receive_blocks(node, call, batch, transfer)
     transfer.finish(result)
+
+
+async def _receive_blocks(node: RemoteNode, call: Call, batch: _Batch, read: _Transfer) -> None:
+    size = counted = 0
+    begun = renewed_at = trio.current_time()
+
+    def on_bytes(count: int) -> None:
+        nonlocal counted, renewed_at
+        counted += count
+        now = trio.current_time()
+        node.inflow.note_bytes(count, now)
+        if now > renewed_at + _RENEWAL_SECONDS:
+            renewed_at = now
+            _renew_deadline(node, batch)
+
+    node.inflow.begin_arrival(begun)
+    try:
+        await call.receive_body([memoryview(block) for block in read.blocks], on_bytes)
+        size = sum(read.operation.lengths)
+        on_bytes(max(0, size - counted))  # those that came with the reply
+    finally:
+        node.inflow.end_arrival(size, begun, trio.current_time())
 
 
 async def store_small_shard(node: RemoteNode, drive: DriveId, request: rpc.StoreShard) -> None:

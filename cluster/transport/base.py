@@ -64,6 +64,7 @@ class StreamBrokenError(TransportError):
 
 Blob = bytes | bytearray | memoryview
 Take = Callable[[Blob], bool | None]  # returns True when it needs no more bytes
+OnBytes = Callable[[int], None]  # gets the size of each piece that arrives from the network
 
 
 # Pieces are joined into writes of up to this size, because the copy costs less than a system call for each block.
@@ -107,12 +108,13 @@ class CallStream(Stream):
             if take(data):
                 return
 
-    async def fill(self, buffers: list[memoryview]) -> Blob:
+    async def fill(self, buffers: list[memoryview], on_bytes: OnBytes) -> Blob:
         """Fills the buffers as `fill_buffers` does, until the stream ends. Returns the bytes received beyond them."""
         rest = memoryview(b"")
 
         def take(data_untrusted: Blob) -> bool:
             nonlocal rest
+            on_bytes(len(data_untrusted))
             rest = fill_buffers(buffers, memoryview(data_untrusted))
             return not buffers
 

@@ -84,18 +84,20 @@ def test_a_reader_asks_its_own_drives_and_then_the_nearest():
     run(work)
 
 
-def test_near_data_is_read_before_local_parity():
+def test_near_data_is_read_before_local_parity_on_fast_links():
     async def work(world):
         await trio.sleep(10)
-        counts = count_reads(world)
         store = world.processes[world.nodes[5]].store  # without drives of the set's first five
         bucket = await store.create_bucket("sim", "me", b"")
         await store.put(bucket, b"key", put_request((1, SIZE), Random(1)))
+        for _ in range(10):  # links count as slow until they have been measured
+            await read(store, bucket)
+        counts = count_reads(world)
         await read(store, bucket)
         read_from = [position for position, count in enumerate(counts.values()) if count]
         assert read_from == [0, 1, 2, 3]
 
-    run(work, Plan(nodes=6, links=LinkSettings(delay=0.0001, jitter=0.0002)))
+    run(work, Plan(nodes=6, links=LinkSettings(delay=0.0001, jitter=0.0002, bandwidth=1e9)))
 
 
 def test_a_stream_from_distant_nodes_gets_several_chunks_in_each_round_trip():
@@ -107,6 +109,7 @@ def test_a_stream_from_distant_nodes_gets_several_chunks_in_each_round_trip():
         size = chunks * store.context.layout().chunk
         await store.put(bucket, b"key", put_request((1, size), Random(1)))
         await trio.sleep(10)
+        await read(store, bucket, size=size)  # measures the links
         begun = trio.current_time()
         await read(store, bucket, size=size)
         assert trio.current_time() - begun < 5 * round_trip  # the record, the first chunk, the rest

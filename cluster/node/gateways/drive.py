@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, LocalShard, Stage
+from cluster.drives.inflow import Inflow
 from cluster.erasure.shard_format import ShardHeader
 from cluster.node.gateways.leased_stage import LeasedStage
 from cluster.node.gateways.shard_files import ShardFiles
@@ -26,6 +27,11 @@ class OwnNodeDrive(RemoteDrive):
     ) -> None:
         super().__init__(node, drive_id, set_id=set_id, position=position)
         self._files = files
+
+    @property
+    def inflow(self) -> Inflow | None:
+        """See Drive."""
+        return None
 
     @property
     def cost(self) -> float:

@@ -1,7 +1,8 @@
 """Reads one chunk of a body from any k of its n shards, and verifies each block's CRC and each stripe's digest.
 
-A shard in the local page cache is read at once, and any other by a task. Near data shards are read first, and slow
-drives last. A late read is hedged if the budget allows it. A stalled read is hedged regardless of the budget.
+A shard in the local page cache is read at once, and any other by a task. Near data shards are read first, or local
+shards if the network is the limit, and slow drives last. A late read is hedged if the budget allows it, and a stalled
+one regardless of the budget. A read that only waits for its share of a full link is neither (ADR 107).
 """
 
 import math
@@ -18,7 +19,12 @@ from msgspec.structs import replace
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import RowKey
 from cluster.base.path_sizes import MEDIUM_WORK, SMALL_WORK
-from cluster.drives.distance import order_by_distance, prefer_data_shards
+from cluster.drives.distance import (
+    order_by_arrival,
+    order_by_distance,
+    predict_rate,
+    prefer_data_shards,
+)
 from cluster.drives.drive import (
     ANSWERING,
     SHARD_MISSING,
@@ -41,6 +47,9 @@ from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.register.records import Part
 
 MOST_COMBINATIONS = 500
+_FAR_SLOWER = (
+    8  # a shard that is on its way is replaced if another would arrive this many times sooner
+)
 # For each stripe, the k blocks of its plaintext. A ChunkBuffer that needed no decoding is a single entry instead.
 Plain = list[list[memoryview]]
 
@@ -131,9 +140,14 @@ class ChunkRead:
         nearest = order_by_distance(self._drives, [p for p in order if p < len(self._drives)])
         self._left_digests = self._rank(nearest, lost)
         if piece.held_bytes > SMALL_WORK and not lost:
-            nearest = prefer_data_shards(self._drives, nearest, order[: part.k])
+            if predict_rate(self._drives, part.k) < math.inf:
+                size, now = sum(self._lengths), trio.current_time()
+                nearest = order_by_arrival(self._drives, nearest, size, now)
+            else:
+                nearest = prefer_data_shards(self._drives, nearest, order[: part.k])
         self._left = self._rank(nearest, lost)  # positions whose blocks have not been requested
         self._open: set[int] = set()  # positions whose blocks are being read
+        self._patience = 0.0  # the most that any of their links has asked for
         self._open_digests: set[int] = set()
         self._digests: bytes | None = None
         self._missing: list[int] = []
@@ -237,23 +251,31 @@ class ChunkRead:
         Raises UnavailableError if it gets fewer than min(wanted, k) shards, or lacks the digests.
         """
         settings, needed = self._context.settings, min(wanted, self._piece.part.k)
-        now = trio.current_time()
-        give_up, hedge_at = now + settings.stage_seconds, now + self._times.delay
+        stall = max(settings.stall_seconds, min(self._times.slow_seconds, settings.stage_seconds))
+        begun = progress_at = trio.current_time()
+        hedge_at, stalled_at = begun + self._times.delay, begun + stall
         try:
             self._start(wanted)
             while len(self._got) < wanted or self._lacks_digests:
                 if not self._open and not (self._lacks_digests and self._open_digests):
                     break
                 self._changed = trio.Event()
-                stalled_at = trio.current_time() + settings.stall_seconds
-                with trio.CancelScope(deadline=min(hedge_at, stalled_at)) as late:
+                with trio.move_on_at(min(hedge_at, stalled_at)):
                     await self._changed.wait()
-                if late.cancelled_caught and hedge_at < stalled_at:
+                now = trio.current_time()
+                if self._changed.is_set():
+                    progress_at, stalled_at = now, now + stall
+                elif 0 < wanted - len(self._got) <= self._count_on_their_way(begun, now):
+                    progress_at, again = now, now + min(now - begun, stall / 4)
+                    hedge_at, stalled_at = max(hedge_at, again), max(stalled_at, again)
+                elif hedge_at < stalled_at:
                     hedge_at = math.inf
                     self._hedge()
-                elif late.cancelled_caught and not self._start_more():
+                else:
+                    stalled_at = now + stall
                     enough = len(self._got) >= needed and not self._lacks_digests
-                    if enough or trio.current_time() > give_up:
+                    is_over = enough or now > progress_at + settings.stage_seconds
+                    if not self._start_more() and is_over:
                         break
                 self._start(wanted)
         finally:
@@ -264,6 +286,22 @@ class ChunkRead:
             self._open_digests.clear()
         if len(self._got) < needed or self._lacks_digests:
             raise UnavailableError(self._describe_failure(needed))
+
+    def _count_on_their_way(self, begun: float, now: float) -> int:
+        """Counts the open reads whose delay is explained by a full link, and which no other drive would far outrun."""
+        waited, stall = now - begun, self._context.settings.stall_seconds
+        links = [link for p in self._open if (link := self._drives[p].inflow) is not None]
+        self._patience = max([self._patience, *(link.patience for link in links)])
+        spare = [self._drives[p].inflow for p in self._left if self._drives[p].state in ANSWERING]
+        if spare and waited > self._patience:
+            return 0
+        longest, size = math.inf, sum(self._lengths)
+        if spare and waited >= stall:
+            longest = _FAR_SLOWER * min(link.predict_seconds(size) if link else 0 for link in spare)
+        heard_since = now - min(waited, stall)
+        return sum(
+            link.heard_at > heard_since and 0 < link.predict_seconds() <= longest for link in links
+        )
 
     def _describe_failure(self, needed: int) -> str:
         causes = "; ".join(f"position {p}: {why}" for p, why in sorted(self._failures.items()))

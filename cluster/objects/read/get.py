@@ -18,6 +18,8 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import DataId
 from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_WORK
+from cluster.drives.distance import predict_rate
+from cluster.drives.drive import Drive
 from cluster.erasure.geometry import Geometry
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
@@ -39,6 +41,9 @@ _MAX_READS = 4
 # One more run is read ahead for each such part of the round-trip time. It is about the time that a chunk takes to send.
 _RUN_SECONDS = 0.005
 _MAX_RUNS_AHEAD = 4
+# A run that came over a full link is kept until its client has taken nothing for this multiple of the time that the
+# run took. The client shares that link, and reading the run again would fill it further.
+_KEEP_FACTOR = 4
 
 
 async def find_object(
@@ -259,7 +264,7 @@ class PartsReader:
 
     If memory is available, it reads one run ahead, or several from distant drives. Bytes that the client cannot accept
     yet are kept until another request needs the memory, and are then read again. A slow client is served one stripe at
-    a time.
+    a time. Runs are also shorter on a full link, so that every client gets its next bytes soon.
     """
 
     def __init__(
@@ -285,6 +290,7 @@ class PartsReader:
             pieces[0].shape.stripes_per_chunk, context.settings.client_seconds
         )
         self._offered_from = 0.0  # time from which other requests may take the memory
+        self._keep_seconds = 0.0  # how long a client that has taken bytes keeps the rest
         self._waits_since = math.inf
         self._waited = 0.0  # seconds spent waiting for the client during this run
         # The data id of the current part, and its stripe digests.
@@ -343,7 +349,8 @@ class PartsReader:
             held.free(self._context.buffers)
 
     def _offer(self) -> None:
-        self._context.buffers.offer(self, self._free_memory, since=self._offered_from)
+        since = max(self._offered_from, trio.current_time() + self._keep_seconds)
+        self._context.buffers.offer(self, self._free_memory, since=since)
 
     def _free_memory(self) -> None:
         """Frees the memory for another request. Its bytes are read again when the client is ready."""
@@ -368,10 +375,23 @@ class PartsReader:
             self._waited = 0.0
 
     async def _begin(self) -> "_Run":
-        """Reserves memory for the next run, whose length is limited by the client's speed."""
-        piece, rest = self._pieces[-1].split(self._window.stripes)
+        """Reserves memory for the next run."""
+        piece, rest = self._split_next()
         await self._context.buffers.reserve(piece.held_bytes)
         return self._add_run(piece, rest)
+
+    def _split_next(self) -> tuple[Piece, Piece | None]:
+        """Splits off as many stripes as both the client and the network transfer in `client_seconds`."""
+        piece = self._pieces[-1]
+        stripes = self._predict_rate(piece.part) * self._window.seconds / piece.part.block
+        return piece.split(max(1, int(min(self._window.stripes, stripes))))
+
+    def _predict_rate(self, part: Part) -> float:
+        return predict_rate(self._drives_of(part), part.k)
+
+    def _drives_of(self, part: Part) -> Sequence[Drive]:
+        row = self._shared.get(part.data_id, self._ref).row
+        return self._context.drives_for(part.set_id, row)[: part.k + part.m]
 
     def _add_run(self, piece: Piece, rest: Piece | None) -> "_Run":
         """Takes the result of splitting the next piece, for whose first half memory has been reserved."""
@@ -386,11 +406,13 @@ class PartsReader:
         # A single stripe is cheap to read again, so it is offered at once. Longer runs are read only for clients that
         # have kept up so far, which get the same time for this run.
         self._offered_from = trio.current_time() + self._window.seconds * (len(run.piece.run) > 1)
+        is_limited = self._predict_rate(run.piece.part) < math.inf
+        self._keep_seconds = _KEEP_FACTOR * run.seconds * is_limited
 
     def _read_ahead(self) -> None:
         pool = self._context.buffers
-        while self._pieces and self._window.is_full and self._wants_more(self._pieces[-1].part):
-            piece, rest = self._pieces[-1].split(self._pieces[-1].shape.stripes_per_chunk)
+        while self._pieces and self._wants_more(self._pieces[-1].part):
+            piece, rest = self._split_next()
             if not pool.try_reserve(piece.held_bytes):
                 break
             self._context.nursery.start_soon(self._add_run(piece, rest).load)
@@ -400,12 +422,14 @@ class PartsReader:
     def _wants_more(self, part: Part) -> bool:
         """Returns whether to read another run ahead, so that the stream does not wait for round trips."""
         runs, context = len(self._ahead), self._context
-        if not runs:
-            return True
-        if runs >= _MAX_RUNS_AHEAD or context.buffers.used > context.settings.buffer_budget // 2:
+        has_memory = context.buffers.used <= context.settings.buffer_budget // 2
+        if self._predict_rate(part) * self._window.seconds < self._window.most * part.block:
+            return has_memory and not runs  # more would only take the link from other readers
+        if not runs or not self._window.is_full:
+            return self._window.is_full
+        if runs >= _MAX_RUNS_AHEAD or not has_memory:
             return False
-        drives = context.drives_for(part.set_id, self._shared.get(part.data_id, self._ref).row)
-        round_trip = sorted(drive.cost for drive in drives[: part.k + part.m])[: part.k][-1]
+        round_trip = sorted(drive.cost for drive in self._drives_of(part))[: part.k][-1]
         return round_trip > runs * _RUN_SECONDS
 
     async def _load(self, piece: Piece) -> "_Loaded":
@@ -467,6 +491,7 @@ class _Run:
     def __init__(self, piece: Piece, load: Callable[[Piece], Awaitable[_Loaded]]) -> None:
         self.piece = piece
         self.scope = trio.CancelScope()
+        self.seconds = 0.0  # that `load` took
         self._load = load
         self._done = trio.Event()
         self._loaded = _Loaded([])
@@ -474,11 +499,13 @@ class _Run:
 
     async def load(self) -> None:
         """Reads the stripes. Errors are saved for `result`, because this may run in the server's nursery."""
+        begun = trio.current_time()
         with self.scope:
             try:
                 self._loaded = await self._load(self.piece)
             except Exception as error:  # noqa: BLE001 - the caller of `result` must get every error
                 self._error = error
+            self.seconds = trio.current_time() - begun
             self._done.set()
 
     async def result(self) -> list[memoryview]:

@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from cluster.base.low_water import wait_for_bytes
-from cluster.transport.base import Blob, CallStream
+from cluster.transport.base import Blob, CallStream, OnBytes
 from cluster.transport.progress import Progress, count_tcp_bytes
 from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
 
@@ -123,7 +123,7 @@ class DedicatedStream(CallStream):
                 raise self._lost(error) from error
             await self._receive_records(wait=True)
 
-    async def fill(self, buffers: list[memoryview]) -> Blob:
+    async def fill(self, buffers: list[memoryview], on_bytes: OnBytes) -> Blob:
         """See CallStream."""
         self._check_open()
         read, left = self._tls.read, sum(map(len, buffers))
@@ -143,6 +143,7 @@ class DedicatedStream(CallStream):
                     buffer, left, held = buffer[count:], left - count, 0
                 elif count < 0:
                     await self._receive_records(wait=False, expected=left - held)
+                    on_bytes(self._incoming.pending)
                 else:
                     raise self._lost("the peer has closed it")
         return b""

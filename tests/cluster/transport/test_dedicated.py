@@ -204,7 +204,7 @@ async def test_a_body_that_trickles_in_is_received_to_its_last_byte():
 
         nodes.nursery.start_soon(send)
         buffer = memoryview(bytearray(len(data)))
-        await theirs.fill([buffer])
+        await theirs.fill([buffer], lambda _: None)
         assert buffer == data
 
 

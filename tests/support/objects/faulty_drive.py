@@ -17,6 +17,7 @@ from cluster.drives.drive import (
     LocalShard,
     Stage,
 )
+from cluster.drives.inflow import Inflow
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import Accept, Failed, Fence, Reply, Request
 from cluster.register.remote_bodies import ReferenceCheck
@@ -50,6 +51,10 @@ class FaultyDrive:
     @property
     def drive_id(self) -> DriveId:
         return self.inner.drive_id
+
+    @property
+    def inflow(self) -> Inflow | None:
+        return self.inner.inflow
 
     @property
     def cost(self) -> float:

@@ -75,6 +75,7 @@ class IndexedDrive(ABC):
     data, does its blocking work in `_threads`, and reports faults to `health`. Use `run_drive` to open the drive.
     """
 
+    inflow = None
     cost = 0.0
 
     def __init__(self, storage: DriveStorage, opening: DriveOpening, threads: FileThreads) -> None:

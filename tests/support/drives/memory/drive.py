@@ -82,6 +82,7 @@ class Faults:
 class MemoryDrive:
     """See cluster.drives.drive.Drive. `nursery` must outlive the drive."""
 
+    inflow = None
     cost = 0.0
 
     def __init__(

@@ -1,0 +1,100 @@
+"""Measures how fast the shards of one peer arrive, and whether the network limits them (ADR 107). Performs no I/O."""
+
+import math
+
+# A shard that arrives faster than this many bytes per second shows that the network is not the limit. It is more than
+# a link of 1 Gbit/s carries, and less than a core decrypts.
+_FAST_RATE = 200e6
+_SAMPLE_BYTES = 128 << 10  # fewer may arrive in one burst on any link
+_SAMPLE_SECONDS = 0.5
+_LIMITED_SECONDS, _MOST_SECONDS = 0.5, 4.0  # see `_excess`
+# A link counts as slow until it has been measured, because that is the cheaper mistake.
+_FIRST_RATE, _FIRST_SECONDS = 500e3, 1.5
+_STALE_SECONDS = 10.0
+
+
+class Inflow:
+    """The shard reads of one process from one peer. A read is open from its request, and later begins to arrive."""
+
+    def __init__(self) -> None:
+        self.heard_at = -math.inf  # when bytes of a shard last arrived
+        self._open = self._open_bytes = self._arriving = 0
+        # The recent time in which shards were arriving, less the time in which all reads waited for the peer's drives.
+        self._excess = _FIRST_SECONDS
+        self._byte_seconds = 1 / _FIRST_RATE  # averaging times, not rates, shows a slowdown at once
+        self._sampled_bytes, self._sampled_seconds = 0, 0.0
+        self._is_measured = False
+        self._updated_at = 0.0
+
+    @property
+    def is_limited(self) -> bool:
+        """Whether reads mostly wait for the network, and not for drives or processors."""
+        return self._excess > _LIMITED_SECONDS
+
+    @property
+    def share(self) -> float:
+        """The bytes per second that one more read would get, or infinity if the network is not the limit."""
+        return 1 / self._byte_seconds / (self._open + 1) if self.is_limited else math.inf
+
+    @property
+    def patience(self) -> float:
+        """The seconds that the network may take for an open read. TCP does not divide a full link evenly."""
+        return 4 * self.predict_seconds()
+
+    def predict_seconds(self, size: int = 0) -> float:
+        """Returns how long the network needs for the open reads and `size` more bytes, or 0 if it is not the limit."""
+        return (self._open_bytes + size) * self._byte_seconds if self.is_limited else 0.0
+
+    def is_stale(self, now: float) -> bool:
+        """Returns whether the link has been unused for so long that one read should measure it again."""
+        return not self._open and now - self.heard_at > _STALE_SECONDS
+
+    def open_read(self, size: int, now: float) -> None:
+        """Records the request for `size` bytes. `close_read` must follow."""
+        self._advance(now)
+        self._open += 1
+        self._open_bytes += size
+
+    def close_read(self, size: int, now: float) -> None:
+        """Records that a read has succeeded, failed or been cancelled."""
+        self._advance(now)
+        self._open -= 1
+        self._open_bytes -= size
+
+    def begin_arrival(self, now: float) -> None:
+        """Records that the peer has announced the blocks of a read. `end_arrival` must follow."""
+        self._advance(now)
+        self._arriving += 1
+        self.heard_at = now
+
+    def note_bytes(self, count: int, now: float) -> None:
+        """Records that bytes of any read have arrived."""
+        self._advance(now)
+        self._sampled_bytes += count
+        self.heard_at = now
+        if count and self._sampled_seconds >= _SAMPLE_SECONDS:
+            self._take_sample()
+
+    def end_arrival(self, size: int, begun: float, now: float) -> None:
+        """Records that `size` bytes have arrived since `begun`. The size is 0 if they were interrupted."""
+        self._advance(now)
+        self._arriving -= 1
+        if size >= max(_SAMPLE_BYTES, _FAST_RATE * (now - begun)):
+            self._excess /= 4
+        if not self._arriving and self._sampled_bytes >= _SAMPLE_BYTES:
+            self._take_sample()
+
+    def _advance(self, now: float) -> None:
+        seconds, self._updated_at = now - self._updated_at, now
+        if self._open:
+            self._sampled_seconds += seconds
+        if self._arriving:
+            self._excess = min(self._excess + seconds, _MOST_SECONDS)
+        elif self._open:
+            self._excess = max(self._excess - seconds, 0.0)
+
+    def _take_sample(self) -> None:
+        sample = max(self._sampled_seconds / self._sampled_bytes, 1 / _FAST_RATE)
+        self._byte_seconds = (self._byte_seconds + sample) / 2 if self._is_measured else sample
+        self._is_measured = True
+        self._sampled_bytes, self._sampled_seconds = 0, 0.0
