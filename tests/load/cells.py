@@ -62,6 +62,7 @@ class Result:
     failures: Mapping[str, int]  # by their kind, without SlowDown
     slow_downs: int
     named: Mapping[int, str]  # the machines that the status calls "slow" or "down"
+    has_status: bool = True  # False if the request for it failed
     destroyed: int | None  # None if no machine could be spared
     acknowledged: int
     lost: int
@@ -74,6 +75,7 @@ def find_problems(cell: Cell, result: Result) -> list[str]:
         "objects lost": result.lost,
         "requests failed": result.failures,
         "no progress": not result.mib_per_second,
+        "no status": not result.has_status,
         "wrong machine named": result.named.keys() - {cell.slow_machine},
         "redundancy reduced without a named cause": has_lost_redundancy and not result.named,
     }

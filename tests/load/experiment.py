@@ -12,6 +12,7 @@ import attrs
 import msgspec
 
 from cli.client import send_request
+from cluster.admin.api.base import AdminError
 from cluster.admin.api.nodes import CheckNodeStop, ListNodes
 from cluster.admin.api.status import ClusterStatus, GetClusterStatus
 from tests.load.cells import CPU, DISK, LINK, Cell, Result
@@ -48,7 +49,7 @@ def run_cell(cell: Cell, root: Path, seconds: float, source: Path | None) -> Res
         ]
         switch = stack.enter_context(open_switch(cell.machines))
         nodes = stack.enter_context(running_machines(root, switch, cell.machines, source))
-        create_bucket(nodes[0])
+        _warm_up(nodes)
         names = [_find_name(node) for node in nodes]
         count = _CLIENTS_PER_MACHINE * cell.machines
         clients = Clients(nodes, [_uploads(cell, number) for number in range(count)])
@@ -64,7 +65,7 @@ def run_cell(cell: Cell, root: Path, seconds: float, source: Path | None) -> Res
                 describe=lambda: "the uploads do not end",
             )
             status = _ask(nodes[_ASKED], GetClusterStatus())
-            victim = _choose_victim(cell, nodes[_ASKED], names, status)
+            victim = _choose_victim(cell, nodes[_ASKED], names, status) if status else None
             replies, elapsed = list(clients.replies), time.monotonic() - began
             clients.stop()
             if victim is not None:
@@ -82,11 +83,19 @@ def run_cell(cell: Cell, root: Path, seconds: float, source: Path | None) -> Res
             if reply.outcome not in {OK, SLOW_DOWN}
         ),
         slow_downs=sum(reply.outcome == SLOW_DOWN for reply in replies),
-        named=_find_named(status, nodes, names),
+        named=_find_named(status, nodes, names) if status else {},
+        has_status=status is not None,
         destroyed=victim,
         acknowledged=len(stored),
         lost=len(lost),
     )
+
+
+def _warm_up(nodes: list[NodeProcess]) -> None:
+    """Lets the nodes open their connections and load their modules at full speed."""
+    create_bucket(nodes[0])
+    Clients(nodes, [[Request("PUT", f"first/{n}", MIB)] for n in range(4 * len(nodes))]).run_all()
+    send_request(nodes[_ASKED].state, GetClusterStatus())
 
 
 def _uploads(cell: Cell, client: int) -> Iterator[Request]:
@@ -115,12 +124,15 @@ def _find_name(node: NodeProcess) -> str:
 
 
 def _ask(node: NodeProcess, request):
-    """Executes an admin request, and records the answer beside the node's log."""
+    """Executes an admin request, and records the answer beside the node's log. Returns None if it fails."""
     began = time.monotonic()
-    answer = send_request(node.state, request)
+    try:
+        answer = send_request(node.state, request)
+        text = msgspec.json.format(msgspec.json.encode(answer)).decode()
+    except (AdminError, OSError) as error:
+        answer, text = None, repr(error)
     with (node.root / "answers.txt").open("a") as file:
-        print(f"{request} took {time.monotonic() - began:.1f} s", file=file)
-        print(msgspec.json.format(msgspec.json.encode(answer)).decode(), file=file)
+        print(f"{request} took {time.monotonic() - began:.1f} s\n{text}", file=file)
     return answer
 
 
@@ -131,7 +143,8 @@ def _choose_victim(
     if (status.tolerates.read_nodes or 0) > 0:
         return _HEALTHY
     for machine in _HEALTHY, cell.slow_machine:
-        if machine is not None and _ask(asked, CheckNodeStop(names[machine])).ok:
+        verdict = None if machine is None else _ask(asked, CheckNodeStop(names[machine]))
+        if verdict and verdict.ok:
             return machine
     return None
 

@@ -26,6 +26,7 @@ def test_a_cell_slows_one_part_or_all():
         ({"destroyed": 2}, ["redundancy reduced without a named cause"]),
         ({"destroyed": None}, ["redundancy reduced without a named cause"]),
         ({"named": {0: "down"}}, ["wrong machine named"]),
+        ({"has_status": False}, ["no status"]),
         ({"lost": 1}, ["objects lost"]),
         ({"failures": {"TimeoutError": 1}}, ["requests failed"]),
         ({"mib_per_second": 0}, ["no progress"]),

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 
 _PERIOD_SECONDS = 0.1  # the default of a cgroup's cpu.max
+_LEAST_RUNNING_SECONDS = 0.005  # a shorter time would be spent on waking the threads
 
 
 @contextlib.contextmanager
@@ -22,15 +23,16 @@ def throttled(group: int, factor: int) -> Iterator[None]:
 
 
 def _throttle_until_input_ends(group: int, factor: int) -> None:
+    running_seconds = max(_PERIOD_SECONDS / factor, _LEAST_RUNNING_SECONDS)
+    with contextlib.suppress(
+        PermissionError
+    ):  # as in a container; the group then runs a little longer
+        os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     with contextlib.suppress(ProcessLookupError):
-        while True:
-            began = time.monotonic()
-            os.killpg(group, signal.SIGCONT)
-            if select.select([sys.stdin], [], [], _PERIOD_SECONDS / factor)[0]:
-                return
+        while not select.select([sys.stdin], [], [], running_seconds)[0]:
             os.killpg(group, signal.SIGSTOP)
-            # If this process was woken late, the group has run for longer, and must pause for longer.
-            time.sleep((time.monotonic() - began) * (factor - 1))
+            time.sleep(running_seconds * (factor - 1))
+            os.killpg(group, signal.SIGCONT)
 
 
 if __name__ == "__main__":
