@@ -82,8 +82,11 @@ class Dialler:
         seconds = self._timeouts.pop(peer, GREETING_SECONDS)
         for medium, dial in protocols:
             try:
+                link = None
                 async with move_on_after_waiting(seconds):
-                    return await dial(hello, address, on_stream), medium
+                    link = await dial(hello, address, on_stream)
+                if link is not None:
+                    return link, medium
             except PeerRefusedError:
                 raise
             except PeerDownError as error:
