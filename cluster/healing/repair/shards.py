@@ -261,7 +261,9 @@ class ShardRepair:
             await self.repair_all()
             await after_round(self._unnamed)
             is_idle = before == (self.count.shards, self.count.dropped)
-            delay = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
+            # With an empty queue, a round is slow only because of the load, and a move may wait for the next one.
+            seconds = trio.current_time() - begun if self._lacking else 0.0
+            delay = pacing.delay_after(seconds, is_idle=is_idle)
             delay *= 1 + self._runtime.rng.random() / 2
             with trio.move_on_after(delay):
                 await wait_for_layout()
