@@ -30,9 +30,9 @@ from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.healing.repair.damaged_body import DamagedBody
+from cluster.healing.repair.read_pace import ReadPace
 from cluster.layout.document import Layout
 from cluster.objects.buffers import as_background_work
-from cluster.healing.repair.read_pace import ReadPace
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.read.get import cut_piece
