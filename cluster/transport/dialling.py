@@ -82,11 +82,8 @@ class Dialler:
         seconds = self._timeouts.pop(peer, GREETING_SECONDS)
         for medium, dial in protocols:
             try:
-                link = None
                 async with move_on_after_waiting(seconds):
-                    link = await dial(hello, address, on_stream)
-                if link is not None:
-                    return link, medium
+                    return await dial(hello, address, on_stream), medium
             except PeerRefusedError:
                 raise
             except PeerDownError as error:
@@ -94,9 +91,10 @@ class Dialler:
                 # A firewall may reject UDP although the peer is running.
                 if medium is Medium.TCP or not self.may_use_tcp:
                     is_certain = not isinstance(error, NoAnswerError)
-            else:
-                errors.append(f"{medium.value}: no handshake in {seconds:.0f} s")
-                self._timeouts[peer] = min(2 * seconds, MAX_GREETING_SECONDS)
+                continue
+            # mypy does not know that the timeout can end its block.
+            errors.append(f"{medium.value}: no handshake in {seconds:.0f} s")  # type: ignore[unreachable]
+            self._timeouts[peer] = min(2 * seconds, MAX_GREETING_SECONDS)
         raise (PeerDownError if is_certain else NoAnswerError)("; ".join(errors))
 
     def reset_timeout(self, peer: NodeId) -> None:
