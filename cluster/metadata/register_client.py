@@ -210,17 +210,16 @@ class RegisterClient:
 
         A confirmation would preempt the writers, so it is kept for a write that has stopped making progress.
         """
-        seen = None
-        for _ in range(_MAX_REREADS):
+        seen: set[Ballot] = set()
+        while True:
             begun = trio.current_time()
             newest = await self._read_newest(ref, bodies=bodies, shards=shards, ask_all=True)
             if newest.is_chosen:
                 return newest.reading_of(newest.register)
-            if newest.register.ballot == seen:
-                break
-            seen = newest.register.ballot
+            if newest.register.ballot in seen or len(seen) >= _MAX_REREADS:
+                return newest.reading_of(await self.confirm(ref))
+            seen.add(newest.register.ballot)
             await trio.sleep(max(self._settings.reread_seconds, trio.current_time() - begun))
-        return newest.reading_of(await self.confirm(ref))
 
     async def _read_newest(
         self, ref: RegisterRef, *, bodies: bool, shards: bool, ask_all: bool
