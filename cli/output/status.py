@@ -51,9 +51,11 @@ def print_cluster_status(status: ClusterStatus) -> None:
         paragraph(f"changing the code to {change.code}: {format_code_change(change)}")
     if status.catching_up:
         paragraph(
-            f"catching up: about {plural(status.catching_up, 'recent write')} on the way to a slow drive, with less "
-            "redundancy until then"
+            f"catching up: the metadata of about {plural(status.catching_up, 'recent write')} is on the way to a "
+            "busy drive"
         )
+    if status.uploads_waiting:
+        paragraph(f"at capacity: {plural(status.uploads_waiting, 'upload')} in the queue")
     _print_other_space(status)
     scrubs = [drive.scrub for drive in status.drives if drive.set is not None]
     paragraph(describe_scrub_age(status.scrub, scrubs))

@@ -52,7 +52,7 @@ _WARNINGS = frozenset({
     "NodeStaysRoot", "LdapGroupMissing", "LdapSignInFailed", "LdapSyncFailed", "LowRedundancy",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",
-    "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted", "DiskErrorCounted",
+    "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted", "DiskErrorCounted", "DriveFarSlower",
     "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged", "MinioImportFinding", "RegistrationLate",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings

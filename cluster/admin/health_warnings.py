@@ -1,7 +1,7 @@
 """Composes the warnings of the cluster's status, each with the advice that fits its cause."""
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 import trio
 
@@ -17,9 +17,10 @@ from cluster.admin.redundancy import (
     warn_of_redundancy,
 )
 from cluster.admin.revocation import list_revocation_warnings
+from cluster.admin.slow_drives import warn_of_slow_drives
 from cluster.admin.space_warnings import list_space_warnings
 from cluster.admin.state_disks import list_state_warnings
-from cluster.base.ids import PartitionId
+from cluster.base.ids import DriveId, PartitionId
 from cluster.drives.disk_errors import RECENT_DAYS
 from cluster.drives.drive import ANSWERING, FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
@@ -39,6 +40,7 @@ def list_warnings(
     queues: QueueReport | None,
     tiers: Sequence[TierScrub],
     moves: MoveProgress,
+    slow: Collection[DriveId],
 ) -> list[str]:
     """Returns everything that needs an operator's attention, as seen by this node."""
     core, layout = node.core, node.layout
@@ -52,6 +54,7 @@ def list_warnings(
     warnings = [*filter(None, [node.import_status, node.describe_outdated_secrets()])]
     warnings += [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
+    warnings += warn_of_slow_drives(layout, drives, slow)
     warnings += [*_warn_of_failing_disks(core, drives), *warn_of_lost_ranges(layout, drives)]
     warnings += [
         f"{describe_partition(layout, PartitionId(one.set))} is out of space, so a PUT gets 507: {one.refusal}"

@@ -5,7 +5,7 @@ nodes and for the CPU, but not the time in which a request waits for its own cli
 """
 
 import math
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 import msgspec
@@ -37,6 +37,7 @@ class ClientWaits:
 
     def __init__(self) -> None:
         self._waiting = 0
+        self.in_cluster: Callable[[], float] = self.average  # the sum over all processes
         self._average, self._updated_at = 0.0, -math.inf
         self._run_queue_seconds, self._sampled_at = 0.0, -math.inf
 
@@ -44,6 +45,10 @@ class ClientWaits:
         """Returns the exponential moving average of the number of waiting requests."""
         self._update()
         return self._average
+
+    def count_sharers(self) -> float:
+        """Returns how many processes that are as busy as this one would cause the waits of the whole cluster."""
+        return max(1.0, self.in_cluster() / max(1.0, self.average()))
 
     async def measure(self, step: Awaitable[_T]) -> _T:
         """Awaits a step of a request that does not depend on the speed of its client."""

@@ -63,6 +63,10 @@ class DriveFullError(DriveError):
     """The drive has no space for shards; records and deletes still work."""
 
 
+class DriveBusyError(DriveError):
+    """The drive's node has too many RPCs in progress. That is no reason to write without the drive."""
+
+
 class ShardMissingError(DriveError):
     """The drive does not hold the shard."""
 
@@ -108,18 +112,14 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Backlog(msgspec.Struct, frozen=True, array_like=True):
-    """The hybrid times in milliseconds of the oldest writes that a drive's hints and its repair queue concern.
-
-    A time is 0 if there is no such write, or if there are too many to examine.
-    """
+    """What a drive's hints and its repair queue concern. Times are hybrid times in milliseconds."""
 
     hints: Uint63 = 0  # how many were examined
-    oldest_hint_ms: Uint63 = 0
-    # Also 0 if a shard was found corrupt or missing, and is not just late.
+    oldest_hint_ms: Uint63 = 0  # of their writes; 0 if there are none, or too many to examine
+    # These two are always 0, for "unknown". Up to version 1.2, the status did not count recent missing shards.
     oldest_repair_ms: Uint63 = 0
-    # That is when the upload began. None of these writes was committed before this time, which is 0 if unknown.
     oldest_commit_ms: Uint63 = 0
-    # The entries of the repair queue whose shards are moving here from another drive. The times do not include them.
+    # The entries of the repair queue whose shards are moving here from another drive.
     moving: Uint63 = 0
     # The drives for which a sample of the hints are, each with the time of the oldest write that it has missed.
     behind: Mapping[DriveId, Uint63] = {}
@@ -168,8 +168,9 @@ class Stage(Protocol):
     async def write(self, blocks: Sequence[Blob]) -> None:
         """Appends blocks in stripe order. All blocks have the same length, except that the last may be shorter.
 
-        Without blocks, it only waits until the drive has admitted the shard. Raises DriveError, after which the stage
-        is unusable.
+        It may return while the blocks are still in transit. Without blocks, it waits until the drive has admitted the
+        shard and, from feature level 4, has written all earlier blocks. Raises DriveError, after which the stage is
+        unusable.
         """
         ...
 

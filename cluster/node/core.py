@@ -86,6 +86,7 @@ class Core(Coordinator):
         self.gateways = GatewayGroup(self._describe_node, self._on_heard)
         self._create_guards()
         self.background = self._make_background_control(background or BackgroundSwitch())
+        self.store.context.waits.in_cluster = self._count_all_waiting
         self._create_healing()
         self._create_data_movers()
         self._feed = ChangeFeed(
@@ -218,6 +219,10 @@ class Core(Coordinator):
     def _count_waiting(self) -> float:
         return self.store.context.waits.average() + self.gateways.count_waiting()
 
+    def _count_all_waiting(self) -> float:
+        peers = (peer for peer in self.peers.known() if peer.is_up)
+        return self._count_waiting() + sum(peer.load.waiting for peer in peers)
+
     def _count_outages(self) -> int:
         """Counts the events that may have lost hints. A new gateway may replace one that has died."""
         of_peers = sum(peer.monitor.detector.outages for peer in self.peers.known())
@@ -245,6 +250,7 @@ class Core(Coordinator):
             clock_offset_ms=self.clock_watch.own().offset_ms,
             clock_doubt=self.clock_watch.doubt(),
             sign_of_copy=self.outbound.sign_of_copy,
+            waiting=self._count_all_waiting(),
             notices=self.store.context.stop_notices.copy_all(trio.current_time()),
             invalidated=tuple(invalidated),
         )

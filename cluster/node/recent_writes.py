@@ -1,22 +1,38 @@
-"""Tells the lag of a busy drive from missing data, so that the status of a healthy store is steady under load.
+"""Corrects the statuses of drives for the writes of the last seconds, of which the drives may not know yet (I37).
 
-A write does not wait for the slowest drive. Under constant load, some drive therefore nearly always lacks one of the
-latest writes, and gets it seconds later. Such a write is reported separately, as catching up. It counts as missing if
-it was committed more than RECENT_MS ago, or if it began before a drive's return to service.
+A drive learns of a missing shard from the record that refers to it, and a slow drive gets that record late. So the
+status also asks all nodes which drives their writes have just left out.
+
+Conversely, a write waits for all its shards, but only for a majority of its records. Under constant load, some drive
+nearly always lacks one of the latest records, which reduces no tolerance. That is reported as catching up, unless the
+drive may have missed the shard, too.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
+import msgspec
 import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.drives.drive import DriveState, DriveStatus
+from cluster.drives.drive import STAGING, DriveState, DriveStatus
 from cluster.node.core import Core
+from cluster.objects.stop_notices import SETTLE_SECONDS
+from cluster.objects.write_monitor import REMEMBERED_SECONDS
+from cluster.rpc.messages import StopIntent
 
-RECENT_MS = 30_000  # as long as a PUT keeps sending a shard to a slow drive
 _WATCH_SECONDS = 0.5
 _NOTICE_MS = 2000  # how much later than this node another one may use a drive that has returned
+
+
+class WriteLag(msgspec.Struct, frozen=True, kw_only=True):
+    """What the processes of all nodes report about their writes. Times are hybrid times in milliseconds."""
+
+    slow: Collection[DriveId]  # far slower than the others
+    unaware: Collection[DriveId]  # left out so recently that no drive may show it yet
+    left_out_ms: Mapping[DriveId, int]  # when a write last left out each drive
+    known_since_ms: int  # nothing is known about earlier writes
+    queued: int  # uploads that wait for admission
 
 
 class RecentWrites:
@@ -32,18 +48,45 @@ class RecentWrites:
             self._sample()
             await trio.sleep(_WATCH_SECONDS)
 
-    def discount(self, drives: Sequence[DriveStatus]) -> tuple[list[DriveStatus], int]:
-        """See discount_recent_writes."""
+    async def read_lag(self) -> WriteLag:
+        """Asks all nodes about their writes, for up to three seconds."""
+        core = self._core
+        outlooks = await core.stop_gate.announce((), StopIntent.ASK)
+        now_ms, ages = core.clock.tick().hlc, dict[DriveId, int]()
+        for outlook in outlooks.values():
+            for drive, age_ms in outlook.left_out.items():
+                ages[DriveId(drive)] = min(age_ms, ages.get(DriveId(drive), age_ms))
+        have_all_answered = all(node in outlooks for node in core.layout.members)
+        return WriteLag(
+            slow={DriveId(drive) for one in outlooks.values() for drive in one.slow},
+            unaware={drive for drive, age_ms in ages.items() if age_ms < 1000 * SETTLE_SECONDS},
+            left_out_ms={drive: now_ms - age_ms for drive, age_ms in ages.items()},
+            known_since_ms=now_ms - (int(1000 * REMEMBERED_SECONDS) if have_all_answered else 0),
+            queued=sum(one.queued for one in outlooks.values()),
+        )
+
+    def apply(self, lag: WriteLag, drives: Sequence[DriveStatus]) -> tuple[list[DriveStatus], int]:
+        """Returns the corrected statuses, and about how many writes are catching up.
+
+        The statuses must have been read after the `lag`, because knowledge passes from the writers to the drives.
+        """
         now_ms = self._sample()
 
-        def in_service_since(drive: DriveId) -> int:
-            return self._out_at.get(drive, now_ms) + _NOTICE_MS
+        def complete_since(drive: DriveId) -> int:
+            missed_ms = max(self._out_at.get(drive, now_ms), lag.left_out_ms.get(drive, 0))
+            return max(missed_ms + _NOTICE_MS, lag.known_since_ms)
+
+        def correct(one: DriveStatus) -> DriveStatus:
+            is_passed_over = one.drive in lag.unaware or one.drive in lag.slow
+            if is_passed_over and one.state in STAGING and one.missing_shards == one.backlog.moving:
+                return replace(one, missing_shards=None)
+            return one
 
         sets = [
             list({position.drive for one in partitions for position in one.positions})
             for partitions in self._core.layout.by_set.values()
         ]
-        return discount_recent_writes(drives, sets, in_service_since, now_ms - RECENT_MS)
+        return discount_late_records(list(map(correct, drives)), sets, complete_since)
 
     def _sample(self) -> int:
         core, before = self._core, self._out_at
@@ -57,37 +100,28 @@ class RecentWrites:
         return now_ms
 
 
-def discount_recent_writes(
+def discount_late_records(
     drives: Sequence[DriveStatus],
     sets: Sequence[Sequence[DriveId]],
-    in_service_since: Callable[[DriveId], int],
-    recent_ms: int = 0,
+    complete_since: Callable[[DriveId], int],
 ) -> tuple[list[DriveStatus], int]:
-    """Returns the statuses without the backlogs that consist only of recent writes, and about how many those are. Pure.
+    """Returns the statuses without the hints for writes that have all their shards, and about how many those are. Pure.
 
-    A write that a drive lacks is merely on its way if it began after the hybrid time that `in_service_since` returns,
-    and was committed after `recent_ms`.
+    `complete_since` returns the hybrid time after which all writes have stored their shards on a drive.
     """
     by_id, catching_up = {drive.drive: drive for drive in drives}, 0
     for members in sets:
-        # A hint may be for any drive of the set.
-        hints_after = max(recent_ms, *map(in_service_since, members))
-        repairs = hints = 0
+        hints_after, hints = max(map(complete_since, members)), 0  # a hint may be for any of them
         for drive in [by_id[one] for one in members if one in by_id]:
             backlog, discounted = drive.backlog, drive
-            is_recent = max(backlog.oldest_repair_ms, backlog.oldest_commit_ms) > recent_ms
-            was_in_service = backlog.oldest_repair_ms > in_service_since(drive.drive)
-            if drive.missing_shards and is_recent and was_in_service:
-                repairs += drive.missing_shards - backlog.moving
-                discounted = replace(discounted, missing_shards=backlog.moving)
             if drive.holds_hints and backlog.oldest_hint_ms > hints_after:
                 hints = max(hints, backlog.hints)  # all drives that have the row hold the same hint
-                discounted = replace(discounted, holds_hints=False)
+                discounted = replace(drive, holds_hints=False)
             behind = {
                 peer: missed_ms
                 for peer, missed_ms in backlog.behind.items()
-                if missed_ms <= max(recent_ms, in_service_since(peer))
+                if missed_ms <= complete_since(peer)
             }
             by_id[drive.drive] = replace(discounted, backlog=replace(backlog, behind=behind))
-        catching_up += repairs + hints
+        catching_up += hints
     return [by_id[drive.drive] for drive in drives], catching_up

@@ -98,7 +98,11 @@ class StopGate:
             notices.add(sender, nodes, now, in_maintenance=intent is StopIntent.MAINTAIN)
         elif intent is StopIntent.WITHDRAW:
             notices.drop(sender)
+        monitor = self._context.write_monitor
         own = rpc.StopOutlook(
+            slow=tuple(monitor.slow_drives.find(now)),
+            left_out={bytes(drive): age for drive, age in monitor.list_left_out(now).items()},
+            queued=self._context.uploads.waiting,
             leaving=tuple(sorted(notices.leaving(now))),
             down=tuple(sorted(self._drives.find_down())),
             uploads=notices.count_earlier_uploads(sender) if is_notice else 0,
@@ -202,6 +206,7 @@ class StopGate:
         names = node_names(layout.nodes)
         leaving = {node for one in outlooks.values() for node in one.leaving}
         downs = [set(one.down) for one in outlooks.values()]
+        slow = {drive for one in outlooks.values() for drive in one.slow}
         absences = {}
         for ref in layout.all_drives():
             is_down = [ref.drive in down for down in downs]
@@ -218,4 +223,8 @@ class StopGate:
                 )
             elif any(is_down):
                 absences[ref.drive] = f"not all nodes reach node {names[ref.node]}"
+            elif ref.drive in slow:
+                absences[ref.drive] = (
+                    f"drive {ref.drive.hex()[:8]} of node {names[ref.node]} is far slower than the others"
+                )
         return absences

@@ -47,9 +47,7 @@ class BufferPool:
         self._changed = trio.Event()
         self._free: dict[int, list[memoryview]] = {}  # by size, least recently used first
         self._kept = 0  # total bytes in `_free`
-        # The cheap and the costly offers, each by holder and oldest first. Reclaiming a cheap offer causes a second
-        # read. Reclaiming a costly one loses a shard until it is repaired.
-        self._offers: tuple[dict[object, _Offer], dict[object, _Offer]] = ({}, {})
+        self._offers: dict[object, _Offer] = {}  # by holder, oldest first
 
     @property
     def used(self) -> int:
@@ -74,14 +72,7 @@ class BufferPool:
         taken = self._try_reserve(size + beside, size + beside)
         return Lease(self, self.take_buffer(size + beside), size) if taken else None
 
-    def offer(
-        self,
-        holder: object,
-        free: Callable[[], None],
-        *,
-        since: float = 0.0,
-        is_costly: bool = False,
-    ) -> None:
+    def offer(self, holder: object, free: Callable[[], None], *, since: float = 0.0) -> None:
         """Allows the pool to reclaim a holder's memory when another request needs it.
 
         The holder must call `withdraw` before it uses the memory again.
@@ -90,15 +81,13 @@ class BufferPool:
             holder: Identifies the offer.
             free: Releases the memory. The pool calls it at most once.
             since: The Trio time from which the memory may be reclaimed.
-            is_costly: Whether the content cannot be read again. Such memory is reclaimed last.
         """
-        self._offers[is_costly][holder] = since, free
+        self._offers[holder] = since, free
         self._changed.set()
 
     def withdraw(self, holder: object) -> None:
         """Cancels the holder's offer, if it has one."""
-        for offers in self._offers:
-            offers.pop(holder, None)
+        self._offers.pop(holder, None)
 
     def recycle(self, buffer: memoryview) -> None:
         """Keeps a buffer for reuse if it fits into the unreserved part of the budget."""
@@ -156,13 +145,12 @@ class BufferPool:
 
     def _free_oldest(self) -> float | None:
         """Reclaims the oldest offer and returns None, or returns the time at which to try again."""
-        for offers in self._offers:
-            for holder, (since, free) in offers.items():
-                if since > trio.current_time():
-                    return since
-                del offers[holder]
-                free()
-                return None
+        for holder, (since, free) in self._offers.items():
+            if since > trio.current_time():
+                return since
+            del self._offers[holder]
+            free()
+            return None
         return math.inf
 
     def unreserve(self, size: int) -> None:
@@ -253,7 +241,7 @@ class ClientWindow:
         return self.stripes == self.most
 
     def start_small(self) -> None:
-        """Lowers the limit to one stripe. Used when other requests are waiting for memory."""
+        """Lowers the limit to one stripe."""
         self.stripes = 1
 
     def update(self, moved: int, seconds: float) -> None:

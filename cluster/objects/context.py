@@ -14,6 +14,7 @@ from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
 from cluster.layout.version_1_0 import home_set
 from cluster.metadata.register_client import RegisterClient, RegisterRef
+from cluster.objects.admission import UploadQueue
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.full_drives import FullDrives
@@ -24,6 +25,7 @@ from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
 from cluster.objects.tier_storage import Tiers
+from cluster.objects.write_monitor import WriteMonitor
 from cluster.register.changes import Announcement, Cause
 from cluster.register.keys import object_row
 from cluster.register.partitions import partition_of
@@ -38,12 +40,14 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     clock: HybridClock
     runtime: Runtime
     node_id: NodeId
-    nursery: Background  # outlives requests, so that late shards can still be written
+    nursery: Background  # outlives requests
     settings: ObjectSettings
     buckets: Buckets
     buffers: BufferPool
     slow_uploads: BufferPool  # for incomplete stripes of slow uploads; as large as `buffers`
     read_times: ReadTimes
+    uploads: UploadQueue
+    write_monitor: WriteMonitor
     full_drives: FullDrives
     records: RecordCache
     quotas: Quotas

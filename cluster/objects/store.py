@@ -20,6 +20,7 @@ from cluster.layout.partitions import SYSTEM
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.usage import read_usage
 from cluster.objects import multipart
+from cluster.objects.admission import UploadQueue
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE, Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
@@ -56,6 +57,7 @@ from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.target_choice import TargetChoice
 from cluster.objects.write_counts import WriteCounters, WriteCounts
+from cluster.objects.write_monitor import WriteMonitor
 from cluster.register.changes import NO_CAUSE, Cause, Resubscribe
 from cluster.register.counts import Counts
 from cluster.register.mutations import Precondition
@@ -87,6 +89,8 @@ class ObjectStore:
             buffers=BufferPool(settings.buffer_budget),
             slow_uploads=BufferPool(settings.buffer_budget),
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
+            uploads=UploadQueue(settings.buffer_budget * 2 // 3),  # parity needs the rest
+            write_monitor=WriteMonitor(nursery, runtime.emit, settings.lag_seconds),
             full_drives=FullDrives(),
             records=records,
             quotas=Quotas(registers), stop_notices=StopNotices(),

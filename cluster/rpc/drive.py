@@ -22,13 +22,14 @@ from cluster.drives.drive import (
 )
 from cluster.drives.inflow import Inflow
 from cluster.erasure.shard_format import ShardHeader, block_crcs
+from cluster.layout.levels import FOURTH_LEVEL
 from cluster.register.messages import ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
-from cluster.rpc.transfers import WRITE_SECONDS, store_small_shard, transfer_shard
+from cluster.rpc.transfers import WRITE_SECONDS, as_drive_error, store_small_shard, transfer_shard
 from cluster.transport.base import PeerDownError, StreamBrokenError
 
 _FAILURE_SECONDS = 1.0  # time to wait for the peer's reason for ending a stage
@@ -183,8 +184,11 @@ class _RemoteStage:
         the caller can still encode the body for other drives if it is refused.
         """
         confirm = self._call is None and sum(map(len, blocks)) + 1 < self._size_hint
+        flush = self._call is not None and not blocks and self._node.feature_level >= FOURTH_LEVEL
         async with self._use_call(confirm=confirm) as call:
-            if confirm:
+            if flush:
+                await call.send(rpc.STAGES.encode(rpc.StageFlush()))
+            if confirm or flush:
                 _check_reply(self._node, self._drive, await self._node.receive(call), rpc.Stored)
             await self._send(call, blocks)
 
@@ -257,7 +261,7 @@ class _RemoteStage:
                 await self._abandon()  # type: ignore[unreachable]
         except CALL_ERRORS as error:
             await self._abandon()
-            raise DriveError(str(error)) from error
+            raise as_drive_error(error) from error
         except BaseException:
             await self._abandon()  # noqa: ASYNC102 - shielded in itself
             raise

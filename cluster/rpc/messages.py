@@ -5,7 +5,7 @@ blocks and a StageClose. Register operations are answered as the drives complete
 """
 
 import enum
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
 
 import msgspec
@@ -291,6 +291,10 @@ class StageClose(Wire, frozen=True, tag=2):
     digests: _Digests
 
 
+class StageFlush(Wire, frozen=True, tag=3):
+    """A request for a Stored once the drive has written all earlier blocks, without syncing them (level 4)."""
+
+
 # -- replies; those from a drive include its state, which saves the caller a request
 
 
@@ -498,6 +502,9 @@ class StopOutlook(Wire, frozen=True, tag=12):
     uploads: Uint32  # its uploads in flight that began before the sender's announcement
     settle_ms: Uint32  # until all shards that its uploads skipped are queued for repair
     has_checks: bool  # for ASK: its reference checks may yet show that a shard is missing
+    slow: tuple[Bytes16, ...] = ()  # drives that its uploads leave out for being far slower
+    left_out: Mapping[Bytes16, Uint32] = {}  # milliseconds since it last wrote without each drive
+    queued: Uint32 = 0  # its uploads that wait for admission
 
 
 class Forwarded(Wire, frozen=True, tag=20):
@@ -524,7 +531,7 @@ SingleRequest = (
     | Forward
 )
 NodeRequest = Submit | SingleRequest
-StageMessage = StageBlocks | StageClose
+StageMessage = StageBlocks | StageClose | StageFlush
 NodeReply = (
     CallRefused
     | Answers

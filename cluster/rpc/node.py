@@ -144,6 +144,11 @@ class RemoteNode:
         """The peer's display name."""
         return self._me.name_of(self.peer)
 
+    @property
+    def feature_level(self) -> int:
+        """The cluster's feature level, which limits what may be sent to the peer."""
+        return self._me.feature_level()
+
     # -- the peer's state
 
     @property

@@ -169,7 +169,12 @@ async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> 
         if request.confirm:
             await stage.write(())
             await caller.reply(rpc.Stored(drive.state))
-        while isinstance(run := rpc.STAGES.decode(await call.receive_message()), rpc.StageBlocks):
+        while not isinstance(
+            run := rpc.STAGES.decode(await call.receive_message()), rpc.StageClose
+        ):
+            if isinstance(run, rpc.StageFlush):
+                await caller.reply(rpc.Stored(drive.state))
+                continue
             if sum(run.lengths) > rpc.MAX_RUN:
                 raise WireError(f"{len(run.lengths)} blocks of {sum(run.lengths)} bytes")
             blocks = _take_blocks(run.lengths)

@@ -12,13 +12,13 @@ import attrs
 import trio
 
 from cluster.base.ids import DriveId
-from cluster.base.wire import MAX_TIMEOUT_MS, WireError
-from cluster.drives.drive import Blob, DriveError
+from cluster.base.wire import MAX_TIMEOUT_MS, Refusal, WireError
+from cluster.drives.drive import Blob, DriveBusyError, DriveError
 from cluster.register.messages import Failed, Reply
 from cluster.rpc import messages as rpc
 from cluster.rpc.calls import Call
 from cluster.rpc.errors import CALL_ERRORS
-from cluster.rpc.node import RemoteNode
+from cluster.rpc.node import RefusedError, RemoteNode
 from cluster.transport.base import StreamBrokenError
 from cluster.transport.mux.stream import Waiter
 
@@ -63,6 +63,12 @@ _Key = tuple[RemoteNode, bytes, int | None]
 _unsent: dict[_Key, _Batch] = {}
 
 
+def as_drive_error(error: Exception) -> DriveError:
+    """Translates the error of an RPC with shards."""
+    is_busy = isinstance(error, RefusedError) and error.kind is Refusal.OVERLOADED
+    return (DriveBusyError if is_busy else DriveError)(str(error) or repr(error))
+
+
 async def transfer_shard(
     node: RemoteNode, operation: rpc.ShardOperation, blocks: Sequence[Blob]
 ) -> rpc.ShardResult:
@@ -102,7 +108,7 @@ async def _run(key: _Key, batch: _Batch) -> None:
     node, _, first = key
     if _unsent.get(key) is batch:
         del _unsent[key]
-    reason = f"node {node.name} did not answer in time"
+    failure: Exception = DriveError(f"node {node.name} did not answer in time")
     try:
         with batch.scope:
             await trio.lowlevel.checkpoint_if_cancelled()
@@ -114,11 +120,11 @@ async def _run(key: _Key, batch: _Batch) -> None:
                 _renew_deadline(node, batch)
                 await _exchange(node, batch)
     except (*CALL_ERRORS, MemoryError) as error:
-        reason = str(error) or repr(error)
+        failure = error
     finally:
         for transfer in batch.transfers:
             if transfer.result is None:
-                transfer.finish(DriveError(reason))
+                transfer.finish(as_drive_error(failure))
 
 
 def _renew_deadline(node: RemoteNode, batch: _Batch) -> None:

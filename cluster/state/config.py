@@ -256,8 +256,8 @@ class Config:
     ack: Literal["shards", "node"] = _setting(
         "write.ack",
         "shards",
-        "When a PUT is acknowledged. `shards` waits until k+1 shards are durable. `node` waits up to one "
-        "second longer, until k shards would survive the loss of any one machine.",
+        "Whether a PUT leaves out a drive that is far slower than the others. With `shards` it does if k+1 shards "
+        "remain. With `node` it waits instead, if the object would not survive the loss of a machine.",
     )
     outage_seconds: float = _setting(
         "access.outage_seconds",

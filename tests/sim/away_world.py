@@ -49,9 +49,7 @@ def make_plan(rng: Random, shape: Shape | None = None) -> Plan:
             op_ttl_ms=LIMITS.op_ttl_ms,
             ring_kept=rng.choice([2, 8, 64]),
         ),
-        objects=ObjectSettings(
-            straggler_max_seconds=0.2, stage_seconds=3.0, straggler_feed_seconds=1.0
-        ),
+        objects=ObjectSettings(lag_seconds=0.2, stage_seconds=3.0),
         healing=HealingSettings(
             limits=LIMITS,
             purge_margin_ms=1_000,

@@ -1,4 +1,4 @@
-"""A PUT does not wait long for a slow, hung or dead node, which gets its shards later or never."""
+"""A PUT waits for a drive that is late, but not long for one that is far slower, hung or dead."""
 
 from functools import partial
 
@@ -9,6 +9,7 @@ import trio
 from cluster.base.errors import QuorumError, StorageFullError
 from cluster.erasure.profile import Profile
 from cluster.objects.settings import ObjectSettings
+from cluster.objects.write import sharded_put
 from cluster.register.messages import Accept
 from tests.sim.reading import read
 from tests.sim.timed_puts import SIX, THREE, holders, run, timed_put
@@ -79,7 +80,7 @@ FAULTS = {
 
 @pytest.mark.parametrize("fault", sorted(FAULTS))
 @pytest.mark.parametrize("size", [SMALL, LARGE])
-def test_a_node_that_fails_in_the_middle_is_left_out_within_the_straggler_deadline(fault, size):
+def test_a_node_that_fails_in_the_middle_is_soon_left_out(fault, size):
     async def work(world):
         keep_stages(world)
         usual, part = await timed_put(world, size)
@@ -88,10 +89,11 @@ def test_a_node_that_fails_in_the_middle_is_left_out_within_the_straggler_deadli
         took, part = await timed_put(world, size, happens=lambda: FAULTS[fault](world, bad))
         assert part.staged == 0b101111
         assert part.k == 4
-        # The PUT waits once for the full queue, and once for the shards to become durable.
-        assert took < usual + SETTINGS.overflow_seconds + SETTINGS.straggler_max_seconds
-        if fault == "dead":
-            assert took < usual + SETTINGS.straggler_max_seconds
+        # A stuck drive must first have been four times as busy as the others.
+        assert (
+            took
+            < usual + {"dead": 0.1, "silent": 2, "stuck": usual + SETTINGS.lag_seconds + 0.2}[fault]
+        )
         if fault == "stuck":
             await trio.sleep(2)
             assert repair(world)[4] == 1
@@ -102,51 +104,83 @@ def test_a_node_that_fails_in_the_middle_is_left_out_within_the_straggler_deadli
 
 
 @pytest.mark.parametrize("size", [SMALL, 6 * MI])
-def test_a_slow_node_gets_its_shard_after_the_acknowledgement(size):
-    """The PUT does not wait for the slow disks, but the object still gets full redundancy."""
-
+def test_a_late_drive_gets_its_shard_before_the_acknowledgement(size):
     async def work(world):
-        usual, _ = await timed_put(world, size)
-        slow_down(world, world.nodes[4], 2.0)
-        took, part = await timed_put(world, size)
-        assert took < usual + SETTINGS.straggler_max_seconds + 0.1
-        assert part.staged == 0b101111
-        assert holders(world, part) == [0, 1, 2, 3, 5]
-        await trio.sleep(SETTINGS.straggler_feed_seconds / 3)
+        await timed_put(world, size)
+        slow_down(world, world.nodes[4], 0.4)
+        _, part = await timed_put(world, size)
         assert holders(world, part) == [0, 1, 2, 3, 4, 5]
-        assert repair(world) == [0] * 6
+
+    run(work)
+
+
+async def put_for(world, seconds, size=SMALL):
+    """Returns the durations and the parts of PUTs that follow each other with short pauses."""
+    until, results = trio.current_time() + seconds, []
+    while trio.current_time() < until:
+        results.append(await timed_put(world, size))
+        await trio.sleep(0.1)
+    return zip(*results, strict=True)
+
+
+@pytest.mark.parametrize("seconds", [0.3, 1.9, 20.0])
+def test_a_limping_drive_does_not_set_the_pace_and_is_used_again_when_it_recovers(seconds):
+    async def work(world):
+        usual, _ = await timed_put(world, SMALL)
+        slow_down(world, world.nodes[4], seconds)
+        await put_for(world, 5)
+        durations, parts = await put_for(world, 6)
+        assert sum(durations) < len(durations) * usual + 0.6
+        assert {(part.k, part.staged) for part in parts} == {(4, 0b101111)}
         assert world.processes[world.nodes[0]].store.context.buffers.used == 0
+        keep_quick(*world.drives_on(world.nodes[4]))
+        _, parts = await put_for(world, 3)
+        assert parts[-1].staged == 0b111111
 
     run(work)
 
 
-@pytest.mark.long
-def test_the_transfer_to_a_very_slow_node_is_abandoned():
+def test_a_limping_drive_is_used_after_all_if_a_node_fails():
     async def work(world):
-        await timed_put(world, SMALL)
-        slow_down(world, world.nodes[4], 20.0)
-        _, part = await timed_put(world, 6 * MI)
-        buffers = world.processes[world.nodes[0]].store.context.buffers
-        assert buffers.used > 0
-        await trio.sleep(SETTINGS.straggler_feed_seconds + 1)
-        assert holders(world, part) == [0, 1, 2, 3, 5]
-        assert repair(world)[4] == 1
-        assert buffers.used == 0
+        slow_down(world, world.nodes[2], 1.0)
+        keep_quick(world.drives_on(world.nodes[2])[0])
+        _, parts = await put_for(world, 3)
+        assert parts[-1].staged == 0b011111
+        world.cut_off(world.nodes[1])
+        _, part = await timed_put(world, SMALL)
+        assert (part.k, part.staged) == (3, 0b101101)
 
-    run(work)
+    run(work, THREE)
 
 
-def test_memory_that_others_need_is_not_kept_for_stragglers():
+def test_a_machine_with_slower_disks_does_not_weaken_the_code():
     async def work(world):
-        await timed_put(world, SMALL)
-        slow_down(world, world.nodes[4], 20.0)
-        buffers = world.processes[world.nodes[0]].store.context.buffers
-        for number in range(6):
-            took, _ = await timed_put(world, 6 * MI, key=b"%d" % number)
-            assert took < 2.5
-            assert buffers.used <= 16 * MI
+        slow_down(world, world.nodes[2], 0.5)
+        _, parts = await put_for(world, 10)
+        assert {(part.k, part.staged) for part in parts} == {(4, 0b111111)}
 
-    run(work, attrs.evolve(SIX, objects=attrs.evolve(SETTINGS, buffer_budget=16 * MI)))
+    run(work, THREE)
+
+
+def test_the_slowest_of_similar_disks_is_kept_although_buffers_hide_the_times_of_the_others():
+    async def work(world):
+        for node in world.nodes[1:]:
+            slow_down(world, node, 1.5 if node == world.nodes[4] else 1.0)
+        _, part = await timed_put(world, LARGE)
+        assert part.staged == 0b111111
+
+    run(work, attrs.evolve(SIX, links=attrs.evolve(SIX.links, window=2 * MI)))
+
+
+def test_a_put_fails_if_no_drive_makes_progress():
+    async def work(world):
+        keep_stages(world)
+        for node in world.nodes:
+            stuck(world, node)
+        with trio.fail_after(SETTINGS.stage_seconds + 1), pytest.raises(QuorumError):
+            await timed_put(world, SMALL)
+
+    run(work, THREE)
 
 
 @pytest.mark.parametrize("size", [SMALL, 6 * MI])
@@ -179,7 +213,7 @@ def test_a_put_waits_for_late_drives_if_it_cannot_do_without_them():
             return stage
 
         await timed_put(world, SMALL)
-        until = trio.current_time() + 2.5 * SETTINGS.retry_seconds
+        until = trio.current_time() + 20
         for drive in (*world.drives_on(world.nodes[0]), *world.drives_on(world.nodes[1])):
             drive.open_stage = partial(delay, drive.open_stage)
         _, part = await timed_put(world, SMALL)
@@ -198,14 +232,26 @@ def test_a_put_uses_fewer_data_shards_if_a_node_is_silent_from_the_start(size):
         took, part = await timed_put(world, size)
         assert part.staged == 0b011011
         assert part.k == 3
-        assert took < usual + SETTINGS.retry_seconds + 2 * SETTINGS.straggler_max_seconds
+        assert took < usual + 2
 
     run(work, THREE)
 
 
 @pytest.mark.parametrize("size", [5 * MI, LARGE])
-def test_a_body_of_several_chunks_fails_as_soon_as_a_node_is_known_to_be_silent(size):
-    """Its first stripes are no longer buffered. The next request succeeds."""
+def test_a_body_of_several_chunks_is_recoded_from_its_shards_if_a_node_falls_silent(size):
+    async def work(world):
+        took, part = await timed_put(world, size, happens=lambda: world.cut_off(world.nodes[2]))
+        assert (part.k, part.staged, took < 3) == (3, 0b011011, True)
+        store = world.processes[world.nodes[0]].store
+        await read(store, await store.get_bucket("sim"), size=size)
+
+    run(work, THREE)
+
+
+def test_a_very_large_body_fails_as_soon_as_a_node_is_known_to_be_silent(monkeypatch):
+    """The next request succeeds."""
+    size = 5 * MI
+    monkeypatch.setattr(sharded_put, "_MAX_RECODED_BYTES", size - 1)
 
     async def work(world):
         usual, _ = await timed_put(world, size)
@@ -285,7 +331,7 @@ def test_the_acknowledgement_may_wait_until_a_node_can_be_lost(ack, seconds):
         )  # the node has two drives, and k + 1 durable shards need one of them
         keep_quick(world.drives_on(world.nodes[2])[0])
         took, part = await timed_put(world, 200_000)
-        if ack == "node" and seconds < SETTINGS.straggler_max_seconds:
+        if ack == "node" or seconds < SETTINGS.lag_seconds:
             assert part.staged == 0b111111
             assert took > seconds
             world.crash(world.nodes[0])
@@ -293,8 +339,7 @@ def test_the_acknowledgement_may_wait_until_a_node_can_be_lost(ack, seconds):
             await read(store, await store.get_bucket("sim"), size=200_000)
         else:
             assert part.staged.bit_count() == 5
-            bound = SETTINGS.straggler_max_seconds if ack == "node" else 0.1
-            assert took < usual + bound + 0.05
+            assert took < usual + SETTINGS.lag_seconds + 0.2
 
     run(work, attrs.evolve(THREE, objects=attrs.evolve(SETTINGS, ack=ack)))
 
@@ -304,10 +349,10 @@ def test_processes_of_one_machine_are_lost_together():
 
     async def work(world):
         await timed_put(world, 200_000)
-        slow_down(world, world.nodes[5], 0.4)
+        slow_down(world, world.nodes[5], 5)
         took, part = await timed_put(world, 200_000)
         assert part.staged == 0b111111
-        assert took > 0.4
+        assert took > 5
 
     machines = ("one", "two", "three") * 2
     objects = attrs.evolve(SETTINGS, ack="node")

@@ -8,14 +8,16 @@ import trio
 from msgspec.structs import replace
 
 from cluster.admin.health_warnings import _warn_of_nodes
+from cluster.admin.slow_drives import warn_of_slow_drives
 from cluster.drives.drive import Backlog, DriveState
 from cluster.layout.partitions import SYSTEM
-from cluster.node.recent_writes import RecentWrites, discount_recent_writes
+from cluster.node.recent_writes import RecentWrites, discount_late_records
 from cluster.rpc.messages import Ping
 from cluster.topology.changes.members import change_node
 from cluster.topology.changes.system_set import begin_system_change
+from cluster.topology.remaining import remaining_tolerance
 from cluster.transport.base import PeerDownError
-from tests.support.objects.local_store import Bytes, put_request
+from tests.support.objects.local_store import put_request
 from tests.support.sim.cluster import NODES
 from tests.support.sim.quiet import quiet_world
 from tests.support.sim.run import simulate
@@ -126,12 +128,13 @@ async def test_a_status_names_the_drives_that_have_missed_writes(world, core):
     await trio.sleep(5)
     await core.store.put(await core.store.get_bucket("sim"), b"key", put_request(bytes(5000)))
     await trio.sleep(5)
-    statuses, _ = RecentWrites(core).discount(await core.drive_statuses())
+    recent = RecentWrites(core)
+    statuses, _ = recent.apply(await recent.read_lag(), await core.drive_statuses())
     behind = {drive for status in statuses for drive in status.backlog.behind}
     assert behind == {d.drive_id for d in world.drives if world.node_of(d) == NODES[1]}
 
 
-async def write_and_watch(world, core, seconds):
+async def write_and_watch(world, core, seconds, size=5000):
     """Writes for some time.
 
     Returns whether the drives had a backlog, and what the status made of it, twice a second.
@@ -141,7 +144,7 @@ async def write_and_watch(world, core, seconds):
 
     async def write():
         for number in itertools.count():
-            await core.store.put(bucket, b"%d" % number, put_request(bytes(5000)))
+            await core.store.put(bucket, b"%d" % number, put_request(bytes(size)))
             await trio.sleep(0.5)
 
     async with trio.open_nursery() as nursery:
@@ -150,8 +153,8 @@ async def write_and_watch(world, core, seconds):
         nursery.start_soon(write)
         for _ in range(2 * seconds):
             await trio.sleep(0.5)
-            raw = await core.drive_statuses()
-            shown, catching_up = recent.discount(raw)
+            lag, raw = await recent.read_lag(), await core.drive_statuses()
+            shown, catching_up = recent.apply(lag, raw)
             seen.append((has_backlog(raw), has_backlog(shown), catching_up > 0))
         nursery.cancel_scope.cancel()
     return seen
@@ -162,35 +165,27 @@ def has_backlog(drives):
 
 
 @in_quiet_world
-async def test_a_slow_drive_under_constant_writes_is_only_catching_up(world, core):
+async def test_a_drive_that_lacks_no_shard_but_recent_records_is_only_catching_up(world, core):
     world.drives[3].faults.commit_seconds = 1.5
-    seen = await write_and_watch(world, core, 8)
+    seen = await write_and_watch(world, core, 8, size=100)
     assert seen.count((True, False, True)) > len(seen) / 2
     assert set(seen) <= {(True, False, True), (False, False, False)}
 
 
-class SlowBytes(Bytes):
-    async def readinto(self, buffer):
-        await trio.sleep(1)
-        return await super().readinto(buffer)
-
-
-@pytest.mark.long
 @in_quiet_world
-async def test_a_long_upload_is_recent_when_it_ends(world, core):
-    recent, bucket = RecentWrites(core), await core.store.get_bucket("sim")
-    recent.discount([])
-    await trio.sleep(5)
-    world.drives[3].faults.commit_seconds = 2.5  # even its fastest sync is given up
-    data, seen = bytes(36 << 17), set()
-    await core.store.put(
-        bucket, b"long", replace(put_request(data), source=SlowBytes(data, 1 << 17))
-    )
-    for _ in range(100):
-        raw = await core.drive_statuses()
-        seen.add((any(one.missing_shards for one in raw), has_backlog(recent.discount(raw)[0])))
-        await trio.sleep(0.2)
-    assert seen == {(True, False), (False, False)}
+async def test_a_shard_that_was_left_out_counts_at_once_on_every_node(world, core):
+    recent, slow = RecentWrites(core), world.drives[2]
+    writer = world.processes[NODES[1]].core.store
+    bucket = await writer.get_bucket("sim")
+    slow.faults.commit_seconds = 20
+    await writer.put(bucket, b"key", put_request(bytes(5000)))
+    lag = await recent.read_lag()
+    statuses, _ = recent.apply(lag, await core.drive_statuses())
+    assert remaining_tolerance(core.layout, statuses).read_nodes == 0
+    (warning,) = warn_of_slow_drives(core.layout, statuses, lag.slow)
+    assert warning.startswith(f"drive {slow.drive_id.hex()[:8]}")
+    assert world.node_of(slow) != core.me
+    assert "far slower" in (await core.stop_gate.check([core.me])).reason
 
 
 @in_quiet_world
@@ -210,22 +205,8 @@ async def test_what_a_drive_has_missed_in_an_outage_counts_at_once(world, core):
     assert not after_return[-1][1]
 
 
-@pytest.mark.parametrize(
-    ("backlog", "is_discounted"),
-    [(Backlog(1, 101, 101), True), (Backlog(1, 100, 100), False), (Backlog(1, 0, 0), False)],
-)
-def test_a_backlog_with_an_old_write_or_a_corrupt_shard_counts_in_full(backlog, is_discounted):
-    drive = replace(status(0, repair=7, hints=True), backlog=backlog)
-    shown, catching_up = discount_recent_writes([drive], [[drive.drive]], lambda _: 100)
-    assert (has_backlog(shown), catching_up) == ((False, 8) if is_discounted else (True, 0))
-
-
-@pytest.mark.parametrize(
-    ("begun", "committed", "is_discounted"), [(60, 101, True), (60, 100, False), (50, 101, False)]
-)
-def test_a_shard_counts_if_its_commit_is_old_or_its_upload_began_in_an_outage(
-    begun, committed, is_discounted
-):
-    drive = replace(status(0, repair=1), backlog=Backlog(0, 0, begun, committed))
-    shown, _ = discount_recent_writes([drive], [[drive.drive]], lambda _: 50, 100)
-    assert has_backlog(shown) != is_discounted
+@pytest.mark.parametrize(("hint_ms", "catching_up"), [(101, 1), (100, 0), (0, 0)])
+def test_only_hints_for_writes_with_all_their_shards_are_discounted(hint_ms, catching_up):
+    drive = replace(status(0, repair=7, hints=True), backlog=Backlog(1, hint_ms))
+    (shown,), count = discount_late_records([drive], [[drive.drive]], lambda _: 100)
+    assert (shown.missing_shards, shown.holds_hints, count) == (7, not catching_up, catching_up)

@@ -126,8 +126,8 @@ class ClusterStatus(AdminResponse, frozen=True):
     sets: list[SetHealth]
     drives: list[DriveInfo]  # those in erasure sets, and the other drives of this node
     missing_shards: int | None  # the total length of all repair queues; null if it is unknown
-    # About how many writes of the last 30 seconds are still on their way to a slow drive. That is normal under load,
-    # and the other fields do not reflect it.
+    # About how many recent writes have all their shards, but metadata that is still on its way to a busy drive. That is
+    # normal under load, and reduces no tolerance.
     catching_up: int
     scrub: ScrubSummary
     background: BackgroundState
@@ -141,6 +141,8 @@ class ClusterStatus(AdminResponse, frozen=True):
     code_change: CodeChangeInfo | None = None
     code_advice: CodeAdvice | None = None
     has_parity: bool = True  # false if the loss of one drive loses data even while all drives work
+    uploads_waiting: int = 0  # on all nodes, because these are at their capacity
+    slow_drives: int = 0  # that writes leave out; the warnings name them
 
 
 class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):

@@ -74,8 +74,9 @@ def _describe_set(layout: Layout, set_id: int, names: NodeNames) -> api.SetInfo:
 
 async def _take_inventory(node: Node) -> Inventory:
     """Measures the drives. As in the status, a drive that is only catching up on recent writes counts as complete."""
+    lag = await node.recent_writes.read_lag()
     inventory = await node.core.rebalancer.take_inventory()
-    statuses, _ = node.recent_writes.discount(list(inventory.statuses.values()))
+    statuses, _ = node.recent_writes.apply(lag, list(inventory.statuses.values()))
     return attrs.evolve(inventory, statuses={status.drive: status for status in statuses})
 
 

@@ -48,9 +48,10 @@ async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.Clu
 
 
 async def describe_cluster(node: Node) -> api.ClusterStatus:
-    """Returns the health of the cluster as this node sees it. It needs no quorum, and takes at most eight seconds."""
+    """Returns the health of the cluster as this node sees it. It needs no quorum, and takes at most eleven seconds."""
     layout = node.layout
-    statuses, catching_up = node.recent_writes.discount(await node.core.drive_statuses())
+    lag = await node.recent_writes.read_lag()
+    statuses, catching_up = node.recent_writes.apply(lag, await node.core.drive_statuses())
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)
     # A failed drive that has been rebuilt on the others lacks nothing.
@@ -88,9 +89,11 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         drives=drives,
         missing_shards=None if None in missing else sum(count or 0 for count in missing),
         catching_up=catching_up,
+        slow_drives=sum(one.drive in lag.slow and one.state in STAGING for one in statuses),
+        uploads_waiting=lag.queued,
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
         background=describe_background(node.core.background.switch.settings),
-        warnings=list_warnings(node, statuses, sets, queues, tiers or (), moves),
+        warnings=list_warnings(node, statuses, sets, queues, tiers or (), moves, lag.slow),
         fork=describe_fork(layout),
         sign_of_copy=node.core.outbound.sign_of_copy or None,
         queues=queues,

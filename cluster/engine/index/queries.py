@@ -395,13 +395,7 @@ class SqlIndex(ABC, Generic[_Db]):
     def backlog(self, without: Collection[DataId]) -> Backlog:
         """See IndexReads."""
         self.begin_slice()
-        return read_backlog(
-            self._db,
-            self._steps(),
-            without,
-            self._count_queued_repairs(),
-            self._count_queued_moves(),
-        )
+        return read_backlog(self._db, self._steps(), without, self._count_queued_moves())
 
     def count(self, table: str) -> int:
         """See IndexReads."""

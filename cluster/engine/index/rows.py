@@ -300,7 +300,7 @@ class IndexReads(Protocol):
         ...
 
     def backlog(self, without: Collection[DataId]) -> Backlog:
-        """Returns the age of the hints and of the repair queue, ignoring system rows and the bodies in `without`."""
+        """Returns the age of the hints and the number of moves, ignoring system rows and the bodies in `without`."""
         ...
 
     def value(self, name: str) -> bytes | None:

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, CorruptError, UnavailableError
 from cluster.base.ids import DataId, RowKey, data_id_hlc
-from cluster.drives.drive import DriveError
 from cluster.drives.throttle import Priority, Throttle
 from cluster.layout.document import Layout
 from cluster.metadata.register_client import RegisterRef
@@ -34,7 +33,6 @@ from cluster.register.records import BodyId, Part, Version, make_part_list
 from cluster.register.remote_bodies import all_positions
 
 _LISTED_AT_ONCE = 16  # parts that are copied for each rewrite of a long part list
-_LATE_SHARD_SECONDS = 1.0
 
 
 class UnreadableBodyError(UnavailableError):
@@ -96,7 +94,7 @@ class BodyRecoder:
         try:
             for part in originals:
                 copies[part.data_id] = await self._copy(part)
-                copies[part.data_id] = await self._require_whole(copies[part.data_id])
+                self._require_whole(copies[part.data_id])
             context.clock.advance_past(version.version_ballot)
             intro = context.clock.tick()
             copies = {old: replace(copy, intro=intro) for old, copy in copies.items()}
@@ -161,23 +159,12 @@ class BodyRecoder:
         await source.pause()
         return copy
 
-    async def _require_whole(self, copy: Part) -> Part:
-        """Returns a copy with all shards marked as durable. Raises UnavailableError if it has less redundancy."""
-        context, lacking = self._context, all_positions(copy) & ~copy.staged
-        if is_outdated(context.layout(), copy):
+    def _require_whole(self, copy: Part) -> None:
+        """Raises UnavailableError if a copy has less redundancy than a new body should have."""
+        if is_outdated(self._context.layout(), copy):
             raise UnavailableError("the code has changed again")
-        if lacking:
-            await trio.sleep(_LATE_SHARD_SECONDS)  # a write does not wait for the slowest drives
-        for position, drive in enumerate(context.drives_for(copy.set_id, self._ref.row)):
-            if lacking >> position & 1:
-                try:
-                    with trio.fail_after(context.settings.stage_seconds):
-                        size = await drive.stat_shard(copy.data_id, position)
-                except (DriveError, trio.TooSlowError):
-                    size = None
-                if size is None:
-                    raise UnavailableError("a drive has not stored its shard")
-        return replace(copy, staged=all_positions(copy))
+        if copy.staged != all_positions(copy):
+            raise UnavailableError("a drive has not stored its shard")
 
 
 @attrs.define

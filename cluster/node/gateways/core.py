@@ -90,6 +90,7 @@ class GatewayCore(Coordinator):
         if state.number >= self._state.number:
             self._state = state
             self.outbound.sign_of_copy = state.sign_of_copy
+            self.store.context.waits.in_cluster = lambda: state.waiting
             notices.replace_all(state.notices, trio.current_time())
             if state.master_keys is not None:
                 self.vault.hold(state.master_keys)
@@ -104,6 +105,7 @@ class GatewayCore(Coordinator):
                 peer.follow(self._state.peers[peer.peer])
         late = [node for node, view in self._state.peers.items() if view.is_late]
         now, senders = trio.current_time(), [notice.sender for notice in self._state.notices]
+        monitor = self.store.context.write_monitor
         return GatewayReport(
             epoch=self.layout.epoch,
             is_ready=not self.describe_lost_quorum(),
@@ -113,6 +115,9 @@ class GatewayCore(Coordinator):
             settle_seconds={sender: notices.seconds_to_settle(sender, now) for sender in senders},
             all_settle_seconds=notices.seconds_to_settle(None, now),
             silent_seconds={node: now - self._transport.probe(node) for node in late},
+            slow=tuple(monitor.slow_drives.find(now)),
+            left_out=monitor.list_left_out(now),
+            queued=self.store.context.uploads.waiting,
         )
 
     def clock_doubt(self) -> str:

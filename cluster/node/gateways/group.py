@@ -137,17 +137,25 @@ class GatewayGroup:
         counts as an upload in flight.
         """
         down, uploads, settle = set(own.down), own.uploads, own.settle_ms / 1000
+        slow, left_out, queued = set(own.slow), dict(own.left_out), own.queued
         for report in await self.sync():
             if report is None:
                 uploads += sender is not None
                 continue
             down.update(report.down)
+            slow.update(report.slow)
+            queued += report.queued
+            for drive, age_ms in report.left_out.items():
+                left_out[drive] = min(age_ms, left_out.get(drive, age_ms))
             if sender is None:
                 settle = max(settle, report.all_settle_seconds)
             else:
                 uploads += report.uploads.get(sender, 0)
                 settle = max(settle, report.settle_seconds.get(sender, 0.0))
-        return replace(own, down=tuple(sorted(down)), uploads=uploads, settle_ms=int(1000 * settle))
+        return replace(
+            own, down=tuple(sorted(down)), uploads=uploads, settle_ms=int(1000 * settle),
+            slow=tuple(sorted(slow)), left_out=left_out, queued=queued,
+        )  # fmt: skip
 
     async def _update(
         self, gateway: _Gateway, invalidated: Sequence[bytes] = ()

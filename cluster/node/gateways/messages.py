@@ -34,6 +34,7 @@ class NodeState:
     clock_doubt: str  # see ClockWatch.doubt
     clock_offset_ms: int  # wall clock minus steady clock when `clock_doubt` was determined
     sign_of_copy: str  # see OutboundWork
+    waiting: float  # see ClientWaits.in_cluster
     notices: tuple[NoticeCopy, ...]
     invalidated: tuple[bytes, ...]  # system documents that have just changed
 
@@ -75,6 +76,9 @@ class GatewayReport(msgspec.Struct, frozen=True, kw_only=True):
     settle_seconds: Mapping[NodeId, float]  # by sender; see StopNotices.seconds_to_settle
     all_settle_seconds: float  # likewise, over all uploads
     silent_seconds: Mapping[NodeId, float]  # since each late peer last sent or took its bytes
+    slow: tuple[DriveId, ...]  # this and the next two are as in StopOutlook
+    left_out: Mapping[DriveId, int]
+    queued: int
 
 
 HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop"]

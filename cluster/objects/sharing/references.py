@@ -24,6 +24,7 @@ from cluster.register.records import Part, SharedBody
 from cluster.register.shared import make_reference
 
 _READS_AT_ONCE = 32
+_ANSWER_SECONDS = 3.0  # without enough answers, the PUT stores its own copy, which costs only space
 _INDEXING_SECONDS = 0.1  # a drive lists a new shard with its next commit (ADR 34)
 
 
@@ -82,7 +83,7 @@ async def _has_enough_shards(context: StoreContext, body: SharedBody, part: Part
 
     for position in range(len(drives)):
         ask(position)
-    with trio.move_on_after(context.settings.retry_seconds):
+    with trio.move_on_after(_ANSWER_SECONDS):
         await decided.wait()
     return sum(answers.values()) >= needed
 

@@ -29,7 +29,7 @@ from cluster.objects.sharing.referrers import (
     space_ref,
 )
 from cluster.objects.write.moved_shards import revise_parts
-from cluster.objects.write.sharded_put import store_shards
+from cluster.objects.write.sharded_put import note_commit, store_shards
 from cluster.register.keys import bucket_of
 from cluster.register.mutations import HeadIs
 from cluster.register.records import Part, SharedBody, Version
@@ -130,6 +130,7 @@ class DeduplicatedBody:
         mutation = put_in_space(BodyStatus(sha256, entry.set_id), size=part.size, parts=shards)
         revise = partial(revise_parts, context, body.row, mutation, begun)
         await registers.commit(body_ref(body), mutation, revise=revise)
+        note_commit(context, body_ref(body), part)
         for _ in range(_INDEX_TRIES):
             if await self._index(entry, body):
                 break

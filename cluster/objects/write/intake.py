@@ -7,11 +7,13 @@ arrived.
 import msgspec
 import trio
 
-from cluster.objects.buffers import BufferPool, ClientWindow, Lease
+from cluster.objects.admission import Ticket
+from cluster.objects.buffers import ClientWindow, Lease
+from cluster.objects.context import StoreContext
 from cluster.objects.model import Source
 
 _STRIPES_UNDER_PRESSURE = 4  # single stripes would cost each drive one RPC per 64 KiB
-_SLOW_READ_BYTES = 8192  # size of one read, whose buffer is held while the client is idle
+_SLOW_READ_BYTES = 8192  # the least size of a read, whose buffer is held while the client is idle
 
 
 class Received(msgspec.Struct, frozen=True):
@@ -30,9 +32,11 @@ class Intake:
     """
 
     def __init__(
-        self, buffers: BufferPool, slow_uploads: BufferPool, source: Source, head: bytes | bytearray
+        self, context: StoreContext, ticket: Ticket, source: Source, head: bytes | bytearray
     ) -> None:
-        self._buffers, self._slow_uploads, self._source = buffers, slow_uploads, source
+        self._buffers, self._slow_uploads = context.buffers, context.slow_uploads
+        self._uploads, self._ticket, self._source = context.uploads, ticket, source
+        self._has_begun = False
         self._rest = bytearray(head)  # received but not yet returned
         self._left = (source.size_hint or 0) - len(head)  # announced bytes that have yet to arrive
         self._is_ended = False
@@ -45,9 +49,14 @@ class Intake:
     async def receive(self, stripe: int, parity: int, window: ClientWindow) -> Received:
         """Receives as many stripes of `stripe` bytes as the client sends within `window.seconds`.
 
-        The lease includes `parity` extra bytes for each stripe.
+        The lease includes `parity` extra bytes for each stripe. A long upload may first have to let others run.
         """
         while True:
+            if self._has_begun:
+                size = 0 if self._is_slow else window.stripes * stripe
+                is_last = self._source.size_hint is not None and self._left <= window.most * stripe
+                await self._uploads.resume(self._ticket, size, is_last=is_last)
+            self._has_begun = True
             spent = await self._collect(stripe) if self._is_slow else 0.0
             lease = await self._lease(stripe, parity, 1 if self._is_slow else window.stripes)
             try:
@@ -104,13 +113,20 @@ class Intake:
 
     async def _collect(self, stripe: int) -> float:
         """Waits for a whole stripe, allocating memory only as bytes arrive. Returns the seconds that this took."""
-        await self._slow_uploads.reserve(stripe)
+        if not self._slow_uploads.try_reserve(stripe):
+            self._uploads.release(self._ticket)
+            await self._slow_uploads.reserve(stripe)
         try:
             began = trio.current_time()
             while len(self._rest) < stripe and not self._is_ended:
-                size = min(stripe - len(self._rest), _SLOW_READ_BYTES)
-                piece = memoryview(bytearray(size))
-                self._rest += piece[: await self._read(piece)]
+                with trio.move_on_after(self._uploads.reweigh(self._ticket)):
+                    await self._read_up_to(stripe)
             return trio.current_time() - began
         finally:
             self._slow_uploads.unreserve(stripe)
+
+    async def _read_up_to(self, stripe: int) -> None:
+        while len(self._rest) < stripe and not self._is_ended:
+            size = min(stripe - len(self._rest), max(len(self._rest) // 2, _SLOW_READ_BYTES))
+            piece = memoryview(bytearray(size))
+            self._rest += piece[: await self._read(piece)]

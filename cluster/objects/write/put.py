@@ -28,7 +28,7 @@ from cluster.objects.write.imported import (
 )
 from cluster.objects.write.moved_shards import revise_parts
 from cluster.objects.write.refused import CommitWatch, give_up_body
-from cluster.objects.write.sharded_put import store_shards
+from cluster.objects.write.sharded_put import is_queued, note_commit, store_shards
 from cluster.register.counts import counted_bytes
 from cluster.register.keys import part_row
 from cluster.register.mutations import (
@@ -60,6 +60,8 @@ async def put_body(
     The client sends its body only once. If the bucket is fenced during the upload, only the commit is therefore
     retried, in the bucket's new versioning mode.
     """
+    if is_queued(request) and request.same_as is None:
+        context.uploads.check()
     ref = context.key_ref(bucket, key)
     if upload_id is not None:
         ref = replace(ref, row=part_row(bucket.bucket_id, upload_id, number, key))
@@ -107,8 +109,10 @@ async def put_body(
     try:
         return await context.waits.measure(context.buckets.retry_after_fence(bucket, commit))
     finally:
-        if not watch.may_have_written:
-            for part in version.parts:
+        for part in version.parts:
+            if watch.may_have_written:
+                note_commit(context, ref, part)
+            else:
                 give_up_body(context, ref, part)
 
 

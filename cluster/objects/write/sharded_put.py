@@ -1,9 +1,9 @@
 """Stores a body as shards, in a pipeline: one chunk is received while the previous one is hashed, encoded and written.
 
 A drive that turns out to be faulty or full at the first stripe does not fail the PUT. The stripe is still in memory, so
-it is re-encoded for fewer drives. A drive that fails later reduces the redundancy until its shard is repaired, and the
-PUT fails if fewer than D shards remain (I4). It also fails if a drive fills up later, because that shard could not be
-repaired.
+it is re-encoded for fewer drives. A drive that fails later reduces the redundancy until its shard is repaired. If fewer
+than D shards remain (I4), the body is read back from them and stored again with fewer data shards, or the PUT fails. It
+also fails if a drive fills up later, because that shard could not be repaired.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import QuorumError, StorageFullError
+from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
 from cluster.base.path_sizes import MEDIUM_WORK, SMALL_WORK
 from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob
@@ -27,6 +27,7 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.partitions import Code
 from cluster.metadata.register_client import RegisterRef
+from cluster.objects.admission import Ticket
 from cluster.objects.buffers import ClientWindow, Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Digest, PutRequest
@@ -40,6 +41,8 @@ from cluster.register.keys import object_key, owner_row
 from cluster.register.records import Part
 
 _OnReceived = Callable[[int, BodySummary], Awaitable[None]] | None
+# A larger body is not read back after the loss of drives, because its client would not wait for the answer so long.
+_MAX_RECODED_BYTES = 128 << 20
 
 
 @attrs.define
@@ -50,8 +53,10 @@ class _Upload:
     ref: RegisterRef
     request: PutRequest
     number: int
+    ticket: Ticket
     on_closing: Callable[[], None]
     on_received: _OnReceived = None
+    is_read_back: bool = False  # the source is an earlier attempt
     hashed: int = 0  # bytes, which a later attempt must not hash again
 
 
@@ -76,33 +81,55 @@ async def store_shards(
         on_closing: Called when all blocks are queued, but not yet durable.
         on_received: Called just before that, with the size and the summary. If it raises, the shards are dropped.
     """
-    upload = _Upload(context, ref, request, number, on_closing, on_received)
-    ticket, lacks_shards = context.stop_notices.begin_upload(), False
-    try:
-        part, summary = await _store(upload, head)
-        while not _is_admitted(context, ref, part):
-            part = await _store_again(context, ref, part, on_closing)
-        lacks_shards = part.staged.bit_count() < part.k + part.m
-        return part, summary
-    finally:
-        context.stop_notices.end_upload(ticket, trio.current_time(), lacks_shards=lacks_shards)
+    with context.uploads.open_ticket() as ticket:
+        if is_queued(request):
+            chunk = context.layout().chunk
+            await context.uploads.admit(ticket, min(request.source.size_hint or chunk, chunk))
+        upload = _Upload(context, ref, request, number, ticket, on_closing, on_received)
+        notice, lacks_shards = context.stop_notices.begin_upload(), False
+        try:
+            part, summary = await _store(upload, head)
+            while not _can_commit(context, ref, part):
+                part = await _store_again(upload, part)
+            lacks_shards = part.staged.bit_count() < part.k + part.m
+            return part, summary
+        finally:
+            context.stop_notices.end_upload(notice, trio.current_time(), lacks_shards=lacks_shards)
 
 
-def _is_admitted(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
-    layout = context.layout()
+def is_queued(request: PutRequest) -> bool:
+    """Returns whether a body is subject to admission control. A small one costs less than its place in the queue."""
+    size = request.source.size_hint
+    return size is None or size > SMALL_WORK
+
+
+def note_commit(context: StoreContext, ref: RegisterRef, part: Part) -> None:
+    """Makes the status count the shards that a part lacks, until their drives have learned of its record (I37)."""
+    if part.shared is None and part.staged.bit_count() < part.k + part.m:
+        drives = enumerate(context.drives_for(part.set_id, ref.row)[: part.k + part.m])
+        lacking = [drive.drive_id for position, drive in drives if not part.staged >> position & 1]
+        context.write_monitor.note_left_out(lacking)
+
+
+def _can_commit(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
+    layout, code = context.layout(), Code(part.k, part.m)
     partition = layout.partition(context.partition_for(part.set_id, ref.row))
-    return layout.admits(partition, Code(part.k, part.m))
+    if not layout.admits(partition, code):
+        return False
+    return part.staged.bit_count() >= layout.count_needed(partition, code)
 
 
-async def _store_again(
-    context: StoreContext, ref: RegisterRef, part: Part, on_closing: Callable[[], None]
-) -> Part:
-    """Recodes a body whose upload has outlasted a change of the code, so that its client need not send it again."""
+async def _store_again(upload: _Upload, part: Part) -> Part:
+    """Recodes a body that has lost drives or outlasted a change of the code, so its client need not send it again."""
+    context, ref = upload.context, upload.ref
     summary = BodySummary(etag=part.etag, attributes=part.attributes)
     try:
         async with aclosing(await body_source(context, ref, part)) as source:
             request = PutRequest(source=source, summarize=lambda _: summary)
-            copy, _ = await _store(_Upload(context, ref, request, part.number, on_closing), b"")
+            again = attrs.evolve(
+                upload, request=request, on_received=None, is_read_back=True, hashed=0
+            )
+            copy, _ = await _store(again, b"")
     finally:
         give_up_body(context, ref, part)
     return copy
@@ -114,7 +141,7 @@ async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySu
     partition = context.partition_for(ref.set_id, ref.row)
     choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
     target = choice.first()
-    intake = Intake(context.buffers, context.slow_uploads, request.source, head)
+    intake = Intake(context, upload.ticket, request.source, head)
     stripe = target.k * layout.block
     # A body that fits into a chunk is received in full before any drive is asked.
     stripes = -(-size // stripe) if size and size <= layout.chunk else 1
@@ -123,13 +150,13 @@ async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySu
     size = first.filled if first.is_last else size
     try:
         while True:
-            body = _Body(upload, target, _choose_codec(layout, target, upload, size))
+            body = _Body(upload, choice, target, _choose_codec(layout, target, upload, size))
             try:
                 with body.staging:
                     body.staging.open((size or 0) // target.k + 1)
                     if first.is_last:
                         await context.waits.measure(body.add(first.lease, first.filled))
-                        return await body.finish(context.settings.retry_seconds)
+                        return await body.finish()
                     intake.put_back(await context.waits.measure(body.store_first(first)))
                 break
             except (QuorumError, StorageFullError) as error:
@@ -138,7 +165,7 @@ async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySu
         first.lease.release()
     with body.staging:
         await body.add_rest(intake)
-        return await body.finish(context.settings.stage_seconds)
+        return await body.finish()
 
 
 def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | None) -> str:
@@ -161,7 +188,7 @@ def _update(digests: Sequence[Digest], data: memoryview) -> None:
 class _Body:
     """One attempt to store a body, with one code."""
 
-    def __init__(self, upload: _Upload, target: Target, codec: str) -> None:
+    def __init__(self, upload: _Upload, choice: TargetChoice, target: Target, codec: str) -> None:
         context, ref = upload.context, upload.ref
         layout, k, n = context.layout(), target.k, target.code.n
         self._context, self._upload, self._set_id = context, upload, target.partition.set_id
@@ -176,13 +203,17 @@ class _Body:
         self._digests: list[bytes] = []
         self._size = 0
         self._ref, self._target, self._measure = ref, target, context.waits.measure
-        self.staging = Staging(context, layout, target, self._header)
+        self.staging = Staging(context, choice, target, self._header)
+        upload.ticket.follow(lambda: self.staging.busy_seconds)
 
     async def store_first(self, first: Received) -> bytes:
-        """Writes the first stripes to enough drives. Returns the remaining bytes, which do not fill a stripe."""
+        """Writes the first stripes to the drives. Returns the remaining bytes, which do not fill a stripe."""
         whole = first.filled // self._stripe * self._stripe
         await self.add(first.lease, whole)
-        await self.staging.wait_written()
+        request = self._upload.request
+        is_short = 0 < (request.source.size_hint or 0) <= _MAX_RECODED_BYTES
+        is_final = self._upload.is_read_back or request.needs_all_drives
+        await self.staging.confirm(can_recode=is_short and not is_final)
         return bytes(first.lease.buffer[whole : first.filled])
 
     async def add_rest(self, intake: Intake) -> None:
@@ -190,7 +221,7 @@ class _Body:
         send, receive = trio.open_memory_channel[Received](0)
         await run_together(partial(self._receive, send, intake), partial(self._add_all, receive))
 
-    async def finish(self, limit_seconds: float) -> tuple[Part, BodySummary]:
+    async def finish(self) -> tuple[Part, BodySummary]:
         """Makes the shards durable. See Staging.close."""
         upload, header = self._upload, self._header
         summary = upload.request.summarize(self._size)
@@ -205,8 +236,8 @@ class _Body:
             block=header.block, staged=0, digest_root=digest_root(digests),
         )  # fmt: skip
         try:
-            staged = await self._measure(self.staging.close(digests, limit_seconds))
-        except (QuorumError, StorageFullError):
+            staged = await self._measure(self.staging.close(digests))
+        except (OverloadedError, QuorumError, StorageFullError):
             # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
             give_up_body(self._context, self._ref, part)
             raise
@@ -217,7 +248,7 @@ class _Body:
         """Receives each chunk while the chunk before it is stored."""
         parity = self._header.m * self._header.block
         window = ClientWindow(self._stripes_per_chunk, self._context.settings.client_seconds)
-        if self._context.buffers.is_short:
+        if self._upload.ticket.charge < self._upload.ticket.size:  # the client is probably slow
             window.start_small()
         async with send:
             is_last = False

@@ -175,17 +175,6 @@ async def test_memory_can_become_reclaimable_at_a_given_time(
     assert trio.current_time() - begun == pytest.approx(3)
 
 
-async def test_memory_whose_release_costs_redundancy_is_reclaimed_last() -> None:
-    pool = BufferPool(100)
-    held = [await pool.lease(50), await pool.lease(50)]
-    pool.offer("straggler", held[0].release, is_costly=True)
-    pool.offer("slow reader", held[1].release)
-    await pool.reserve(50)
-    pool.withdraw("straggler")
-    assert pool.try_lease(50) is None
-    held[0].release()
-
-
 def test_a_fast_client_gets_whole_chunks() -> None:
     pace = ClientWindow(16, 0.25)
     pace.update(16, 0.2)

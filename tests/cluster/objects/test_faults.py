@@ -38,16 +38,9 @@ from tests.support.objects.local_store import (
 from tests.support.s3.client import Client
 
 MI = 1 << 20
-# The timeouts allow for the fsync of the last shard on a busy machine, because a test that damages two shards needs all
-# the others. Tests with hung drives wait for the whole timeout.
-PATIENT = ObjectSettings(
-    retry_seconds=10.0, overflow_seconds=5.0, stage_seconds=20.0, stall_seconds=5.0,
-    straggler_min_seconds=10.0, straggler_max_seconds=10.0,
-)  # fmt: skip
-QUICK = ObjectSettings(
-    retry_seconds=1.0, overflow_seconds=0.5, stage_seconds=10.0, stall_seconds=0.5,
-    straggler_max_seconds=0.1, straggler_feed_seconds=0.3,
-)  # fmt: skip
+# A test that damages two shards needs all the others. Tests with hung drives wait for the whole timeout.
+PATIENT = ObjectSettings(lag_seconds=10.0, stage_seconds=20.0, stall_seconds=5.0)
+QUICK = ObjectSettings(lag_seconds=0.5, stage_seconds=10.0, stall_seconds=0.5)
 SIZES = [100, 50_000, 300_000, 5 * MI]
 PAIRS = list(itertools.combinations(range(6), 2))
 
@@ -108,14 +101,16 @@ async def test_two_broken_drives_are_tolerated(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["hung", "hung-stages", "hung-reads"])
-async def test_two_hung_drives_are_tolerated(tmp_path: Path, mode: Mode) -> None:
+@pytest.mark.parametrize("lost", [(0, 1), (2, 5)])
+async def test_two_hung_drives_are_tolerated(
+    tmp_path: Path, mode: Mode, lost: tuple[int, int]
+) -> None:
     async with open_faulty(tmp_path, QUICK) as faulty:
         store = faulty.local.store
+        faulty.set(mode, *lost)
         for size in SIZES:
-            for lost in [(0, 1), (2, 5)]:
-                faulty.set(mode, *lost)
-                await store.put(faulty.bucket, b"key", put_request(noise(size, 2)))
-                assert await read_all(store, faulty.bucket, b"key") == noise(size, 2)
+            await store.put(faulty.bucket, b"key", put_request(noise(size, 2)))
+            assert await read_all(store, faulty.bucket, b"key") == noise(size, 2)
 
 
 async def test_three_broken_drives_fail_the_put_and_leave_no_visible_object(tmp_path: Path) -> None:
@@ -286,8 +281,7 @@ async def test_a_hedged_read_does_not_wait_for_a_stalled_drive(
 
 
 async def test_a_slow_drive_is_left_out_and_its_shard_is_queued_for_repair(tmp_path: Path) -> None:
-    settings = attrs.evolve(QUICK, overflow_seconds=PATIENT.overflow_seconds)  # for healthy drives
-    async with open_faulty(tmp_path, settings) as faulty:
+    async with open_faulty(tmp_path, QUICK) as faulty:
         faulty.set("hung-stages", 2)
         data = noise(40 * MI)
         version = await faulty.local.store.put(faulty.bucket, b"key", put_request(data))

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.objects.write.staging import is_spread, survives_a_machine
+from cluster.objects.write.target_choice import is_spread, survives_a_machine
 
 
 def machines(*numbers):

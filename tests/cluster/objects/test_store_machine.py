@@ -25,7 +25,7 @@ from tests.support.objects.faulty_drive import FaultyDrive, Mode
 from tests.support.objects.local_store import noise, open_store, put_request, read_all, read_range
 
 T = TypeVar("T")
-QUICK = ObjectSettings(retry_seconds=1.0, overflow_seconds=0.5, stall_seconds=0.5)
+QUICK = ObjectSettings(lag_seconds=0.5, stall_seconds=0.5)
 KEYS = st.sampled_from([b"a", b"a/1", b"a/2", b"b/1/x", b"b/2", b"c", b"\x00", b"\xff\xff"])
 SIZES = st.sampled_from([0, 1, 4096, 4097, 70_000, 262_144, 262_145, 800_000])
 MODES: st.SearchStrategy[Mode] = st.sampled_from(

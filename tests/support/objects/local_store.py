@@ -93,10 +93,7 @@ def make_layout(cluster: ClusterId, drives: Sequence[Drive]) -> Layout:
 
 
 # However busy the machine is, a PUT writes all shards before it returns, and no read is hedged around a damaged one.
-PATIENT = ObjectSettings(
-    straggler_min_seconds=60, straggler_max_seconds=60, overflow_seconds=60, retry_seconds=30,
-    hedge_share=0, stall_seconds=60,
-)  # fmt: skip
+PATIENT = ObjectSettings(lag_seconds=60, hedge_share=0, stall_seconds=60)
 
 
 @contextlib.asynccontextmanager
@@ -165,8 +162,8 @@ async def open_store(
                 open_another(), drives, paths, runtime, registers, open_another, raise_epoch
             )
             yield local
-            with trio.move_on_after(local.store.context.settings.straggler_feed_seconds + 1):
-                while local.used:  # noqa: ASYNC110 - stragglers tell nobody when they are done
+            with trio.move_on_after(30):
+                while local.used:  # noqa: ASYNC110 - abandoned reads tell nobody when they are done
                     await trio.sleep(0.01)
             assert local.used == 0
             nursery.cancel_scope.cancel()

@@ -113,13 +113,9 @@ class Extremes:
                 buffer_budget=draw_setting(
                     "budget", 96 << 20, 4 * max(16 * block, chunk + 16 * block)
                 ),
-                straggler_min_seconds=draw_setting("straggler_min", 0.05, 0.0),
-                straggler_max_seconds=draw_setting("straggler_max", 0.2, 0.0, 1.0),
-                straggler_feed_seconds=draw_setting("straggler_feed", 1.0, 0.0, 10.0),
-                queue_chunks=draw_setting("queue", 4, 1),
-                overflow_seconds=draw_setting("overflow", 1.0, 0.0),
+                queue_chunks=draw_setting("queue", 2, 1),
+                lag_seconds=draw_setting("lag", 0.2, 0.0, 2.0),
                 stage_seconds=3.0,
-                retry_seconds=draw_setting("retry", 3.0, 0.3),
                 client_seconds=draw_setting("fast_fill", 0.25, 0.0),
                 hedge_share=draw_setting("read_hedge", 0.03, 0.0, 1.0),
                 hedge_min_seconds=draw_setting("read_hedge_min", 0.02, 0.0),

@@ -8,7 +8,7 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, data_id_hlc
+from cluster.base.ids import DataId, PartitionId
 from cluster.drives.drive import Backlog
 from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
 from cluster.engine.index.group_read import GroupRead
@@ -16,7 +16,7 @@ from cluster.engine.index.rows import CheckKind, IndexReads
 from cluster.engine.index.version_1_0 import sets_of_bodies
 from cluster.engine.rows.queues.hints import find_hinted_drives
 from cluster.layout.partitions import set_of
-from cluster.register.acceptor import Acceptor, all_parts
+from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import (
     CheckPage,
     DropMissingShards,
@@ -30,10 +30,8 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.holdings import Holdings
 from cluster.register.messages import Done, Failed, Reply, ReplyTo
-from cluster.register.records import decode_state
 from cluster.register.remote_bodies import ReferenceCheck
 
-_DATED_ENTRIES = 64  # at most, for one status
 _PAGES_PASSED = 8  # of shards, for one page of those that are in the requested partitions
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 
@@ -171,24 +169,11 @@ def _read_stored(holdings: Holdings, request: ListShards, index: IndexReads) -> 
 
 
 def measure_backlog(index: IndexReads, holdings: Holdings, without: Collection[DataId]) -> Backlog:
-    """Returns IndexReads.backlog with the drives that are behind, and with the time of the oldest commit."""
-    backlog, commits = index.backlog(without), list[int]()
-    if backlog.hints:
-        backlog = replace(backlog, behind=find_hinted_drives(index, holdings))
-    if not backlog.oldest_repair_ms:
+    """Returns IndexReads.backlog with the drives that are behind."""
+    backlog = index.backlog(without)
+    if not backlog.hints:
         return backlog
-    page = index.missing_shards_after(NO_DATA_ID, _DATED_ENTRIES)
-    for data_id, _, owner in page:
-        if commits and data_id_hlc(data_id) >= min(commits):
-            break  # the queue is ordered by the starts of uploads
-        if data_id not in without:
-            head = index.heads([owner]).get(owner)
-            parts = () if head is None else all_parts(decode_state(head.state))
-            known = (part.intro.hlc for part in parts if part.data_id == data_id)
-            commits.append(next(known, data_id_hlc(data_id)))
-    if len(page) == _DATED_ENTRIES:
-        commits.append(data_id_hlc(page[-1][0]))  # for all later entries
-    return replace(backlog, oldest_commit_ms=min(commits, default=0))
+    return replace(backlog, behind=find_hinted_drives(index, holdings))
 
 
 def _answer(request: FindLacking | ListChecks, index: IndexReads) -> Reply:

@@ -163,6 +163,14 @@ function serviceVerdict(status, faults) {
       "Maintenance",
       `node ${resting.name} is in maintenance, and can be stopped`,
     );
+  if (status.slow_drives) {
+    const drives = plural(status.slow_drives, "drive is", "drives are");
+    return judge(
+      "warning",
+      "Slow drive",
+      `${drives} far slower than the others, so new objects have less redundancy`,
+    );
+  }
   if (status.missing_shards) {
     return judge(
       "info",
@@ -200,7 +208,10 @@ function serviceVerdict(status, faults) {
       `all drives work, but some share a disk, so the store can lose only ${plural(disks, "disk")}`,
     );
   const margin = spare === 1 ? "any one of them" : `any ${formatCount(spare)} of them`;
-  return judge("ok", "Healthy", `all drives work, and the store can lose ${margin}`);
+  const queue = status.uploads_waiting
+    ? `. It is at its capacity, with ${plural(status.uploads_waiting, "upload")} in the queue`
+    : "";
+  return judge("ok", "Healthy", `all drives work, and the store can lose ${margin}${queue}`);
 }
 
 function judge(tone, label, clause) {

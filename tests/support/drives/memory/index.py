@@ -8,7 +8,7 @@ import attrs
 from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
-from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
+from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.drives.drive import Backlog
 from cluster.engine.index.losses import NO_LOSSES, Losses
@@ -362,12 +362,8 @@ class MemoryIndex:
         """See IndexReads."""
         hinted = [row for row in self.hints if row > AFTER_SYSTEM]
         written = [self.rows[row].ballot.hlc for row in hinted if row in self.rows]
-        entries = [(key[0], why) for key, (_, why) in self.heal.items() if key[0] not in without]
-        queued = [data_id_hlc(data_id) for data_id, reason in entries if reason != MOVING]
-        is_damaged = any(reason not in {NOT_STAGED, MOVING} for _, reason in self.heal.values())
-        repair_ms = 0 if is_damaged else min(queued, default=0)
-        moving = len(entries) - len(queued)
-        return Backlog(len(hinted), min(written, default=0), repair_ms, moving=moving)
+        reasons = [why for key, (_, why) in self.heal.items() if key[0] not in without]
+        return Backlog(len(hinted), min(written, default=0), moving=reasons.count(MOVING))
 
     def spare_bytes(self) -> int:
         """See IndexReads. Dictionaries keep no space of deleted rows."""

@@ -1,0 +1,223 @@
+"""Admission control for uploads: a process works on as many as it can finish soon, and the others wait (ADR 103).
+
+Each running upload is charged for the bytes that its client sends at a time, so slow clients keep nobody waiting.
+The limit of the charges follows the rate at which the drives have lately stored data (Little's law). The queue is
+served by self-clocked fair queueing (Golestani, 1994): small uploads overtake large ones, and none starves.
+"""
+
+import bisect
+import math
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from operator import attrgetter
+
+import attrs
+import trio
+
+from cluster.base.errors import OverloadedError
+from cluster.base.meters import CounterMeter, GaugeMeter
+
+MAX_WAITING = 1024
+# An upload that has not begun by then is refused, before its client gives up. The AWS SDKs wait for 60 seconds.
+MAX_WAIT_SECONDS = 50.0
+_REFUSING_SECONDS = 40.0  # while some upload has waited for so long, new ones are refused at once
+_WORK_SECONDS = 2.0  # the admitted bytes should take about this long to store
+_LEAST_SHARE = 1 / 5  # of the highest limit, which applies to an idle or a very slow store
+# On a full link every client seems slow. It counts in full if its shards are in transit for this share of the time.
+_BUSY_SHARE = 1 / 4
+_SLOW_SHARE = 1 / 8  # of a full charge; an upload that needs less is never made to wait again
+_WEIGH_SECONDS = 0.25
+_MAX_DISCOUNT = 128
+# A long upload lets others run after this much, so that they need not wait for its end.
+_SLICE_BYTES, _SLICE_SECONDS = 16 << 20, 5.0
+
+_WAITING = GaugeMeter("uploads_waiting", "Uploads that wait because the node is at its capacity.")
+_REFUSED = CounterMeter(
+    "uploads_refused_total", "Uploads that got SlowDown because too many others were waiting."
+)
+
+
+@attrs.define(eq=False)
+class Ticket:
+    """The state of one upload in its UploadQueue. Charges are in bytes."""
+
+    size: int = 0  # its charge if the client is fast
+    charge: int = 0  # 0 while it waits
+    least: int = 0  # its lowest charge in this slice
+    was_slow: bool = False
+    slice_bytes: int = 0  # what is left of the slice
+    slice_ends_at: float = 0.0
+    _busy_seconds: Callable[[], float] = lambda: 0.0
+    _read_at: float = 0.0
+    _reading: float = 0.0  # of `_busy_seconds`
+    _busy: float = 0.0  # this and the next are sums that decay over _WORK_SECONDS
+    _elapsed: float = _WEIGH_SECONDS
+
+    def follow(self, busy_seconds: Callable[[], float]) -> None:
+        """Sets the source of the total time that the drives have spent on the upload."""
+        self._busy_seconds = busy_seconds
+        self.skip()
+
+    def skip(self) -> None:
+        """Leaves the time since the last call of `weigh` out of the measurement."""
+        self._read_at, self._reading = trio.current_time(), self._busy_seconds()
+
+    def weigh(self) -> int:
+        """Returns the least charge, which grows with the share of the time in which the drives work for the upload."""
+        since, before = self._read_at, self._reading
+        self.skip()
+        kept = math.exp((since - self._read_at) / _WORK_SECONDS)
+        self._busy = kept * self._busy + max(0.0, self._reading - before)
+        self._elapsed = kept * self._elapsed + self._read_at - since
+        weight = min(1.0, self._busy / self._elapsed / _BUSY_SHARE)
+        return int(self.size * weight) if weight > _SLOW_SHARE else 0
+
+
+@attrs.define(eq=False)
+class _Waiter:
+    ticket: Ticket
+    size: int
+    finish: int  # its virtual time
+    admitted: trio.Event = attrs.field(factory=trio.Event)
+
+
+class UploadQueue:
+    """The uploads of one process. Their charges are limited to at most `most` bytes."""
+
+    def __init__(self, most: int) -> None:
+        self._most = most
+        self._charged = 0
+        self._served, self._served_at = 0.0, -math.inf  # bytes, decaying over _WORK_SECONDS
+        self._queue: list[_Waiter] = []  # by virtual time
+        self._virtual_time = 0
+        # Divides the first charge of a new upload. It grows while clients prove slow, so a crowd of them passes quickly.
+        self._discount = 1
+        self._arrivals: dict[Ticket, float] = {}  # of the uploads that have yet to begin, in order
+
+    @property
+    def waiting(self) -> int:
+        """The number of uploads in the queue."""
+        return len(self._queue)
+
+    def check(self) -> None:
+        """Raises OverloadedError if the queue is too long for another upload."""
+        if self._arrivals:
+            waited = trio.current_time() - next(iter(self._arrivals.values()))
+            if self.waiting >= MAX_WAITING or waited >= _REFUSING_SECONDS:
+                raise self._refuse()
+
+    @contextmanager
+    def open_ticket(self) -> Iterator[Ticket]:
+        """Yields the ticket of a new upload, and makes room for others at the end of the block."""
+        ticket = Ticket()
+        try:
+            yield ticket
+        finally:
+            self.release(ticket)
+
+    async def admit(self, ticket: Ticket, size: int) -> None:
+        """Waits until an upload may begin, with `size` bytes at a time. Raises OverloadedError."""
+        ticket.size = size
+        if not self._queue and self._fits(size):
+            self._discount = 1
+            self._begin_slice(ticket, size)
+            return
+        if self.waiting >= MAX_WAITING:
+            raise self._refuse()
+        self._arrivals[ticket] = trio.current_time()
+        try:
+            with trio.move_on_after(MAX_WAIT_SECONDS):
+                await self._wait(ticket, size, self._virtual_time + size)
+                return
+        finally:
+            del self._arrivals[ticket]
+        raise self._refuse()
+
+    async def resume(self, ticket: Ticket, size: int, *, is_last: bool) -> None:
+        """Waits until an admitted upload may receive its next `size` bytes, which is 0 for a slow client.
+
+        It is never refused. The last bytes do not wait, because their client may have sent them, and expects an answer.
+        The caller must hold no buffer.
+        """
+        charge = min(ticket.size, max(size, ticket.weigh()))
+        if not charge and not ticket.was_slow:
+            ticket.was_slow, self._discount = True, min(2 * self._discount, _MAX_DISCOUNT)
+        elif charge == ticket.size:
+            self._discount = 1
+        is_over = ticket.slice_bytes <= 0 or trio.current_time() >= ticket.slice_ends_at
+        has_room = self._fits(charge - ticket.charge)
+        if charge > max(2 * ticket.least, _SLOW_SHARE * ticket.size) and not has_room:
+            # Its client has only seemed slow, so it waits ahead of all others.
+            await self._wait(ticket, charge, self._virtual_time)
+        elif (
+            charge > _SLOW_SHARE * ticket.size
+            and is_over
+            and not is_last
+            and (self._queue or not has_room)
+        ):
+            await self._wait(ticket, charge, self._virtual_time + charge)
+        else:
+            self._set_charge(ticket, charge)
+        ticket.slice_bytes -= size
+
+    def reweigh(self, ticket: Ticket) -> float:
+        """Lowers the charge of an upload that waits for its client. Returns the seconds until that is due again."""
+        self._set_charge(ticket, min(ticket.charge, ticket.weigh()))
+        return _WEIGH_SECONDS if ticket.charge else math.inf
+
+    def release(self, ticket: Ticket) -> None:
+        """Removes the charge of an upload until it resumes."""
+        self._set_charge(ticket, 0)
+
+    def note_served(self, size: int) -> None:
+        """Records that `size` bytes of some upload have been written, which raises the limit."""
+        now = trio.current_time()
+        self._served, self._served_at = self._count_served(now) + size, now
+        self._admit_waiting()
+
+    def _count_served(self, now: float) -> float:
+        return self._served * math.exp((self._served_at - now) / _WORK_SECONDS)
+
+    def _fits(self, size: int) -> bool:
+        total = self._charged + size
+        if not self._charged or total <= _LEAST_SHARE * self._most:
+            return True
+        return total <= min(self._count_served(trio.current_time()), self._most)
+
+    async def _wait(self, ticket: Ticket, size: int, finish: int) -> None:
+        waiter = _Waiter(ticket, size, finish)
+        bisect.insort(self._queue, waiter, key=attrgetter("finish"))
+        self._set_charge(ticket, 0)
+        _WAITING.add(1)
+        try:
+            await waiter.admitted.wait()
+        finally:
+            _WAITING.add(-1)
+            if not waiter.admitted.is_set():
+                self._queue.remove(waiter)
+
+    def _set_charge(self, ticket: Ticket, size: int) -> None:
+        self._charged += size - ticket.charge
+        ticket.charge, ticket.least = size, min(size, ticket.least)
+        self._admit_waiting()
+
+    def _admit_waiting(self) -> None:
+        while self._queue:
+            waiter = self._queue[0]
+            size = waiter.size // (self._discount if waiter.ticket in self._arrivals else 1)
+            if not self._fits(size):
+                break
+            del self._queue[0]
+            self._virtual_time = waiter.finish
+            self._begin_slice(waiter.ticket, size)
+            waiter.admitted.set()
+
+    def _begin_slice(self, ticket: Ticket, size: int) -> None:
+        self._charged += size
+        ticket.charge, ticket.least, ticket.slice_bytes = size, size, _SLICE_BYTES
+        ticket.slice_ends_at = trio.current_time() + _SLICE_SECONDS
+        ticket.skip()
+
+    def _refuse(self) -> OverloadedError:
+        _REFUSED.add()
+        return OverloadedError(f"{self.waiting} uploads are waiting for this node")

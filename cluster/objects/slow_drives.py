@@ -1,0 +1,151 @@
+"""Tells a drive that is far slower than the others from one that is merely busy (ADR 102). Performs no I/O.
+
+A drive is never compared with a fixed time, only with the other drives of the same writes. The measure is the time for
+which it was busy. Latency would mislead, because under load the whole queue forms at the slowest drive, however small
+the difference is (Denning and Buzen, "The Operational Analysis of Queueing Network Models", 1978).
+
+Each drive has a circuit breaker. While that is open, writes leave the drive out if they can, apart from an occasional
+trial. Times are in seconds on a monotonic clock.
+"""
+
+import math
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+import attrs
+
+from cluster.base.ids import DriveId
+
+# A drive may always take this much longer than the others. The second value applies if a body needs a weaker code to do
+# without it, so that one machine with slower disks does not cost all objects their redundancy.
+_SLACK_SECONDS, _COSTLY_SLACK_SECONDS = 0.05, 2.0
+_LEAK = 0.25  # the seconds of lag that are forgiven in each second without any
+_FIRST_HOLD_SECONDS, _LONGEST_HOLD_SECONDS, _BACKOFF = 2.0, 32.0, 4
+_RELAPSE_SECONDS = 30.0  # a breaker that opens again within this time stays open for longer
+_TRIAL_SHARE = 1 / 16  # of its time that a single client may lose to trials
+_IDLE_SECONDS = 10.0  # a breaker closes if no write comes for its trial
+
+
+class BusyClock:
+    """A stopwatch that runs while at least one operation is in progress."""
+
+    __slots__ = ("_seconds", "_since", "ended_at", "running")
+
+    def __init__(self) -> None:
+        self.running = 0
+        self.ended_at = 0.0  # of the last operation, or of the last pause
+        self._seconds = self._since = 0.0
+
+    def begin(self, now: float) -> None:
+        """Records the start of an operation."""
+        if not self.running:
+            self._since = self.ended_at = now
+        self.running += 1
+
+    def end(self, now: float) -> None:
+        """Records the end of an operation."""
+        self.running -= 1
+        self.ended_at = now
+        if not self.running:
+            self._seconds += now - self._since
+
+    def read(self, now: float) -> float:
+        """Returns the total busy time."""
+        return self._seconds + (now - self._since if self.running else 0.0)
+
+
+class BusyTime(NamedTuple):
+    """How long the drive at one position was busy, and by what factor that may exceed the times of the others."""
+
+    seconds: float
+    position: int
+    round_trip: float  # see Drive.cost
+    factor: float
+
+
+def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> int:
+    """Returns a bitmap of the positions that were far busier than each of the others.
+
+    A drive of another node is a laggard only if some other remote drive is not. Otherwise the limit is the network as
+    a whole, or this node's own link.
+
+    Args:
+        times: One entry for each drive of a write.
+        fewest: How many drives must remain as the standard.
+        needed: How many must remain for a body to keep the full code.
+    """
+    ordered = sorted(times)
+    for count in range(fewest, len(ordered)):
+        others, slower = ordered[:count], ordered[count:]
+        if any(one.round_trip for one in slower) and not any(one.round_trip for one in others):
+            continue
+        usual = others[-1].seconds
+        slack = _SLACK_SECONDS if count >= needed else _COSTLY_SLACK_SECONDS
+        if all(one.seconds > one.factor * (usual + one.round_trip) + slack for one in slower):
+            return sum(1 << one.position for one in slower)
+    return 0
+
+
+@attrs.define
+class _Breaker:
+    lag: float = 0.0  # a leaky bucket of the time in which the drive was a laggard
+    lagged_at: float = -math.inf
+    hold: float = 0.0
+    trial_at: float = 0.0  # when the next trial is due, or the running one began
+    closes_at: float = -math.inf  # infinite during a trial
+
+
+class SlowDrives:
+    """The circuit breakers of one process. A breaker opens when its drive has been a laggard for `lag_seconds`."""
+
+    def __init__(self, lag_seconds: float) -> None:
+        self._lag_seconds = lag_seconds
+        self._breakers: dict[DriveId, _Breaker] = {}  # only of drives that have lagged lately
+
+    def find(self, now: float) -> Collection[DriveId]:
+        """Returns the drives whose breakers are open."""
+        if not self._breakers:
+            return ()
+        self._breakers = {
+            drive: one
+            for drive, one in self._breakers.items()
+            if now < max(one.closes_at, one.lagged_at) + _RELAPSE_SECONDS
+        }
+        return [drive for drive, one in self._breakers.items() if now < one.closes_at]
+
+    def note_lag(self, drive: DriveId, seconds: float, now: float) -> bool:
+        """Records that a drive has been a laggard for the last `seconds`. Returns whether this opens its breaker."""
+        one = self._breakers.setdefault(drive, _Breaker())
+        if now < one.closes_at:
+            one.closes_at = max(one.closes_at, now + _IDLE_SECONDS)
+            return False
+        one.lag = max(0.0, one.lag - _LEAK * (now - seconds - one.lagged_at)) + seconds
+        one.lagged_at = now
+        if one.lag < self._lag_seconds:
+            return False
+        is_relapse = now < one.closes_at + _RELAPSE_SECONDS
+        hold = _BACKOFF * one.hold if is_relapse else _FIRST_HOLD_SECONDS
+        one.lag, one.hold = 0.0, min(hold, _LONGEST_HOLD_SECONDS)
+        _schedule_trial(one, now + one.hold)
+        return True
+
+    def begin_trial(self, drive: DriveId, now: float) -> bool:
+        """Returns whether a write should try a drive whose breaker is open. If so, `end_trial` must follow."""
+        one = self._breakers.get(drive)
+        if one is None or not one.trial_at <= now < one.closes_at < math.inf:
+            return False
+        one.trial_at, one.closes_at = now, math.inf
+        return True
+
+    def end_trial(self, drive: DriveId, now: float, *, has_kept_up: bool) -> None:
+        """Closes the breaker, or schedules the next trial."""
+        one = self._breakers[drive]
+        if has_kept_up:
+            one.closes_at = now
+        else:
+            pause = (now - one.trial_at) / _TRIAL_SHARE
+            _schedule_trial(one, now + min(pause, _LONGEST_HOLD_SECONDS))
+
+
+def _schedule_trial(breaker: _Breaker, time: float) -> None:
+    breaker.trial_at, breaker.closes_at = time, time + _IDLE_SECONDS

@@ -1,0 +1,91 @@
+"""Watches the shard writes of one process with a single timer, and remembers which drives they left out (ADR 102)."""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from typing import Protocol
+
+import msgspec
+import trio
+
+from cluster.base.ids import DriveId
+from cluster.base.meters import CounterMeter
+from cluster.base.supervision import Background, Emit
+from cluster.objects.slow_drives import BusyClock, SlowDrives
+
+_TICK_SECONDS = 0.05
+REMEMBERED_SECONDS = 30.0  # for which a drive is reported after a write has left it out
+
+_LEFT_OUT = CounterMeter(
+    "shards_left_out_total",
+    "Shards that writes did not store because their drive was unavailable, full, or far slower than the others.",
+)
+
+
+class DriveFarSlower(msgspec.Struct, frozen=True):
+    """Event: writes no longer wait for a drive, because it or the link to it is far slower than the others."""
+
+    drive: str
+
+
+class WatchedWrite(Protocol):
+    """The shard writes of one body."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether any drive has blocks to write."""
+        ...
+
+    def find_laggards(self, now: float) -> Iterable[DriveId]:
+        """Returns the drives that hold up this write, and have been far busier than its other drives."""
+        ...
+
+    def review(self, slow: Collection[DriveId], seconds: float, now: float) -> None:
+        """Drops the drives that are not worth waiting for, `seconds` after the last review."""
+        ...
+
+
+class WriteMonitor:
+    """The observer of all shard writes of one process. Its task runs only while there are any."""
+
+    def __init__(self, nursery: Background, emit: Emit, lag_seconds: float) -> None:
+        self._nursery, self._emit = nursery, emit
+        self.slow_drives = SlowDrives(lag_seconds)
+        self.clocks = defaultdict[DriveId, BusyClock](BusyClock)
+        self._writes: dict[WatchedWrite, None] = {}  # ordered, so that a simulation repeats
+        self._is_running = False
+        self._left_out_at: dict[DriveId, float] = {}
+
+    def watch(self, write: WatchedWrite) -> None:
+        """Reviews a write regularly, until it is no longer busy."""
+        self._writes[write] = None
+        if not self._is_running:
+            self._is_running = True
+            self._nursery.start_soon(self._run)
+
+    def note_left_out(self, drives: Collection[DriveId]) -> None:
+        """Records that a body has been committed without the shards of these drives."""
+        _LEFT_OUT.add(len(drives))
+        self._left_out_at.update(dict.fromkeys(drives, trio.current_time()))
+
+    def list_left_out(self, now: float) -> dict[DriveId, int]:
+        """Returns the drives that were left out within REMEMBERED_SECONDS, each with the milliseconds since."""
+        ages = ((drive, now - time) for drive, time in self._left_out_at.items())
+        return {drive: int(1000 * age) for drive, age in ages if age < REMEMBERED_SECONDS}
+
+    async def _run(self) -> None:
+        try:
+            while self._writes:
+                await trio.sleep(_TICK_SECONDS)
+                self._review(trio.current_time())
+        finally:
+            self._is_running = False
+
+    def _review(self, now: float) -> None:
+        """Counts one tick however late it comes, so that a stall of this process is not blamed on a drive."""
+        self._writes = {write: None for write in self._writes if write.is_busy}
+        for drive in sorted({one for write in self._writes for one in write.find_laggards(now)}):
+            if self.slow_drives.note_lag(drive, _TICK_SECONDS, now):
+                self._emit(DriveFarSlower(drive.hex()[:8]))
+        slow = self.slow_drives.find(now)
+        for write in self._writes:
+            write.review(slow, _TICK_SECONDS, now)

@@ -1,0 +1,69 @@
+"""Tests which drives count as far slower than the others, and their circuit breakers."""
+
+import pytest
+
+from cluster.base.ids import DriveId
+from cluster.objects.slow_drives import BusyClock, BusyTime, SlowDrives, find_laggards
+
+DRIVE = DriveId(bytes(16))
+
+
+def test_overlapping_operations_count_once():
+    clock = BusyClock()
+    clock.begin(1)
+    clock.begin(2)
+    clock.end(3)
+    assert clock.read(4) == 3
+    clock.end(5)
+    assert clock.read(9) == 4
+
+
+@pytest.mark.parametrize(
+    ("local", "remote", "laggards"),
+    [
+        pytest.param([9, 9], [9, 9, 9, 9], 0, id="all are slow"),
+        pytest.param([0, 0], [5, 6, 7, 15], 0, id="full links"),
+        pytest.param([0, 0, 0, 0], [9, 9], 0, id="the only link"),
+        pytest.param([0, 0], [0, 0, 0, 0.04], 0, id="too little to matter"),
+        pytest.param([0, 0], [0, 0, 0, 0.2], 0b100000, id="a remote disk"),
+        pytest.param([5, 1], [1, 1, 1, 1], 0b000001, id="a local disk"),
+        pytest.param([0, 0], [0, 0, 1, 1], 0, id="not worth a weaker code"),
+        pytest.param([0, 0], [1, 1, 9, 9], 0b110000, id="a link"),
+        pytest.param([0, 0], [0, 9, 9, 9], 0, id="no majority is faster"),
+    ],
+)
+def test_laggards(local, remote, laggards):
+    times = [
+        BusyTime(seconds, position, 0.001 * (position >= len(local)), 4)
+        for position, seconds in enumerate(local + remote)
+    ]
+    assert find_laggards(times, fewest=4, needed=5) == laggards
+
+
+def test_a_distant_drive_is_no_laggard():
+    times = [BusyTime(0.002, position, 0.001, 4) for position in range(5)]
+    assert not find_laggards([*times, BusyTime(0.3, 5, 0.1, 4)], fewest=4, needed=5)
+
+
+def test_rare_hiccups_open_no_breaker():
+    drives = SlowDrives(2)
+    assert not any(drives.note_lag(DRIVE, 1, now) for now in range(0, 1000, 10))
+
+
+def test_one_trial_at_a_time_decides_when_a_breaker_closes():
+    drives = SlowDrives(2)
+    assert [drives.note_lag(DRIVE, 1, now) for now in (1, 2)] == [False, True]
+    assert [drives.begin_trial(DRIVE, now) for now in (3, 4, 4)] == [False, True, False]
+    drives.end_trial(DRIVE, 4.25, has_kept_up=False)
+    assert [drives.begin_trial(DRIVE, now) for now in (8, 9)] == [False, True]
+    assert DRIVE in drives.find(99)
+    drives.end_trial(DRIVE, 100, has_kept_up=True)
+    assert not drives.find(100)
+    assert drives.note_lag(DRIVE, 2, 103)  # a relapse
+    assert [drives.begin_trial(DRIVE, now) for now in (110, 111)] == [False, True]
+
+
+def test_a_breaker_closes_without_writes():
+    drives = SlowDrives(2)
+    drives.note_lag(DRIVE, 2, 0)
+    assert (bool(drives.find(11)), bool(drives.find(13))) == (True, False)
