@@ -22,6 +22,11 @@ def test_a_repair_over_a_slow_link_runs_at_its_rate():
 
 
 @pytest.mark.long
+def test_recoding_waits_for_the_shards_behind_a_slow_link():
+    assert heal(recode, [6, 6, 0.2], count=4, limit=30).seconds < 30
+
+
+@pytest.mark.long
 def test_a_move_over_a_slow_link_copies_shards_instead_of_rebuilding_them():
     fast, slow = (heal(move, [6, 6, 6, rate], size=4 * MIB, limit=120) for rate in (6, 0.2))
     assert slow.seconds < math.inf
@@ -39,6 +44,6 @@ def test_background_work_gets_memory_beside_many_readers(work, seconds):
 @pytest.mark.long
 @pytest.mark.parametrize(("work", "nodes"), [(repair, 3), (move, 4), (recode, 3)])
 def test_background_work_ends_while_uploads_fill_the_links(work, nodes):
-    seen = heal(work, [6] * nodes, writers=24, limit=30)
-    assert seen.seconds < 30
+    seen = heal(work, [6] * nodes, writers=150, limit=40)
+    assert seen.seconds < 40
     assert not seen.errors
