@@ -98,7 +98,7 @@ class Recoder:
         # of their uploads.
         uploads = UploadQueue(context.settings.buffer_budget // 2)
         self._context = msgspec.structs.replace(context, waits=ClientWaits(), uploads=uploads)
-        self._context.waits.in_cluster = lambda: context.waits.in_cluster()  # noqa: PLW0108 - set later
+        self._context.waits.in_cluster = context.waits.in_cluster
         self._own, self._settings, self._switch = own, settings, switch
         self._reported: set[RowKey] = set()
         self._awaited: list[
