@@ -216,7 +216,7 @@ class Staging:
         bit, header = 1 << shard.position, self._header
         try:
             with shard.scope:
-                while not shard.is_durable:
+                while not self._durable & bit:
                     size = await shard.write_next()
                     self._stalled_seconds = 0.0
                     self._written |= bit
