@@ -10,12 +10,13 @@ from itertools import count
 from typing import TypeVar
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running, run_together
 from cluster.drives.contention import NodeLoad, count_competitors
-from cluster.drives.drive import Drive, DriveStatus
+from cluster.drives.drive import ANSWERING, Drive, DriveStatus
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.feed.service import ChangeFeed
@@ -328,8 +329,8 @@ class Core(Coordinator):
 
 
 async def ask_statuses(drives: Sequence[Drive]) -> list[DriveStatus]:
-    """Asks the drives concurrently. One that does not answer within STATUS_SECONDS has the state MISSING."""
-    statuses = [DriveStatus.missing(drive.drive_id, "it does not answer") for drive in drives]
+    """Asks the drives concurrently, for up to STATUS_SECONDS."""
+    statuses: dict[int, DriveStatus] = {}
 
     async def ask(index: int) -> None:
         with trio.move_on_after(STATUS_SECONDS):
@@ -338,4 +339,14 @@ async def ask_statuses(drives: Sequence[Drive]) -> list[DriveStatus]:
     async with trio.open_nursery() as nursery:
         for index in range(len(drives)):
             nursery.start_soon(ask, index)
-    return statuses
+    return [statuses.get(index) or _describe_late(drive) for index, drive in enumerate(drives)]
+
+
+def _describe_late(drive: Drive) -> DriveStatus:
+    """A drive that is in service but busy has not failed. It is only unknown what it lacks."""
+    status = DriveStatus.missing(drive.drive_id, "it does not answer")
+    if drive.state not in ANSWERING:
+        return status
+    name = f"drive {drive.drive_id.hex()[:8]}"
+    reason = f"{name} is in service, but too slow to report what it holds, so the status does not rely on it"
+    return replace(status, state=drive.state, path=name, reason=reason)

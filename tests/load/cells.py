@@ -40,6 +40,11 @@ class Cell:
         divisor = self.factor if self.kind == "all" else 1
         return [size // divisor for size in (4 * MIB, 256 * KIB, 2 * MIB, MIB)]
 
+    @property
+    def clients(self) -> int:
+        """The number of clients. With 1% of all its resources, a cluster completes only a few requests a minute."""
+        return self.machines * (1 if (self.kind, self.factor) == ("all", 100) else 7)
+
     def slowness(self, part: str, count: int) -> list[int]:
         """Returns the factor for each of the `count` parts of one kind."""
         factor = self.factor if part in _SLOW_PARTS[self.kind] else 1
@@ -71,12 +76,13 @@ class Result:
 def find_problems(cell: Cell, result: Result) -> list[str]:
     """Returns the promises that the store has broken."""
     has_lost_redundancy = result.destroyed in {None, cell.slow_machine}
+    slow_machines = set(range(cell.machines)) if cell.kind == "all" else {cell.slow_machine}
     checks = {
         "objects lost": result.lost,
         "requests failed": result.failures,
         "no progress": not result.mib_per_second,
         "no status": not result.has_status,
-        "wrong machine named": result.named.keys() - {cell.slow_machine},
+        "wrong machine named": result.named.keys() - slow_machines,
         "redundancy reduced without a named cause": has_lost_redundancy and not result.named,
     }
     return [problem for problem, is_found in checks.items() if is_found]

@@ -35,7 +35,6 @@ from tests.support.load.machines import DRIVES, destroy, running_machines
 from tests.support.load.switch import LINK_MBIT, Switch, open_switch
 from tests.support.waiting import block_until
 
-_CLIENTS_PER_MACHINE = 7
 _READERS = 8
 _ASKED, _HEALTHY = 0, 1  # the machine that reports the status, and the preferred one to destroy
 
@@ -51,7 +50,7 @@ def run_cell(cell: Cell, root: Path, seconds: float, source: Path | None) -> Res
         nodes = stack.enter_context(running_machines(root, switch, cell.machines, source))
         _warm_up(nodes)
         names = [_find_name(node) for node in nodes]
-        count = _CLIENTS_PER_MACHINE * cell.machines
+        count = cell.clients
         clients = Clients(nodes, [_uploads(cell, number) for number in range(count)])
 
         # The last uploads finish at full speed.
@@ -152,7 +151,7 @@ def _choose_victim(
 def _find_named(
     status: ClusterStatus, nodes: list[NodeProcess], names: list[str]
 ) -> dict[int, str]:
-    warnings = "\n".join(warning for warning in status.warnings if "far slower" in warning)
+    warnings = "\n".join(one for one in status.warnings if re.search("far slower|too slow", one))
     slow = {
         machine: "slow"
         for machine, (node, name) in enumerate(zip(nodes, names, strict=True))

@@ -119,7 +119,9 @@ async def test_a_drive_that_does_not_answer_holds_up_no_other(world, core):
     begun = trio.current_time()
     statuses = await core.drive_statuses()
     assert trio.current_time() - begun < 6
-    assert [status.state for status in statuses].count(DriveState.MISSING) == 1
+    (late,) = (status for status in statuses if status.reason)
+    assert (late.state, late.missing_shards) == (DriveState.ACTIVE, None)
+    assert remaining_tolerance(core.layout, statuses).read_drives == 1
 
 
 @in_quiet_world
