@@ -15,7 +15,7 @@ import attrs
 import trio
 
 from cluster.base.errors import OverloadedError
-from cluster.base.meters import CounterMeter, GaugeMeter
+from cluster.base.meters import GaugeMeter
 
 MAX_WAITING = 1024
 # An upload that has not begun by then is refused, before its client gives up. The AWS SDKs wait for 60 seconds.
@@ -32,9 +32,6 @@ _MAX_DISCOUNT = 128
 _SLICE_BYTES, _SLICE_SECONDS = 16 << 20, 5.0
 
 _WAITING = GaugeMeter("uploads_waiting", "Uploads that wait because the node is at its capacity.")
-_REFUSED = CounterMeter(
-    "uploads_refused_total", "Uploads that got SlowDown because too many others were waiting."
-)
 
 
 @attrs.define(eq=False)
@@ -219,5 +216,4 @@ class UploadQueue:
         ticket.skip()
 
     def _refuse(self) -> OverloadedError:
-        _REFUSED.add()
         return OverloadedError(f"{self.waiting} uploads are waiting for this node")

@@ -54,11 +54,19 @@ has the label `node`, the name of the node that reports it. The label `drive` ho
   has more than 1,000 series. Further label values are counted under `(other)`."""
 # The first words of the names in each section. All other metrics are in the last one.
 _METRIC_SECTIONS = {
-    "S3 requests": ("s3", "grpc", "health", "tls", "website", "access", "role"),
+    "S3 requests": ("s3", "grpc", "health", "tls", "website", "access", "role", "uploads"),
     "Buckets": ("bucket", "feed", "lifecycle", "tier"),
     "The cluster": ("cluster", "set", "peer"),
     "Drives": ("drive",),
-    "Data and background work": ("background", "erasure", "metadata", "repair", "scrub", "shard"),
+    "Data and background work": (
+        "background",
+        "erasure",
+        "metadata",
+        "repair",
+        "scrub",
+        "shard",
+        "shards",
+    ),
     "The node and its processes": (),
 }
 

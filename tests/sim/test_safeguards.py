@@ -10,7 +10,7 @@ from cluster.engine.rows.superseded import SupersededData
 from cluster.healing.anti_entropy import scan as anti_entropy_scan, tombstones
 from cluster.healing.anti_entropy.pages import ScannedPage
 from cluster.healing.row_repair import Copier
-from cluster.objects.write import target_choice
+from cluster.objects.write import sharded_put, target_choice
 from cluster.register import acceptor
 from cluster.register.anti_entropy import GetBallots, HeldBallots
 from cluster.rpc.operations import OpenOperations
@@ -28,6 +28,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 def test_committing_a_body_before_enough_shards_are_durable_is_caught(monkeypatch):
     monkeypatch.setattr(target_choice, "needed_shards", lambda *_: 1)
+    monkeypatch.setattr(sharded_put, "_can_commit", lambda *_: True)
     find_violation(cluster.scenario, range(20), "I4")
 
 

@@ -204,7 +204,7 @@ class _Body:
         self._size = 0
         self._ref, self._target, self._measure = ref, target, context.waits.measure
         self.staging = Staging(context, choice, target, self._header)
-        upload.ticket.follow(lambda: self.staging.busy_seconds)
+        upload.ticket.follow(self.staging.measure_busy)
 
     async def store_first(self, first: Received) -> bytes:
         """Writes the first stripes to the drives. Returns the remaining bytes, which do not fill a stripe."""

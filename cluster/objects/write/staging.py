@@ -113,9 +113,8 @@ class Staging:
         await self._wait(lambda: not self._active & ~self._durable)
         return self._durable
 
-    @property
-    def busy_seconds(self) -> float:
-        """The time that the slowest drive has spent on this body so far."""
+    def measure_busy(self) -> float:
+        """Returns the seconds that the slowest drive has spent on this body so far."""
         now = trio.current_time()
         return max((one.own_clock.read(now) for one in self._shards), default=0.0)
 

@@ -37,7 +37,7 @@ class Untouchable:
 class Node:
     import_status = ""
     core = Untouchable()
-    core.gateways = GatewayGroup(Untouchable())
+    core.gateways = GatewayGroup(Untouchable(), Untouchable())
 
     def __init__(self, directory, store=None):
         self.directory, self.store = directory, store

@@ -5,6 +5,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from cluster.base.errors import OverloadedError
+from cluster.base.meters import METERS
 from cluster.objects.admission import MAX_WAIT_SECONDS, MAX_WAITING, UploadQueue
 
 CHUNK = 4 << 20
@@ -80,6 +81,7 @@ async def test_a_full_queue_refuses_at_once_and_empties_when_its_clients_leave(
     async with trio.open_nursery() as nursery:
         await uploads.start(nursery, 2 + MAX_WAITING + 5, 100)
         assert (uploads.queue.waiting, uploads.refused) == (MAX_WAITING, 5)
+        assert METERS["uploads_waiting"].series[()] == [MAX_WAITING]
         with pytest.raises(OverloadedError):
             uploads.queue.check()
         nursery.cancel_scope.cancel()

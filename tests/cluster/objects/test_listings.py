@@ -63,7 +63,7 @@ async def test_a_listing_after_a_crash_checks_its_rows_concurrently(autojump_clo
         assert trio.current_time() - began < 2
 
 
-async def test_only_the_first_reader_after_a_crash_waits(autojump_clock):
+async def test_only_the_first_reader_after_a_crash_needs_another_round(autojump_clock):
     async with world() as w:
         await w.put(b"key")
         for drive in w.drives:
@@ -73,7 +73,7 @@ async def test_only_the_first_reader_after_a_crash_waits(autojump_clock):
             began = trio.current_time()
             assert (await w.registers.read(w.ref(b"key"))).state.live
             seconds.append(trio.current_time() - began)
-        assert seconds[1] < 0.01 < seconds[0]
+        assert seconds[1] < seconds[0] < 0.01
 
 
 async def test_a_drive_that_missed_deletions_resurrects_no_keys(autojump_clock):

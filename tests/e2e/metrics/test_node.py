@@ -105,6 +105,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             notify,
             administer,
             authenticate,
+            upload_beside_a_hung_drive,
             kill_gateways,
         ):
             step(node, metrics)
@@ -114,6 +115,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
         node.kill()
     assert len(METERS) >= 66
     elsewhere = FEED_FAMILIES | GRPC_FAMILIES | LDAP_FAMILIES | MOVE_FAMILIES | ZONE_FAMILIES
+    elsewhere |= {"uploads_waiting"}  # in test_admission.py
     elsewhere |= {"minio_import_keys"}  # see tests/e2e/minio/test_import_at_start.py
     assert (
         METERS.keys() - metrics.checked - elsewhere
@@ -348,6 +350,15 @@ def kill_gateways(node, metrics):
             os.kill(pid, signal.SIGKILL)
         metrics.has("processes", 4)
         ask(node, "HEAD", "/photos")
+
+
+def upload_beside_a_hung_drive(node, metrics):
+    ask(node, "PUT", "/late")
+    drive = node.status()["drives"][0]["drive"]
+    with metrics.expecting(rises("shards_left_out_total", 1)):
+        faults.pretend(node.state, drive, "hang")
+        ask(node, "PUT", "/late/key", bytes(MIB))
+        faults.pretend(node.state, drive, "none")
 
 
 def lose_the_quorum(node, metrics):
