@@ -91,8 +91,8 @@ class _Breaker:
     lag: float = 0.0  # a leaky bucket of the time in which the drive was a laggard
     lagged_at: float = -math.inf
     hold: float = 0.0
-    trial_at: float = 0.0  # when the next trial is due, or the running one began
-    closes_at: float = -math.inf  # infinite during a trial
+    trial_at: float = 0.0  # when the next trial is due
+    closes_at: float = -math.inf
 
 
 class SlowDrives:
@@ -130,21 +130,25 @@ class SlowDrives:
         return True
 
     def begin_trial(self, drive: DriveId, now: float) -> bool:
-        """Returns whether a write should try a drive whose breaker is open. If so, `end_trial` must follow."""
+        """Returns whether a write should try a drive whose breaker is open.
+
+        The next trial does not wait for this one, which may last as long as its client likes.
+        """
         one = self._breakers.get(drive)
-        if one is None or not one.trial_at <= now < one.closes_at < math.inf:
+        if one is None or not one.trial_at <= now < one.closes_at:
             return False
-        one.trial_at, one.closes_at = now, math.inf
+        _schedule_trial(one, now + _FIRST_HOLD_SECONDS)
         return True
 
-    def end_trial(self, drive: DriveId, now: float, *, has_kept_up: bool) -> None:
-        """Closes the breaker, or schedules the next trial."""
-        one = self._breakers[drive]
+    def end_trial(self, drive: DriveId, seconds: float, now: float, *, has_kept_up: bool) -> None:
+        """Closes the breaker or schedules the next trial, after one that has kept the drive busy for `seconds`."""
+        one = self._breakers.get(drive)
+        if one is None or now >= one.closes_at:
+            return
         if has_kept_up:
             one.closes_at = now
         else:
-            pause = (now - one.trial_at) / _TRIAL_SHARE
-            _schedule_trial(one, now + min(pause, _LONGEST_HOLD_SECONDS))
+            _schedule_trial(one, now + min(seconds / _TRIAL_SHARE, _LONGEST_HOLD_SECONDS))
 
 
 def _schedule_trial(breaker: _Breaker, time: float) -> None:

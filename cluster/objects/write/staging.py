@@ -207,7 +207,8 @@ class Staging:
         if self._on_trial >> shard.position & 1:
             self._on_trial &= ~(1 << shard.position)
             drive, now = shard.drive.drive_id, trio.current_time()
-            self._monitor.slow_drives.end_trial(drive, now, has_kept_up=has_kept_up)
+            seconds = shard.own_clock.read(now)
+            self._monitor.slow_drives.end_trial(drive, seconds, now, has_kept_up=has_kept_up)
 
     # -- the state of the shards
 

@@ -50,17 +50,18 @@ def test_rare_hiccups_open_no_breaker():
     assert not any(drives.note_lag(DRIVE, 1, now) for now in range(0, 1000, 10))
 
 
-def test_one_trial_at_a_time_decides_when_a_breaker_closes():
+def test_trials_decide_when_a_breaker_closes():
     drives = SlowDrives(2)
     assert [drives.note_lag(DRIVE, 1, now) for now in (1, 2)] == [False, True]
     assert [drives.begin_trial(DRIVE, now) for now in (3, 4, 4)] == [False, True, False]
-    drives.end_trial(DRIVE, 4.25, has_kept_up=False)
+    drives.end_trial(DRIVE, 0.25, 4.25, has_kept_up=False)
     assert [drives.begin_trial(DRIVE, now) for now in (8, 9)] == [False, True]
-    assert DRIVE in drives.find(99)
-    drives.end_trial(DRIVE, 100, has_kept_up=True)
-    assert not drives.find(100)
-    assert drives.note_lag(DRIVE, 2, 103)  # a relapse
-    assert [drives.begin_trial(DRIVE, now) for now in (110, 111)] == [False, True]
+    assert drives.begin_trial(DRIVE, 11)  # the client of the last one is slow
+    drives.end_trial(DRIVE, 0.01, 12, has_kept_up=True)
+    drives.end_trial(DRIVE, 0.01, 12.5, has_kept_up=False)  # and has left
+    assert not drives.find(12.5)
+    assert drives.note_lag(DRIVE, 2, 14)  # a relapse
+    assert [drives.begin_trial(DRIVE, now) for now in (21, 22)] == [False, True]
 
 
 def test_a_breaker_closes_without_writes():
