@@ -153,6 +153,19 @@ def test_a_limping_drive_is_used_after_all_if_a_node_fails():
     run(work, THREE)
 
 
+def test_a_put_waits_if_more_drives_are_slow_than_it_can_spare():
+    async def work(world):
+        await timed_put(world, SMALL)
+        slow_down(world, world.nodes[2], 0.5)
+        breakers = world.processes[world.nodes[0]].store.context.write_monitor.slow_drives
+        for drive in *world.drives_on(world.nodes[2]), world.drives_on(world.nodes[1])[0]:
+            breakers.note_lag(drive.drive_id, SETTINGS.lag_seconds, trio.current_time())
+        took, part = await timed_put(world, SMALL)
+        assert (part.staged, took < 1) == (0b111111, True)
+
+    run(work, THREE)
+
+
 def test_a_machine_with_slower_disks_does_not_weaken_the_code():
     async def work(world):
         slow_down(world, world.nodes[2], 0.5)

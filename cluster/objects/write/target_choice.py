@@ -43,7 +43,7 @@ class TargetChoice:
         needs_all_drives: bool = False,
     ) -> None:
         """Prepares the choice for a body of `size` bytes (None if unknown). See PutRequest.needs_all_drives."""
-        self._needs_all_drives = needs_all_drives
+        self._needs_all_drives = self._waits_for_slow = needs_all_drives
         self._context, self._layout = context, context.layout()
         self._code = self._layout.code_of(partition)
         self._drives = context.drives_of(partition)[: self._code.n]
@@ -80,7 +80,7 @@ class TargetChoice:
         code, left = self._code, usable & ~slow
         lost = self._partition.count_lost(code)
         k = data_shards(code.k, code.m, live=left.bit_count(), full=full.bit_count(), lost=lost)
-        if k is None or self._needs_all_drives:
+        if k is None or self._waits_for_slow:
             return False
         if self._context.settings.ack == "shards":
             return True
@@ -115,6 +115,7 @@ class TargetChoice:
         slow = (self._find_slow() | (0 if failed is None else failed.slow)) & ~avoid
         if slow and not self.can_spare(slow, ~avoid & (1 << code.n) - 1, full):
             slow = 0
+            self._waits_for_slow |= failed is not None  # or the next attempt would end as the last
         k = count_k(live=code.n - (avoid | slow).bit_count())
         if k is None or (
             failed is not None and k >= failed.k and not failed.slow & ~(slow | avoid)
