@@ -2,7 +2,7 @@
 
 Each running upload is charged for the bytes that its client sends at a time, so slow clients keep nobody waiting.
 The limit of the charges follows the rate at which the drives have lately stored data (Little's law). The queue is
-served by self-clocked fair queueing (Golestani, 1994): small uploads overtake large ones, and none starves.
+served by self-clocked fair queueing (Golestani, 1994): small uploads overtake large ones, but only for some time.
 """
 
 import bisect
@@ -21,6 +21,7 @@ MAX_WAITING = 1024
 # An upload that has not begun by then is refused, before its client gives up. The AWS SDKs wait for 60 seconds.
 MAX_WAIT_SECONDS = 50.0
 _REFUSING_SECONDS = 40.0  # while some upload has waited for so long, new ones are refused at once
+_OVERTAKEN_SECONDS = 10.0  # after this wait, smaller uploads no longer overtake a large one
 _WORK_SECONDS = 2.0  # the admitted bytes should take about this long to store
 _LEAST_SHARE = 1 / 5  # of the highest limit, which applies to an idle or a very slow store
 # On a full link every client seems slow. It counts in full if its shards are in transit for this share of the time.
@@ -86,6 +87,7 @@ class UploadQueue:
         self._charged = 0
         self._served, self._served_at = 0.0, -math.inf  # bytes, decaying over _WORK_SECONDS
         self._queue: list[_Waiter] = []  # by virtual time
+        self._since: dict[_Waiter, float] = {}  # the same waiters, oldest first
         self._virtual_time = 0
         # Divides the first charge of a new upload. It grows while clients prove slow, so a crowd of them passes quickly.
         self._discount = 1
@@ -184,6 +186,7 @@ class UploadQueue:
     async def _wait(self, ticket: Ticket, size: int, finish: int) -> None:
         waiter = _Waiter(ticket, size, finish)
         bisect.insort(self._queue, waiter, key=attrgetter("finish"))
+        self._since[waiter] = trio.current_time()
         self._set_charge(ticket, 0)
         _WAITING.add(1)
         try:
@@ -191,7 +194,11 @@ class UploadQueue:
         finally:
             _WAITING.add(-1)
             if not waiter.admitted.is_set():
-                self._queue.remove(waiter)
+                self._remove(waiter)
+
+    def _remove(self, waiter: _Waiter) -> None:
+        self._queue.remove(waiter)
+        del self._since[waiter]
 
     def _set_charge(self, ticket: Ticket, size: int) -> None:
         self._charged += size - ticket.charge
@@ -200,12 +207,14 @@ class UploadQueue:
 
     def _admit_waiting(self) -> None:
         while self._queue:
-            waiter = self._queue[0]
+            oldest, since = next(iter(self._since.items()))
+            is_overdue = trio.current_time() - since >= _OVERTAKEN_SECONDS
+            waiter = oldest if is_overdue else self._queue[0]
             size = waiter.size // (self._discount if waiter.ticket in self._arrivals else 1)
             if not self._fits(size):
                 break
-            del self._queue[0]
-            self._virtual_time = waiter.finish
+            self._virtual_time = self._queue[0].finish
+            self._remove(waiter)
             self._begin_slice(waiter.ticket, size)
             waiter.admitted.set()
 

@@ -63,6 +63,17 @@ async def test_a_small_upload_overtakes_large_ones(autojump_clock, uploads, nurs
     assert await uploads.run(0, size=CHUNK // 8) <= 4
 
 
+async def test_small_uploads_do_not_starve_a_large_one(autojump_clock, uploads, nursery):
+    async def upload_small():
+        while True:
+            await uploads.run(4, size=CHUNK // 16)
+
+    for _ in range(60):
+        nursery.start_soon(upload_small)
+    await trio.sleep(1)
+    assert await uploads.run(0) <= 15
+
+
 async def test_long_uploads_let_others_run_and_are_never_refused(autojump_clock, uploads):
     async with trio.open_nursery() as nursery:
         await uploads.start(nursery, 4, 4, 100)
