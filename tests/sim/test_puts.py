@@ -185,6 +185,15 @@ def test_the_slowest_of_similar_disks_is_kept_although_buffers_hide_the_times_of
     run(work, attrs.evolve(SIX, links=attrs.evolve(SIX.links, window=2 * MI)))
 
 
+def test_a_put_finishes_although_one_chunk_takes_minutes():
+    async def work(world):
+        world.network.limit(world.nodes[0], 40_000)
+        _, part = await timed_put(world, 4 * MI)
+        assert part.staged == 0b111111
+
+    run(work, THREE)
+
+
 def test_a_put_fails_if_no_drive_makes_progress():
     async def work(world):
         keep_stages(world)

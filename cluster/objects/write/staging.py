@@ -27,6 +27,8 @@ _FACTOR = 2  # by which a healthy drive may be slower than all others
 _SILENT_SECONDS, _SILENT_SHARE = 5.0, 0.75
 # Drives are compared over at least this much of a long shard, because the buffers of a connection hide a smaller lag.
 _WINDOW_BYTES = 8 << 20
+# Only a whole chunk shows progress, so `stage_seconds` applies to this much of it. That is about 4 KiB a second.
+_STEP_BYTES = 256 << 10
 _TRIAL_CHUNKS = 16  # a long shard passes its trial after so many
 
 
@@ -53,7 +55,7 @@ class Staging:
         # The busy times of the drives when the last two windows began. They are compared from the older one on.
         self._readings = deque[dict[int, float]](maxlen=2)
         self._window_left = 0  # bytes
-        self._stalled_seconds = 0.0
+        self._stalled_seconds, self._steps = 0.0, 1.0  # of _STEP_BYTES in the largest chunk
         self._changed = Waiter()
         self._is_over: Callable[[], bool] | None = None  # what the caller waits for
 
@@ -90,7 +92,9 @@ class Staging:
         if self._window_left <= 0:
             now, self._window_left = trio.current_time(), _WINDOW_BYTES
             self._readings.append({one.position: one.drive_clock.read(now) for one in self._shards})
-        self._window_left -= len(blocks[0]) * self._header.block
+        size = len(blocks[0]) * self._header.block
+        self._window_left -= size
+        self._steps = max(self._steps, size / _STEP_BYTES)
         for shard in self._shards:
             shard.put(blocks[shard.position], lease)
         self._monitor.watch(self)
@@ -161,7 +165,7 @@ class Staging:
     def review(self, slow: Collection[DriveId], seconds: float, now: float) -> None:
         """See WatchedWrite."""
         self._stalled_seconds += seconds
-        if self._stalled_seconds >= self._context.settings.stage_seconds:
+        if self._stalled_seconds >= self._context.settings.stage_seconds * self._steps:
             self._drop(sum(1 << one.position for one in self._shards if one.is_busy))
         elif slow:
             waited_for = (one for one in self._shards if not one.is_durable)
