@@ -144,14 +144,15 @@ class BufferPool:
         return True
 
     def _free_oldest(self) -> float | None:
-        """Reclaims the oldest offer and returns None, or returns the time at which to try again."""
+        """Reclaims the oldest offer that is due and returns None, or returns the time at which to try again."""
+        now, retry_at = trio.current_time(), math.inf
         for holder, (since, free) in self._offers.items():
-            if since > trio.current_time():
-                return since
-            del self._offers[holder]
-            free()
-            return None
-        return math.inf
+            if since <= now:
+                del self._offers[holder]
+                free()
+                return None
+            retry_at = min(retry_at, since)
+        return retry_at
 
     def unreserve(self, size: int) -> None:
         """Returns `size` reserved bytes to the budget."""

@@ -175,6 +175,14 @@ async def test_memory_can_become_reclaimable_at_a_given_time(
     assert trio.current_time() - begun == pytest.approx(3)
 
 
+async def test_an_offer_that_is_not_due_does_not_hide_a_later_one() -> None:
+    pool = BufferPool(100)
+    first, second = await pool.lease(50), await pool.lease(50)
+    pool.offer(first, first.release, since=trio.current_time() + 600)
+    pool.offer(second, second.release)
+    assert pool.try_lease(50) is not None
+
+
 def test_a_fast_client_gets_whole_chunks() -> None:
     pace = ClientWindow(16, 0.25)
     pace.update(16, 0.2)
