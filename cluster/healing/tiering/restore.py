@@ -26,7 +26,7 @@ from cluster.objects.spill.registers import change_version, locate_version
 from cluster.objects.tier_format import pack_outlines
 from cluster.objects.tier_storage import TIER_OPERATIONS
 from cluster.objects.write.moved_shards import require_in_place
-from cluster.objects.write.sharded_put import store_shards
+from cluster.objects.write.sharded_put import note_commit, store_shards
 from cluster.register.keys import object_key
 from cluster.register.records import (
     PARTS_IN_RECORD,
@@ -187,6 +187,7 @@ class Restorer:
         async with aclosing(await object_source(cold, offset, offset + outline.size)) as source:
             request = PutRequest(source=source, summarize=lambda _: summary)
             part, _ = await store_shards(self._context, ref, request, bytearray(), outline.number)
+            note_commit(self._context, ref, part)
         return part
 
     async def _drop(self, task: TierTask, stored: StoredObject, tiered: Tiered) -> bool:
