@@ -16,7 +16,7 @@ long = pytest.mark.long
 @pytest.mark.parametrize(
     "load",
     [
-        pytest.param(Load(size=200_000, clients=60, seconds=2), id="small"),
+        pytest.param(Load(size=200_000, clients=60, seconds=5), id="small"),
         pytest.param(Load(size=8 * MI, link_rate=6e6, seconds=1), id="large", marks=long),
         pytest.param(Load(machines=5), id="five machines", marks=long),
         pytest.param(Load(link_rate=2e5), id="all links slow", marks=long),
