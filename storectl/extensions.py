@@ -3,6 +3,7 @@
 Run as a program, it prints the directory that a type checker needs on its path.
 """
 
+from cluster.objects.model import version_text
 from storectl._private import claim_server_packages, find_server_directory
 
 claim_server_packages()
@@ -118,6 +119,7 @@ __all__ = [
     "find_bucket",
     "parse_document",
     "read_short_body",
+    "version_text",
     "write_settings",
 ]
 

@@ -45,6 +45,8 @@ class BucketMigration:
 
     Attributes:
         is_versioned: The target bucket keeps versions.
+        is_suspended: Its versioning is suspended, so an ordinary write replaces the null version.
+        takes_ids: It keeps versions, and lets them keep the id "null" or a UUID.
         has_lock: The source bucket has Object Lock.
         has_order_keys: The source is a storectl cluster, so its version ids can be kept.
         has_gaps: The listing of the source has left something out, so what only the target has may be its copy.
@@ -53,6 +55,8 @@ class BucketMigration:
     run: Migration
     name: str
     is_versioned: bool = False
+    is_suspended: bool = False
+    takes_ids: bool = False
     has_lock: bool = False
     has_order_keys: bool = False
     has_gaps: bool = False

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
-from cli.migrate.plan import may_keep_ids, plan_key
+from cli.migrate.plan import may_keep_order, plan_key, portable_id
+from cluster.objects.model import NULL
 from ext.remotes.attributes import attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
 from ext.remotes.steps import with_retries
@@ -79,19 +80,42 @@ async def _reconcile(
             await _update(bucket, key, original, copy)
         await _record(bucket, key, original, copy.version_id)
         run.report.counts.present_versions += 1
-    keeps_id = bucket.has_order_keys and may_keep_ids(originals, copies)
-    for original in plan.missing:
+    replaced = await _copy_missing(bucket, key, originals, copies, plan.missing)
+    for original in plan.overtaken:
+        bucket.report(unreadable.get(original, _OVERTAKEN), key, original)
+    for copy in () if keeps_surplus else plan.surplus:
+        if copy is not replaced:
+            bucket.report(_SURPLUS, key, copy, is_loss=False)
+
+
+async def _copy_missing(
+    bucket: BucketMigration,
+    key: str,
+    originals: Sequence[ListedVersion],
+    copies: Sequence[ListedVersion],
+    missing: Sequence[ListedVersion],
+) -> ListedVersion | None:
+    """Copies versions in their order. Returns the target's null version if that of the source has replaced it."""
+    keeps_order = bucket.has_order_keys and may_keep_order(originals, copies)
+    old_null = next((copy for copy in copies if copy.version_id == NULL), None)
+    current, replaced = copies[-1] if copies else None, None
+    for original in missing:
+        # As without versioning, new data replaces old data, but only --delete carries a deletion over.
+        is_null_object = original.version_id in {NULL, ""} and not original.is_marker
+        replaces = bucket.is_suspended and is_null_object and old_null is not None
+        kept_id = original.version_id if keeps_order else ""
+        if bucket.takes_ids and not (keeps_order or replaces):
+            kept_id = portable_id(original, is_suspended=bucket.is_suspended)
         try:
-            await _copy(bucket, key, original, copies, keeps_id=keeps_id)
+            await _copy(bucket, key, original, current, kept_id)
         except RemoteError as error:
             # After any other error the newer versions are left out too, so that the next run can keep the order.
             if not (refusal := bucket.run.source.refusal(error)):
                 raise
             bucket.report(refusal, key, original)
-    for original in plan.overtaken:
-        bucket.report(unreadable.get(original, _OVERTAKEN), key, original)
-    for copy in () if keeps_surplus else plan.surplus:
-        bucket.report(_SURPLUS, key, copy, is_loss=False)
+        else:
+            current, replaced = original, old_null if replaces else replaced
+    return replaced
 
 
 async def _find_unreadable(
@@ -115,13 +139,12 @@ async def _copy(
     bucket: BucketMigration,
     key: str,
     original: ListedVersion,
-    copies: Sequence[ListedVersion],
-    *,
-    keeps_id: bool = False,
+    current: ListedVersion | None,
+    kept_id: str = "",
 ) -> None:
-    """Adds a version or a delete marker to the target, which had the versions `copies` when it was listed."""
+    """Adds a version or a delete marker to the target, whose newest version is believed to be `current`."""
     run, counts = bucket.run, bucket.run.report.counts
-    identity = {IMPORTED_VERSION: original.version_id} if keeps_id else {}
+    identity = {IMPORTED_VERSION: kept_id} if kept_id else {}
     if run.is_dry_run:
         counts.copied_bytes += original.size
     elif original.is_marker:
@@ -129,9 +152,13 @@ async def _copy(
         stored, _ = await run.target.call(RemoteRequest("DELETE", bucket.name, key, {}, headers))
         await _record(bucket, key, original, stored.get("x-amz-version-id", ""))
     else:
-        # Without versioning, the write would destroy what a client has written since the listing.
-        unchanged = {"if-match": f'"{copies[-1].etag}"'} if copies else {"if-none-match": "*"}
-        conditions = {} if bucket.is_versioned else unchanged
+        # A write that replaces the null version would destroy what a client has written since the listing.
+        conditions = {}
+        if not bucket.is_versioned or (bucket.is_suspended and not kept_id):
+            if current is None or current.is_marker:
+                conditions["if-none-match"] = "*"
+            else:
+                conditions["if-match"] = f'"{current.etag}"'
         content = run.source.original(bucket.name, key, original)
         transfer = VersionCopy(bucket, key, original, content, conditions, identity)
         await _record(bucket, key, original, await transfer.run())
@@ -149,7 +176,7 @@ async def _update(
     found = await read_attributes(bucket.run.target, bucket.name, key, copy)
     if not wanted.metadata.items() <= found.metadata.items():
         if not bucket.is_versioned:  # it was replaced within the second, by the same data
-            await _copy(bucket, key, original, [copy])
+            await _copy(bucket, key, original, copy)
             return
         bucket.report("The copy has other metadata than its original.", key, original)
     updates = attribute_updates(bucket.name, key, copy, wanted, found, run.target.now())

@@ -4,11 +4,14 @@ A migration keeps no state of its own. An imported version has the time, the siz
 listings show what is left to do.
 """
 
+import re
+import uuid
 from collections import defaultdict, deque
 from collections.abc import Sequence
 
 import msgspec
 
+from cluster.objects.model import FOREIGN_PATTERN, NULL, ORDER_PATTERN
 from ext.remotes.listing import ListedVersion
 
 
@@ -64,11 +67,27 @@ def plan_key(
     )
 
 
-def may_keep_ids(source: Sequence[ListedVersion], target: Sequence[ListedVersion]) -> bool:
-    """Returns whether the versions of a key in another storectl cluster can keep their ids.
+def may_keep_order(source: Sequence[ListedVersion], target: Sequence[ListedVersion]) -> bool:
+    """Returns whether the versions of a key in another storectl cluster can keep their order keys, which are their ids.
 
-    The ids also determine the order. A version with a new id would end up above them, and a listing does not show
-    where the null version belongs.
+    A version with a new order key would end up above them, and a listing does not show the order key of the null
+    version, or of one with a UUID.
     """
     ids = {version.version_id for version in source}
-    return "null" not in ids and all(copy.version_id in ids for copy in target)
+    shows_order = all(re.fullmatch(ORDER_PATTERN, version_id) for version_id in ids)
+    return shows_order and all(copy.version_id in ids for copy in target)
+
+
+def portable_id(version: ListedVersion, *, is_suspended: bool) -> str:
+    """Returns the id for a copy that gets a new order key: "null", a UUID, or "" to leave it to the target.
+
+    A target whose versioning `is_suspended` would make every copy the null version, so the id is not left to it.
+    """
+    version_id = version.version_id or NULL
+    if re.fullmatch(f"{NULL}|{FOREIGN_PATTERN}", version_id):
+        return version_id
+    return (
+        str(uuid.uuid5(uuid.NAMESPACE_OID, f"{version_id} {version.second} {version.etag}"))
+        if is_suspended
+        else ""
+    )

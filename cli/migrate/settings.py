@@ -9,6 +9,7 @@ from cli.migrate.server import ServerSource
 from cli.migrate.source import MigrationSource
 from ext.minio.bucket_policies import translate_bucket_policy
 from ext.remotes.steps import with_retries
+from s3.objects.imports import takes_ids
 from s3.policies.conditions import PolicyError
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
@@ -22,6 +23,10 @@ _SETTINGS = (
 _NOT_PORTABLE = frozenset({"notification", "replication", "logging"})
 _DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "website", "policy"})
 _PUBLIC_GROUPS = ("/AllUsers", "/AuthenticatedUsers")
+_IDS_CHANGE = (
+    "The target is below feature level 4, so null versions and the versions of MinIO get new ids. To keep them, run "
+    "`storectl cluster upgrade` there first, and migrate into an empty bucket."
+)
 _UNLIKE_MINIO = {
     "acl": (
         "MinIO ignores ACLs. Here they are stored, and a grant to another account is in force. Public grants are "
@@ -42,12 +47,12 @@ def report_unlike_minio(run: Migration) -> None:
 
 
 async def prepare_bucket(bucket: BucketMigration) -> None:
-    """Creates a bucket if necessary, and enables versioning and Object Lock as its versions need. Raises RemoteError.
+    """Creates a bucket if necessary, and sets versioning and Object Lock as its versions need. Raises RemoteError.
 
     All other settings follow the objects, because lifecycle rules and policies could interfere with the copying.
     """
     run, name = bucket.run, bucket.name
-    is_versioned = bool(await _versioning(run.source, name))
+    wanted = await _versioning(run.source, name)
     lock = await run.source.setting(name, "object-lock")
     has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
     if not run.is_dry_run:
@@ -57,13 +62,30 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
             if error.code != "BucketAlreadyOwnedByYou":
                 raise
     status = await _versioning(ServerSource(run.target), name)
-    if not run.is_dry_run and (is_versioned or status) and status != "Enabled":
-        await _set_versioning(run, name, "Enabled")
+    if not run.is_dry_run and (wanted or status):
+        await _prepare_versioning(bucket, status, wanted or status)
     if not run.is_dry_run and has_lock and await _read_target(run, name, "object-lock") is None:
         enabled = document("ObjectLockConfiguration", element("ObjectLockEnabled", "Enabled"))
         await _write(run, name, "object-lock", enabled)
-    bucket.is_versioned, bucket.has_lock = is_versioned or bool(status), has_lock
+    bucket.is_versioned, bucket.has_lock = bool(wanted or status), has_lock
     bucket.has_order_keys = bucket.is_versioned and await run.source.has_order_keys(name)
+
+
+async def _prepare_versioning(bucket: BucketMigration, status: str, wanted: str) -> None:
+    run, name = bucket.run, bucket.name
+    headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", name)))
+    bucket.takes_ids = takes_ids(headers)
+    if not bucket.takes_ids:
+        _report(run, name, "versioning", _IDS_CHANGE, is_loss=False)
+        wanted = "Enabled"
+    if status != wanted:
+        try:
+            await _set_versioning(run, name, wanted)
+        except RemoteError as error:
+            if error.code != "InvalidBucketState" or status != "Enabled":
+                raise
+            return  # Object Lock or replication keeps it enabled, which `copy_settings` reports.
+    bucket.is_suspended = wanted == "Suspended"
 
 
 async def copy_settings(run: Migration, name: str) -> None:

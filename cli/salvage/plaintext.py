@@ -6,13 +6,13 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from cluster.base.errors import CorruptError, SealedError
+from cluster.objects.model import version_text
 from cluster.offline.store import OfflineObject
 from s3.encryption.digests import DigestCipher
 from s3.encryption.segments import CUSTOMER, DamagedError, decrypt, list_segments, unwrap
 from s3.objects.encrypted import find_regions
 from s3.objects.etags import ETagCodec
 from s3.objects.metadata import STANDARD, decode, decrypt_checksum, size_of
-from s3.protocol.version_ids import version_text
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 

@@ -14,6 +14,7 @@ from cluster.objects.tier_format import copy_name
 from cluster.objects.tier_health import TierHealth, health_of_tiers
 from cluster.register.keys import bucket_of, object_key
 from cluster.register.records import Version
+from cluster.register.version_ids import version_text
 
 _READ_SECONDS = 3.0
 
@@ -69,7 +70,7 @@ async def list_lost_copies(core: Core, tiers: Mapping[str, TierHealth]) -> list[
             tier=tier,
             bucket=names.get(bucket_of(one.owner), bucket_of(one.owner).hex()),
             key=object_key(one.owner).decode(errors="replace"),
-            version_id=one.version_id.hex() if one.version_id else "null",
+            version_id=version_text(one.version_id),
             copy=copy_name(core.layout.origin, one.copy_id),
             reason=one.reason,
         )

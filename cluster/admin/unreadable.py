@@ -19,6 +19,7 @@ from cluster.layout.document import Layout
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.node.core import Core
 from cluster.register.keys import BUCKET_ID_BYTES, bucket_of, is_part, number_of_part, part_upload
+from cluster.register.version_ids import version_text
 
 _MAX_UNREADABLE = 100
 _MAX_WARNINGS = 3
@@ -64,7 +65,7 @@ def _describe(layout: Layout, names: Mapping[bytes, str], lost: LostData) -> Unr
         return replace(found, upload_id=part_upload(lost.row).hex(), part=number_of_part(lost.row))
     if lost.version is None:
         return found
-    return replace(found, version_id=(lost.version.version_id or b"").hex() or "null")
+    return replace(found, version_id=version_text(lost.version.version_id))
 
 
 def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:

@@ -22,7 +22,7 @@ class ObjectChange(msgspec.Struct, frozen=True, kw_only=True, array_like=True, g
         kind: What happened to the version.
         cause: The name of the write's Cause.
         label: The label of the subscription that matched.
-        version_id: The id of the version, or None for the null version.
+        version_id: The id of the version, or None for the null version. `version_text` gives its form in S3.
         delete_marker: Whether the version is a delete marker.
         size: The stored size of the version in bytes, which for an encrypted object is not what clients see.
         etag: The stored ETag of the version, to which the same applies.

@@ -15,8 +15,10 @@ from cluster.objects.model import (
     VersionPosition,
 )
 from cluster.objects.spill.listing import read_versions, versions_after
+from cluster.objects.spill.registers import resolve_version
 from cluster.register.keys import MAX_OBJECT_KEY, end_of, object_key, object_row, successor
 from cluster.register.records import KeyState, Version, decode_outline
+from cluster.register.version_ids import ORDER_BYTES, is_unresolved
 
 _PAGE_ROWS = 128  # keys per scan, each with all its versions
 _ROWS_PER_ENTRY = 16  # the most to scan for each entry that the previous scan has yielded
@@ -137,6 +139,9 @@ async def _entries(
     count: int,
 ) -> Iterator[VersionEntry]:
     """Returns at least `count` versions of a key that follow the position `behind`, or all if there are fewer."""
+    if behind and is_unresolved(behind):
+        found = await resolve_version(context.registers, context.key_ref(bucket, key), behind)
+        behind = found[:ORDER_BYTES] if found and found != behind else None
     current, versions = state.versions[0].version_ballot, versions_after(state.versions, behind)
     if state.spilled is not None:
         ref = context.key_ref(bucket, key)

@@ -299,7 +299,13 @@ class ObjectStore:
     ) -> Version:
         """See Objects."""
         return await self._run(
-            change_attributes, bucket, key, version_id, change, cause, choose_version
+            change_attributes,
+            bucket,
+            key,
+            version_id,
+            lambda version: change(version.attributes),
+            cause,
+            choose_version,
         )
 
     async def merge_attributes(
@@ -307,7 +313,7 @@ class ObjectStore:
         bucket: Bucket,
         key: bytes,
         order: bytes,
-        merge: Callable[[bytes], bytes],
+        merge: Callable[[Version], bytes],
         *,
         cause: Cause = NO_CAUSE,
     ) -> Version:
@@ -328,7 +334,7 @@ class ObjectStore:
             bucket,
             key,
             order,
-            change,
+            lambda version: change(version.attributes),
             cause,
             choose_by_order,
             changes_markers=True,

@@ -3,6 +3,7 @@
     object   bucket_id(16) ‖ b"o" ‖ key
     part     bucket_id(16) ‖ b"p" ‖ upload_id(16) ‖ part_number(2, big-endian) ‖ key of the upload
     spill    bucket_id(16) ‖ b"v" ‖ BLAKE2b(key)(16) ‖ ~oldest version id(16) ‖ ballot of the move(16) ‖ key
+    alias    bucket_id(16) ‖ b"x" ‖ BLAKE2b(foreign id ‖ key)(16) ‖ order key(16) ‖ version ballot(16) ‖ key
     segment  QUEUES(6) ‖ BLAKE2b(subscriber)(10) ‖ b"q" ‖ oldest time in ms(8) ‖ ballot(16) ‖ subscriber
     system   sixteen zero bytes ‖ b"s" ‖ name        (b"layout", b"bucket/NAME", b"root-key", b"access/user/NAME")
 
@@ -19,11 +20,11 @@ BUCKET_ID_BYTES = 16
 MAX_OBJECT_KEY = 1024  # bytes
 MAX_PART_NUMBER = 10_000
 _OBJECT, _PART, _SYSTEM, _SPILL = b"o", b"p", b"s", b"v"
-_SEGMENT = b"q"
-KINDS = frozenset({_OBJECT, _PART, _SYSTEM, _SPILL, _SEGMENT})
+_SEGMENT, _ALIAS = b"q", b"x"
+KINDS = frozenset({_OBJECT, _PART, _SYSTEM, _SPILL, _SEGMENT, _ALIAS})
 QUEUES = bytes(5) + b"q"  # begins the ids of the pseudo-buckets that hold the change feed's queues
 SEGMENT_ROW_BYTES = BUCKET_ID_BYTES + 1 + 8 + BALLOT_BYTES  # without the subscriber
-SPILL_ROW_BYTES = BUCKET_ID_BYTES + 1 + 16 + 2 * BALLOT_BYTES  # without the key
+SPILL_ROW_BYTES = BUCKET_ID_BYTES + 1 + 16 + 2 * BALLOT_BYTES  # without the key; also of an alias
 LAST_ORDER = b"\xff" * 16  # above the order key of every version
 AFTER_SYSTEM = RowKey(SYSTEM_BUCKET + b"t")  # sorts after system rows, before all others
 AFTER_ALL = RowKey(b"\xff" * 17)  # sorts after all rows, whose 17th byte is a letter
@@ -97,11 +98,30 @@ def _complement(order: bytes) -> bytes:
     return bytes(255 - byte for byte in order)
 
 
+def alias_row(owner: RowKey, foreign_id: bytes, order: bytes, version_ballot: Ballot) -> RowKey:
+    """Returns the row key of the alias of one of `owner`'s versions. It belongs to feature level 4."""
+    prefix, _ = aliases_of(owner, foreign_id)
+    return RowKey(prefix + order + version_ballot.pack() + object_key(owner))
+
+
+def aliases_of(owner: RowKey, foreign_id: bytes) -> tuple[RowKey, RowKey]:
+    """Returns the half-open range of the aliases of `owner`'s versions with this foreign id."""
+    digest = blake2b(foreign_id + object_key(owner), digest_size=16).digest()
+    prefix = bucket_of(owner) + _ALIAS + digest
+    return RowKey(prefix), end_of(prefix)
+
+
+def alias_order(row: RowKey) -> bytes:
+    """Returns the order key contained in an alias's row key."""
+    assert row[16:17] == _ALIAS
+    return row[33:49]
+
+
 def owner_row(row: RowKey) -> RowKey:
-    """Returns the row that owns this row's data: the object's row for a part or spill register, else `row` itself."""
+    """Returns the object's row for a part, spill or alias register, and otherwise `row` itself."""
     if is_part(row):
         return object_row(bucket_of(row), row[35:])
-    if is_spill(row):
+    if row[16:17] in {_SPILL, _ALIAS}:
         return object_row(bucket_of(row), row[SPILL_ROW_BYTES:])
     return row
 
@@ -139,7 +159,7 @@ def bucket_of(row: RowKey) -> BucketId:
 
 
 def is_object(row: RowKey) -> bool:
-    """Returns whether the row is an object's register, rather than a part, spill, segment or system register."""
+    """Returns whether the row is an object's register, rather than one of the other kinds."""
     return row[16:17] == _OBJECT
 
 
@@ -151,6 +171,11 @@ def is_part(row: RowKey) -> bool:
 def is_spill(row: RowKey) -> bool:
     """Returns whether the row holds old versions of an object."""
     return row[16:17] == _SPILL
+
+
+def is_alias(row: RowKey) -> bool:
+    """Returns whether the row leads from a foreign id to an old version of an object."""
+    return row[16:17] == _ALIAS
 
 
 def is_segment(row: RowKey) -> bool:

@@ -1,6 +1,6 @@
 """The order of a key's versions, which is the same in every cluster that has them (I28, ADR 47).
 
-Versions are sorted by their order keys, and the order key of a named version is its id. A local write gets a key above
+Versions are sorted by their order keys, with which the ids of named versions begin. A local write gets a key above
 all that the record knows, which is normally its packed ballot. A version from another cluster brings its key with it,
 and is inserted wherever that key belongs. An order key is only ever compared with other order keys, so a cluster with a
 wrong clock cannot move the ballots of another.
@@ -13,7 +13,12 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, MAX_SKEW_MS, Ballot
 from cluster.base.ids import RowKey
 from cluster.register.records import KeyState, Move, Version
-from cluster.register.spill import find_by_order, spill_late_version, spill_when_long
+from cluster.register.spill import (
+    find_by_foreign_id,
+    find_by_order,
+    spill_late_version,
+    spill_when_long,
+)
 
 # The highest key that another cluster may send. It leaves room for 2^63 local writes on top.
 MAX_FOREIGN_ORDER = b"\x7f" + b"\xff" * 15
@@ -22,10 +27,11 @@ DELETIONS_KEPT_MS = 7 * 24 * 3600 * 1000  # how much longer a tombstone is kept 
 
 
 class Insertion(msgspec.Struct, frozen=True, kw_only=True):
-    """The position of a version that comes from another cluster.
+    """The position and the id of a version that comes from another store.
 
     Attributes:
-        order: Its order key.
+        order: Its order key. If that is empty, it becomes the current version.
+        foreign_id: The UUID that it keeps, if any. A key has at most one version with each.
         is_null: It becomes the null version, unless the key has one.
         revives: It is inserted even if the record remembers its deletion.
         searched: The value of `Spilled.changed` at which the spill registers were found not to have the version.
@@ -33,6 +39,7 @@ class Insertion(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     order: bytes
+    foreign_id: bytes = b""
     is_null: bool = False
     revives: bool = False
     searched: Ballot = BALLOT_ZERO
@@ -47,12 +54,19 @@ class NoteDeletion(msgspec.Struct, frozen=True, kw_only=True):
 
 def may_insert(insertion: Insertion, base: KeyState) -> bool:
     """Returns whether `base` proves that the key lacks the version, and can take it now."""
-    if find_by_order(base, insertion.order) is not None or was_deleted(insertion, base):
+    if find_inserted(insertion, base) is not None or was_deleted(insertion, base):
         return False
     spilled = base.spilled
-    if spilled is None or insertion.order >= spilled.edge:
+    if spilled is None:
+        return True
+    if not insertion.foreign_id and (not insertion.order or insertion.order >= spilled.edge):
         return True
     return spilled.move is Move.NONE and spilled.changed == insertion.searched
+
+
+def find_inserted(insertion: Insertion, state: KeyState) -> Version | None:
+    """Returns the version of a register that has the order key or the foreign id of an insertion, if any."""
+    return find_by_order(state, insertion.order) or find_by_foreign_id(state, insertion.foreign_id)
 
 
 def was_deleted(insertion: Insertion, base: KeyState) -> bool:
@@ -69,14 +83,14 @@ def place_version(
     assert head is None or head.version_ballot < ballot
     packed = ballot.pack()
     if insertion is None:
-        order = _next_order(base, packed)
+        order, foreign_id = _next_order(base, packed), b""
     else:
-        order = insertion.order
+        order, foreign_id = insertion.order or _next_order(base, packed), insertion.foreign_id
         named = not insertion.is_null or any(v.version_id is None for v in base.versions)
     mtime_ms, misdated_ms = _date_after(head, version)
     return replace(
         version,
-        version_id=order if named else None,
+        version_id=order + foreign_id if named else None,
         null_order=b"" if named or order == packed else order,
         version_ballot=ballot,
         mtime_ms=mtime_ms,

@@ -17,6 +17,7 @@ import xxhash
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import DataId, OpId, RowKey, UploadId
 from cluster.base.path_sizes import SMALL_SHARD_BYTES
+from cluster.register.version_ids import ORDER_BYTES, foreign_id_of
 
 # 16 bytes, unique: the data id of an inline object, or the hash of a part list.
 BodyId = NewType("BodyId", bytes)
@@ -97,7 +98,7 @@ class Tiered(_Record, frozen=True):
 class VersionOutline(_Record, frozen=True):
     """The leading fields of a version, which are all that an object listing needs to decode."""
 
-    # The order key (see cluster.register.order), or None for S3's "null" version, of which a key has at most one.
+    # See cluster.register.version_ids. It is None for S3's "null" version, of which a key has at most one.
     version_id: bytes | None
     delete_marker: bool
     # The version ballot, at which the version was introduced. It never changes, and identifies it in this cluster.
@@ -125,7 +126,12 @@ class Version(VersionOutline, frozen=True):
     @property
     def order(self) -> bytes:
         """The order key: 16 bytes that sort the versions of a key in the same way in every cluster."""
-        return self.version_id or self.null_order or self.version_ballot.pack()
+        return (self.version_id or self.null_order or self.version_ballot.pack())[:ORDER_BYTES]
+
+    @property
+    def foreign_id(self) -> bytes:
+        """The 16 bytes of the UUID that an imported version has kept (level 4), or none."""
+        return foreign_id_of(self.version_id)
 
     @property
     def small_part(self) -> Part | None:

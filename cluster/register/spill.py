@@ -110,7 +110,7 @@ def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
         kept = 1
     elif len(state.versions) <= MOST_VERSIONS:
         return state
-    named = [v.version_id for v in state.versions if v.version_id is not None]
+    named = [v.order for v in state.versions if v.version_id is not None]
     if len(named) <= kept:
         return state
     below = spilled.below if spilled is not None else bytes(16)
@@ -159,6 +159,11 @@ def leaving_versions(state: KeyState) -> tuple[Version, ...]:
 def find_by_order(state: KeyState, order: bytes) -> Version | None:
     """Returns the version with this order key, if the register has it. It may be the null version."""
     return next((version for version in state.versions if version.order == order), None)
+
+
+def find_by_foreign_id(state: KeyState, foreign_id: bytes) -> Version | None:
+    """Returns the version with this foreign id, if the register has it. An empty id matches none."""
+    return next((v for v in state.versions if foreign_id and v.foreign_id == foreign_id), None)
 
 
 def has_moved(version: Version, state: KeyState) -> bool:

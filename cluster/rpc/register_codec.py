@@ -16,7 +16,7 @@ from cluster.register.anti_entropy import (
     SyncPage,
 )
 from cluster.register.fields import MAX_ROW
-from cluster.register.keys import KINDS, SPILL_ROW_BYTES, is_part, is_spill, successor
+from cluster.register.keys import KINDS, SPILL_ROW_BYTES, is_alias, is_part, is_spill, successor
 from cluster.register.messages import Page, Scan, ScanUploads
 
 _PART_ROW_BYTES = 16 + 1 + 16 + 2
@@ -37,11 +37,11 @@ def check_row_keys(message: Wire) -> None:
 
 
 def _check_row(row: RowKey) -> None:
-    """Raises WireError unless the row key has a known kind and, for a part or spill row, a complete prefix."""
+    """Raises WireError unless the row key has a known kind and, for a part, spill or alias row, a complete prefix."""
     if (
         row[16:17] not in KINDS
         or (is_part(row) and len(row) < _PART_ROW_BYTES)
-        or (is_spill(row) and len(row) < SPILL_ROW_BYTES)
+        or ((is_spill(row) or is_alias(row)) and len(row) < SPILL_ROW_BYTES)
     ):
         raise WireError("invalid row key")
 

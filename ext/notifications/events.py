@@ -12,6 +12,7 @@ import xxhash
 
 from cluster.feed.model import ObjectChange
 from cluster.register.records import ChangeKind
+from cluster.register.version_ids import version_text
 from ext.notifications.api import ObjectEvent, target_arn
 from ext.notifications.dialects import EventDialect, EventFacts
 from s3.encryption.digests import NO_CIPHER, DigestCipher, is_encrypted
@@ -152,7 +153,7 @@ def _event_of(change: ObjectChange, cipher: DigestCipher) -> ObjectEvent:
         key=change.key.decode(),
         time_ms=change.time_ms,
         sequencer=change.sequencer.hex().upper(),
-        version_id=change.version_id.hex() if change.version_id else None,
+        version_id=version_text(change.version_id) if change.version_id else None,
         size=details.size if has_data else None,
         etag=etag if has_data else None,
         principal=caller or ("anonymous" if details.request_id else "storectl"),

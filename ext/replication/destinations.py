@@ -10,6 +10,7 @@ from typing import ClassVar, Protocol
 
 import attrs
 
+from cluster.objects.model import version_text
 from ext.remotes.attributes import VersionAttributes, attribute_updates, read_attributes
 from ext.remotes.listing import KeyListing, ListedVersion, list_key
 from ext.replication.matching import match_versions
@@ -21,10 +22,10 @@ from s3.objects.imports import (
     TAKES_IMPORTS,
     identity_headers,
     replica_headers,
+    takes_ids,
 )
 from s3.objects.metadata import MAX_USER_METADATA_BYTES
 from s3.protocol.checksums import ALGORITHMS
-from s3.protocol.version_ids import NULL
 from s3.remote import RemoteError, RemoteRequest
 
 ORIGINAL_ID = "x-amz-meta-storectl-version"
@@ -88,7 +89,9 @@ async def open_destination(target: RemoteBucket, *, infers_owner: bool) -> Desti
         target = attrs.evolve(target, owner=headers.get(CALLER_ACCOUNT, ""))
     if target.owner:
         await _check_owner(target)
-    return ClusterDestination(target) if TAKES_IMPORTS in headers else OtherDestination(target)
+    if TAKES_IMPORTS not in headers:
+        return OtherDestination(target)
+    return ClusterDestination(target, takes_ids(headers))
 
 
 async def _check_owner(target: RemoteBucket) -> None:
@@ -110,6 +113,7 @@ class ClusterDestination:
 
     inserts: ClassVar[bool] = True
     target: RemoteBucket
+    takes_foreign_ids: bool
 
     async def find_unrecorded(
         self, unsent: Sequence[SourceVersion], known_ids: Collection[str | None]
@@ -124,9 +128,9 @@ class ClusterDestination:
         listed = await list_key(self.target.server, self.target.name, sources[0].key.decode())
         by_id, found = {one.version_id: one for one in listed}, {}
         for version in (source.version for source in sources):
-            null = by_id.get(NULL) if version.version_id is None else None
-            is_same = null is not None and null.second == version.mtime_ms // 1000
-            if replica := null if is_same else by_id.get(version.order.hex()):
+            namesake = by_id.get(version_text(version.version_id))
+            is_same = namesake is not None and namesake.second == version.mtime_ms // 1000
+            if replica := namesake if is_same else by_id.get(version.order.hex()):
                 found[version.order] = replica
         return listed, found
 
@@ -134,7 +138,9 @@ class ClusterDestination:
         """See Destination."""
         version, meta, transfer = source.version, source.meta, Transfer(source, self.target)
         etag = "" if version.delete_marker else await source.etag()
-        headers = replica_headers(version, etag, meta.changed, revives=revives)
+        headers = replica_headers(
+            version, etag, meta.changed, revives=revives, with_id=self.takes_foreign_ids
+        )
         if not version.delete_marker:
             headers |= source.object_headers() | source.attribute_headers()
         if meta.checksum and version.upload_id is not None:

@@ -12,7 +12,7 @@ from cluster.admin.service import AdminContext
 from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.base.supervision import run_together
 from cluster.feed.model import SubscriberUnavailableError
-from cluster.objects.model import VersionPosition
+from cluster.objects.model import VersionPosition, version_text
 from ext.replication.keys import ReplicationRoute
 from ext.replication.queues import (
     ReplicationScan,
@@ -22,7 +22,6 @@ from ext.replication.queues import (
 from ext.replication.replicator import Replicator
 from ext.replication.verification import verify_key
 from s3.buckets.replication import read_replication_backlog, scan_queue
-from s3.protocol.version_ids import version_text
 from s3.remote import RemoteError
 
 _MAX_FAILING_KEYS = 20

@@ -12,12 +12,12 @@ from datetime import UTC, datetime
 import msgspec
 
 from cluster.base.ids import role_principal
+from cluster.objects.model import version_text
 from s3.policies.decision import UnknownFactError
 from s3.policies.language import CLAIM, EXISTING_TAG, LDAP_KEYS, REQUEST_TAG
 from s3.policies.principals import ACCOUNT_ID
 from s3.protocol.dates import parse_date
 from s3.protocol.messages import RequestHead
-from s3.protocol.version_ids import version_text
 from s3.request import Identity, Need
 from s3.signatures.sigv4 import Verified, parse_amz_date
 

@@ -6,10 +6,20 @@ them.
 """
 
 import re
+from collections.abc import Mapping
+from uuid import UUID
 
 import msgspec
 
-from cluster.objects.model import MAX_FOREIGN_ORDER, Imported, Version
+from cluster.objects.model import (
+    FOREIGN_PATTERN,
+    MAX_FOREIGN_ORDER,
+    NULL,
+    ORDER_PATTERN,
+    Imported,
+    Version,
+    version_text,
+)
 from s3.errors import invalid_argument
 from s3.objects.lock import date_text
 from s3.protocol.dates import parse_date
@@ -19,6 +29,9 @@ IMPORTED_TIME, IMPORTED_ETAG = "x-amz-storectl-last-modified", "x-amz-storectl-e
 IMPORTED_VERSION, REPLICA = "x-amz-storectl-version", "x-amz-storectl-replica"
 CHANGED = "x-amz-storectl-changed"
 TAKES_IMPORTS = "x-amz-storectl-imports"  # in the response to HeadBucket
+WITH_IDS = (
+    "2"  # its value from feature level 4 on, where the header IMPORTED_VERSION has more forms
+)
 CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the request is unsigned
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 # AWS uses these actions for the same purposes.
@@ -26,7 +39,8 @@ MAY_IMPORT, MAY_IMPORT_MARKER = "s3:ReplicateObject", "s3:ReplicateDelete"
 MAY_IMPORT_TAGS = "s3:ReplicateTags"
 # It excludes the period, which marks an encrypted ETag, and all characters that a header or XML would have to escape.
 ETAG_FORMAT = re.compile(r"[0-9A-Za-z_-]{1,80}")
-_VERSION_FORMAT = re.compile(r"(null:)?([0-9a-f]{32})")
+_PLACED_FORMAT = re.compile(f"(?:({NULL}|{FOREIGN_PATTERN}):)?({ORDER_PATTERN})")
+_APPENDED_FORMAT = re.compile(f"{NULL}|{FOREIGN_PATTERN}")
 _CHANGED_FORMAT = re.compile(r"([0-9]{1,18}),([0-9]{1,18}),([0-9]{1,18})")
 
 
@@ -45,6 +59,11 @@ class ChangeTimes(msgspec.Struct, frozen=True, array_like=True):
     hold_ms: int = 0
 
 
+def takes_ids(headers: Mapping[str, str]) -> bool:
+    """Returns whether a server knows all forms of IMPORTED_VERSION, given the headers of its response to HeadBucket."""
+    return headers.get(TAKES_IMPORTS, "1") != "1"
+
+
 def identity_headers(version: Version, changed: ChangeTimes) -> dict[str, str]:
     """Returns the headers that name a version in PutReplicaAttributes, and that date its tags and its lock."""
     headers = {IMPORTED_VERSION: ("" if version.version_id else "null:") + version.order.hex()}
@@ -54,14 +73,21 @@ def identity_headers(version: Version, changed: ChangeTimes) -> dict[str, str]:
 
 
 def replica_headers(
-    version: Version, etag: str, changed: ChangeTimes, *, revives: bool = False
+    version: Version,
+    etag: str,
+    changed: ChangeTimes,
+    *,
+    revives: bool = False,
+    with_id: bool = True,
 ) -> dict[str, str]:
     """Returns the headers that make a PutObject, CreateMultipartUpload or DeleteObject store a replica of `version`.
 
     `etag` is the ETag that clients see, or "" for a delete marker. With `revives`, the replica is stored even if it
-    was deleted on the target before.
+    was deleted on the target before. Without `with_id`, its order key takes the place of a foreign id.
     """
     headers = identity_headers(version, changed)
+    if version.foreign_id and with_id:
+        headers[IMPORTED_VERSION] = f"{version_text(version.version_id)}:{version.order.hex()}"
     headers |= {IMPORTED_TIME: date_text(version.mtime_ms), REPLICA: "resync" if revives else "new"}
     return headers | {IMPORTED_ETAG: etag} if etag else headers
 
@@ -88,22 +114,30 @@ def origin_of_headers(headers: Headers) -> Origin | None:
         )
     if replica not in {None, "new", "resync"}:
         raise invalid_argument(REPLICA, replica, 'The value must be "new" or "resync".')
-    order, is_null = (b"", False) if version is replica is None else order_of_headers(headers)
+    order, name = b"", version or ""
+    if replica is not None or (version is not None and not _APPENDED_FORMAT.fullmatch(version)):
+        order, name = order_of_headers(headers)
     imported = Imported(
-        round(seconds * 1000), order, is_null, replica is not None, revives=replica != "new"
+        round(seconds * 1000),
+        order,
+        is_null=name == NULL,
+        is_replica=replica is not None,
+        revives=replica != "new",
+        foreign_id=b"" if name in {"", NULL} else UUID(name).bytes,
+        is_appended=version is not None and not order,
     )
     return Origin(imported, etag or "")
 
 
-def order_of_headers(headers: Headers) -> tuple[bytes, bool]:
-    """Parses the order key of a version in another cluster, and whether it is the null version. Raises S3Error."""
+def order_of_headers(headers: Headers) -> tuple[bytes, str]:
+    """Parses the order key of a version in another cluster, and its id if that differs. Raises S3Error."""
     text = headers.get(IMPORTED_VERSION.encode())
-    found = _VERSION_FORMAT.fullmatch(text or "")
+    found = _PLACED_FORMAT.fullmatch(text or "")
     if found is None or not bytes(16) < bytes.fromhex(found[2]) <= MAX_FOREIGN_ORDER:
         raise invalid_argument(
             IMPORTED_VERSION, text, "The value must identify a version of a storectl cluster."
         )
-    return bytes.fromhex(found[2]), bool(found[1])
+    return bytes.fromhex(found[2]), found[1] or ""
 
 
 def change_times_of_headers(headers: Headers) -> ChangeTimes:

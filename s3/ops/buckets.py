@@ -8,12 +8,12 @@ from functools import partial
 from msgspec.structs import astuple, replace
 
 from cluster.base.errors import BucketDeletedError, ExistsError
-from cluster.objects.model import Bucket, Versioning
+from cluster.objects.model import FOURTH_LEVEL, Bucket, Versioning
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.ownership import ENFORCED, OWNERSHIPS, bucket_owner_id, find_grantees, private_acl
 from s3.buckets.settings import BucketSettings, PublicBlock, encode_settings, settings_of
 from s3.errors import S3Error, invalid_argument
-from s3.objects.imports import CALLER_ACCOUNT, TAKES_IMPORTS
+from s3.objects.imports import CALLER_ACCOUNT, TAKES_IMPORTS, WITH_IDS
 from s3.objects.lock import LockDefaults
 from s3.objects.tags import MAX_BUCKET_TAGS, parse_tag_set
 from s3.policies.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
@@ -229,7 +229,7 @@ async def head_bucket(context: Context, request: S3Request) -> Response:
     headers = [
         (b"x-amz-bucket-region", _region_of(context, request, bucket).encode()),
         (b"x-amz-access-point-alias", b"false"),
-        (TAKES_IMPORTS.encode(), b"1"),
+        (TAKES_IMPORTS.encode(), WITH_IDS.encode() if context.has_level(FOURTH_LEVEL) else b"1"),
         XML_TYPE,
     ]
     if request.identity.access_key:

@@ -134,7 +134,7 @@ async def complete_multipart_upload(
         cipher = await digest_cipher(context, encryption, request.headers, needs_key=needs_key)
     origin, opened = opened.origin, replace(opened, origin=None)
     imported, imported_etag = (None, "") if origin is None else (origin.imported, origin.etag)
-    check_importable(origin, bucket)
+    check_importable(context, origin, bucket)
     opened = with_default_retention(context, request, opened, bucket, origin)
     codec = await codec_to_write(context, bucket, encryption, imported_etag)
 

@@ -20,6 +20,7 @@ from cluster.objects.model import (
     PutRequest,
     Source,
     Version,
+    version_text,
 )
 from cluster.objects.read.source import object_source
 from s3.bodies.decoding import MAX_PUT_BYTES
@@ -55,7 +56,7 @@ from s3.protocol.messages import Headers, Response
 from s3.protocol.names import check_key, is_bucket_name
 from s3.protocol.preconditions import check_read, write_conditions
 from s3.protocol.ranges import parse_copy_range
-from s3.protocol.version_ids import parse_version_id, version_headers, version_text
+from s3.protocol.version_ids import parse_version_id, version_headers
 from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
 

@@ -6,7 +6,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError
-from cluster.objects.model import Bucket, Precondition, Version
+from cluster.objects.model import Bucket, Precondition, Version, version_text
 from s3.authorization.arguments import deletion_needs
 from s3.errors import S3Error
 from s3.ops.object_lock import remove
@@ -15,7 +15,7 @@ from s3.protocol.error_mapping import Subject, translate
 from s3.protocol.messages import Response
 from s3.protocol.names import check_key
 from s3.protocol.preconditions import match, size_condition, time_condition
-from s3.protocol.version_ids import parse_version_id, version_text
+from s3.protocol.version_ids import parse_version_id
 from s3.protocol.xml import Element, element, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_large_body
 

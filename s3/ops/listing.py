@@ -18,6 +18,7 @@ from cluster.objects.model import (
     VersionListing,
     VersionPosition,
     is_page_due,
+    version_text,
 )
 from s3.buckets.ownership import owner_xml
 from s3.encryption.digests import is_encrypted
@@ -27,7 +28,7 @@ from s3.objects.listed_metadata import listed_metadata_xml
 from s3.objects.metadata import STANDARD, checksum_kind_xml, decode, size_of
 from s3.objects.restores import read_restore_statuses, restore_status_xml, wants_restore_status
 from s3.protocol.messages import Response
-from s3.protocol.version_ids import parse_version_id, version_text
+from s3.protocol.version_ids import parse_version_id
 from s3.protocol.xml import element, text, timestamp, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_count
 
@@ -326,7 +327,7 @@ def _next_markers(listing: VersionListing, params: ListParams) -> str:
     last = listing.entries[-1]
     xml = params.element("NextKeyMarker", last.key)
     if listing.resume.behind is not None:
-        # The marker gives the position even of the null version, which may be replaced before the next page.
+        # The marker is the order key even where the id is not, as the version may be gone before the next page.
         xml += element("NextVersionIdMarker", version_text(listing.resume.behind))
     return xml
 

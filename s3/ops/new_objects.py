@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from cluster.objects.model import Bucket, Precondition
+from cluster.objects.model import FOURTH_LEVEL, Bucket, Precondition, Versioning
 from s3.authorization.arguments import (
     acl_arguments,
     condition_arguments,
@@ -120,11 +120,18 @@ async def in_bucket(
     return await with_owner(context, meta, bucket, request.identity)
 
 
-def check_importable(origin: Origin | None, bucket: Bucket) -> None:
+def check_importable(context: Context, origin: Origin | None, bucket: Bucket) -> None:
     """Raises S3Error if a version that keeps its id cannot be stored in the bucket."""
-    if origin is not None and origin.imported.order and not bucket.names_versions:
+    if origin is None or not (imported := origin.imported).is_inserted:
+        return
+    is_migrated = bucket.versioning is Versioning.SUSPENDED and not imported.is_replica
+    if not (bucket.names_versions or is_migrated):
         raise S3Error(
             "InvalidRequest", "A version keeps its id only in a bucket with versioning enabled."
+        )
+    if (imported.foreign_id or imported.is_appended) and not context.has_level(FOURTH_LEVEL):
+        raise S3Error(
+            "InvalidRequest", "A version keeps such an id only after `storectl cluster upgrade`."
         )
 
 

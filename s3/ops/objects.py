@@ -17,6 +17,7 @@ from cluster.objects.model import (
     PutRequest,
     Reader,
     Version,
+    version_text,
 )
 from s3.authorization.arguments import deletion_needs
 from s3.buckets.lifecycle import expiry, facts_of
@@ -61,12 +62,7 @@ from s3.protocol.preconditions import (
     write_conditions,
 )
 from s3.protocol.ranges import parse_range
-from s3.protocol.version_ids import (
-    DELETE_MARKER,
-    VERSION_ID,
-    version_headers,
-    version_text,
-)
+from s3.protocol.version_ids import DELETE_MARKER, VERSION_ID, version_headers
 from s3.request import Context, Need, Parsed, S3Request, find_bucket
 
 # A read is retried if the object is replaced, and its old data removed, before the first byte has been read.
@@ -121,7 +117,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
 
     bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
-    check_importable(origin, bucket)
+    check_importable(context, origin, bucket)
     meta = with_default_retention(context, request, meta, bucket, origin)
     if expect:
         expect = await stored_conditions(context, bucket, request.key, expect)
@@ -391,7 +387,12 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
     bucket = await find_bucket(request)
     if parsed.origin is None:
         done = await remove(context, request, bucket, request.key, parsed.expect, version_id)
-    elif version_id is None and bucket.names_versions and not parsed.expect:
+    elif (
+        version_id is None
+        and (bucket.names_versions or parsed.origin.imported.is_inserted)
+        and not parsed.expect
+    ):
+        check_importable(context, parsed.origin, bucket)
         done = await context.objects.delete(
             bucket,
             request.key,

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from cluster.objects.model import NULL_VERSION
+from cluster.objects.model import NULL_VERSION, Version
 from s3.authorization.arguments import hold_arguments, retention_arguments, tag_arguments
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
@@ -55,11 +55,12 @@ async def put_replica_attributes(
     if (sent.lock.mode or sent.lock.hold) and not settings_of(bucket).lock.enabled:
         raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
 
-    def merge(attributes: bytes) -> bytes:
+    def merge(stored: Version) -> bytes:
+        attributes, version_id = stored.attributes, stored.version_id or NULL_VERSION
         now = _EARLIEST if context.clock_doubt() else context.now()
         own = decode(attributes)
         merged = merge_changes(own, sent, now)
-        for need in _needs(request.target, parsed.order, own, merged, now):
+        for need in _needs(request.target, version_id, own, merged, now):
             request.access.check_version(need, attributes)
         return attributes if merged == own else encode(merged)
 
@@ -70,7 +71,7 @@ async def put_replica_attributes(
 
 
 def _needs(
-    target: Need, order: bytes, own: ObjectMeta, merged: ObjectMeta, now: float
+    target: Need, version_id: bytes, own: ObjectMeta, merged: ObjectMeta, now: float
 ) -> list[Need]:
     """Lists the permissions to replace `own` by `merged`, which include those of the ordinary operations.
 
@@ -80,11 +81,7 @@ def _needs(
     if (merged.tags, merged.changed.tags_ms) != (own.tags, own.changed.tags_ms):
         tagging = replace(target, existing=True).given(tag_arguments(merged.tags))
         needs.append(replace(tagging, action=MAY_IMPORT_TAGS))
-        # The order key is the version's id, unless this is the null version.
-        needs += [
-            replace(tagging, action="s3:PutObjectVersionTagging", version_id=version_id)
-            for version_id in (order, NULL_VERSION)
-        ]
+        needs.append(replace(tagging, action="s3:PutObjectVersionTagging", version_id=version_id))
     if (new.hold, merged.changed.hold_ms) != (old.hold, own.changed.hold_ms):
         hold = replace(target, action="s3:PutObjectLegalHold")
         needs.append(hold.given(hold_arguments(is_on=new.hold)))

@@ -19,10 +19,11 @@ from cluster.base.errors import (
     TooManyVersionsError,
     UnavailableError,
 )
+from cluster.objects.model import version_text
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, http_date
 from s3.protocol.router import Route
-from s3.protocol.version_ids import DELETE_MARKER, VERSION_ID, version_text
+from s3.protocol.version_ids import DELETE_MARKER, VERSION_ID
 
 _DAMAGED = "Metadata that the request needs is damaged. `storectl heal status` names it."
 _CONDITIONS = (

@@ -1,30 +1,26 @@
-"""Formats and parses version ids, which are "null" or the store's 16-byte id in hexadecimal."""
+"""Version ids in requests and responses. cluster.register.version_ids defines their forms."""
 
-import re
-
-from cluster.objects.model import NULL_VERSION, Bucket, Version, Versioning
+from cluster.objects.model import (
+    Bucket,
+    Version,
+    Versioning,
+    version_of_text,
+    version_text,
+)
 from s3.errors import invalid_argument
 from s3.protocol.router import QueryString
 
-NULL = "null"
 VERSION_ID = b"x-amz-version-id"
 DELETE_MARKER = (b"x-amz-delete-marker", b"true")
-_NAMED = re.compile("[0-9a-f]{32}")
-
-
-def version_text(version_id: bytes | None) -> str:
-    """Formats a version id for headers and XML."""
-    return version_id.hex() if version_id else NULL
 
 
 def parse_version_id(text: str, name: str = "versionId") -> bytes:
     """Parses a version id. Raises S3Error InvalidArgument for a malformed one."""
-    if text == NULL:
-        return NULL_VERSION
-    if not _NAMED.fullmatch(text):
+    try:
+        return version_of_text(text)
+    except ValueError:
         why = "Invalid version id specified" if text else "Version id cannot be the empty string"
-        raise invalid_argument(name, text, why)
-    return bytes.fromhex(text)
+        raise invalid_argument(name, text, why) from None
 
 
 def requested_version(query: QueryString) -> bytes | None:

@@ -26,7 +26,7 @@ DIFFERENCES = {
         "PUT with an unsigned header", "GET /k?Response-Content-Disposition=inline", "policy and a type for scripts",
     ),
     "the value is invalid in AWS": (
-        "GET /k?versionId=11111111-2222-3333-4444-555555555555", "GET ?max-keys=%2B1", "PUT /n?x-amz-meta-a=b",
+        "GET ?max-keys=%2B1", "PUT /n?x-amz-meta-a=b",
         "PUT with x-minio-meta-a: b", "PUT with x-amz-tagging: aws:a=b", "bucket with a reserved name",
         "deletion of an empty key", "form with a number", "form with a time zone",
     ),

@@ -20,12 +20,13 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.objects.model import (
-    NULL_VERSION,
     BodySummary,
     Imported,
     PartChoice,
     Versioning,
     VersionPosition,
+    version_of_text,
+    version_text,
 )
 from cluster.register.spill import SpillMutation
 from s3.objects.merging import date_changes, merge_changes
@@ -91,7 +92,8 @@ class Side:
 
     async def write(self, value):
         before = max(self.stored, default=b"")
-        made = await self.add(value)
+        migrated = Imported(0, foreign_id=self.rng.randbytes(16), is_appended=True)
+        made = await self.add(value, imported=self.rng.choice([None, None, migrated]))
         if made.order <= before:
             raise ViolationError(f"{self.name}: a local write is not the newest version")
         self.stored.add(made.order)
@@ -117,7 +119,13 @@ class Side:
     async def receive(self, version):
         """Stores a version of the other side, and merges its tags."""
         value = None if version.delete_marker else value_of(version.etag)
-        imported = Imported(version.mtime_ms, version.order, not version.version_id, True)
+        imported = Imported(
+            version.mtime_ms,
+            version.order,
+            not version.version_id,
+            True,
+            foreign_id=version.foreign_id,
+        )
         with suppress(ReplicaDeletedError):
             made = await self.add(value, version.attributes, imported)
             if (made.order, made.etag) != (version.order, version.etag):
@@ -128,7 +136,9 @@ class Side:
                 self.bucket,
                 KEY,
                 version.order,
-                lambda own: encode(merge_changes(decode(own), decode(version.attributes), 0)),
+                lambda own: encode(
+                    merge_changes(decode(own.attributes), decode(version.attributes), 0)
+                ),
             )
 
     async def versions(self):
@@ -175,7 +185,8 @@ class Side:
 
 
 def id_of(version):
-    return version.version_id or NULL_VERSION
+    """Returns the id as a client names it."""
+    return version_of_text(version_text(version.version_id))
 
 
 async def act(rng, side, other, numbers, step_count):
@@ -239,7 +250,9 @@ async def compare(rng, a, b):
             await with_retries(partial(side.read, version))
             if version.order not in a.doomed | b.doomed:
                 tags = decode(version.attributes).tags
-                shown[side].append((version.order, version.etag, version.mtime_ms, tags))
+                shown[side].append(
+                    (version.order, version.foreign_id, version.etag, version.mtime_ms, tags)
+                )
         side.check_clocks()
         side.world.check_storage()
     if shown[a] != shown[b]:

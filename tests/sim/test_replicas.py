@@ -24,16 +24,17 @@ MUTANTS = {
         order.add_version, "v.order", "v.version_ballot", "",
     ),
     "no-duplicate-check": (
-        order.may_insert, "find_by_order(base, insertion.order) is not None or ", "", "listed twice",
+        order.may_insert, "find_inserted(insertion, base) is not None or ", "", "listed twice",
     ),
     "spills-are-not-searched": (order.may_insert, "insertion.order >= spilled.edge", "True", ""),
     "deletions-are-forgotten": (order.was_deleted, "insertion.order in base.deleted", "False", "come back"),
     "spilled-deletions-are-forgotten": (registers.change_version, "version.is_replica", "False", "come back"),
+    "no-aliases": (registers._move_out, "ref, filled.versions", "ref, ()", ""),
     "ranges-overlap": (spill.must_join, "late.order < spill.versions[0].order or ", "", ""),
     "copies-are-listed": (listing._merge, "version.order: version", "id(version): version", "listed twice"),
     "foreign-ids-move-the-clock": (
         imported.commit_version, "    def revise_insertion",
-        "    registers.clock.advance_past(BALLOT_ZERO.unpack(insertion.order))\n\n    def revise_insertion", "clock",
+        "    registers.clock.advance_past(BALLOT_ZERO.unpack(insertion.order or bytes(16)))\n\n    def revise_insertion", "clock",
     ),
     "the-last-to-arrive-wins": (merging.merge_changes, "meta.changed.tags_ms, sorted(meta.tags.items())", "0", "differ"),
 }  # fmt: skip

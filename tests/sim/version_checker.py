@@ -12,8 +12,7 @@ import attrs
 
 from cli.chaos.versions.checker import find_violation
 from cli.chaos.versions.model import MARKER, KeyOperation, Put
-from cluster.objects.model import Version, Versioning
-from s3.protocol.version_ids import NULL, version_text
+from cluster.objects.model import NULL, Version, Versioning, version_text
 from tests.support.sim.checkers import ViolationError
 
 

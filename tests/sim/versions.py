@@ -21,10 +21,18 @@ from cluster.base.errors import (
     OutcomeUnknownError,
     PreconditionError,
 )
-from cluster.objects.model import Absent, BodySummary, PartChoice, Versioning, VersionPosition
+from cluster.objects.model import (
+    NULL,
+    Absent,
+    BodySummary,
+    PartChoice,
+    Versioning,
+    VersionPosition,
+    version_text,
+)
 from cluster.register import spill
 from cluster.register.messages import Learn
-from s3.protocol.version_ids import NULL, parse_version_id, version_text
+from s3.protocol.version_ids import parse_version_id
 from tests.sim.version_checker import ModeChange, Observations, check_versions
 from tests.support.objects.local_store import read_range
 from tests.support.sim.checkers import ViolationError

@@ -31,7 +31,7 @@ from cli.chaos.versions.model import (
     State,
     Update,
 )
-from s3.protocol.version_ids import NULL
+from cluster.objects.model import NULL
 
 MAX_STATES = 200_000  # per search: about a minute, and a few hundred MB
 

@@ -12,8 +12,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 
 import attrs
 
-from cluster.objects.model import Versioning
-from s3.protocol.version_ids import NULL
+from cluster.objects.model import NULL, Versioning
 
 MARKER = "marker"  # the content of a delete marker
 Attribute: TypeAlias = Literal["tags", "acl", "retention", "hold"]

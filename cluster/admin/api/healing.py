@@ -8,6 +8,7 @@ import msgspec
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.drives import ScrubProgress
 from cluster.admin.api.tiers import LostCopyInfo, TierScrub
+from cluster.register.version_ids import VERSION_PATTERN
 
 HeldUpWork: TypeAlias = Literal["move", "code change"]
 
@@ -98,7 +99,7 @@ class GiveUpObject(AdminRequest[None], frozen=True):
     route = "POST /heal/give-up"
     bucket: Name
     key: Name
-    version_id: Annotated[str, msgspec.Meta(pattern=r"^(|null|[0-9a-f]{32})$")] = ""
+    version_id: Annotated[str, msgspec.Meta(pattern=f"^(|{VERSION_PATTERN})$")] = ""
     upload_id: Annotated[str, msgspec.Meta(pattern=r"^(|[0-9a-f]{32})$")] = ""
     part: Annotated[int, msgspec.Meta(ge=0, le=10_000)] = 0
     metadata: bool = False

@@ -22,6 +22,7 @@ from cluster.healing.repair.damaged_body import find_written_off
 from cluster.healing.repair.giving_up import GivingUp
 from cluster.layout.levels import THIRD_LEVEL, require_level
 from cluster.node.running import Node
+from cluster.register.version_ids import version_of_text
 
 _SEARCH_SECONDS = 10.0
 
@@ -68,7 +69,7 @@ async def _give_up(context: AdminContext, request: api.GiveUpObject) -> None:
     elif upload:
         await key.delete_part(ref)
     else:
-        await key.delete_version(None if version == "null" else bytes.fromhex(version))
+        await key.delete_version(version_of_text(version) or None)
 
 
 async def _give_up_keys(context: AdminContext, request: api.GiveUpKeys) -> None:

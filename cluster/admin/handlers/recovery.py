@@ -22,6 +22,7 @@ from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
 from cluster.node.running import Node
 from cluster.register.keys import bucket_of, object_key
+from cluster.register.version_ids import version_text
 from cluster.topology.changes.forced_recovery import (
     ForcedRecovery,
     QuorumExistsError,
@@ -135,7 +136,7 @@ async def _list_undecodable(
         api.UndecodableVersion(
             bucket=names[bucket_of(one.owner)],
             key=object_key(one.owner).decode(errors="replace"),
-            version_id=one.version_id.hex() if one.version_id else None,
+            version_id=version_text(one.version_id) if one.version_id else None,
             shards=one.shards,
             needed=one.needed,
         )

@@ -24,7 +24,7 @@ from cluster.metadata.register_client import RegisterRef
 from cluster.objects.model import Bucket
 from cluster.objects.read.get import StoredObject
 from cluster.objects.sharing.referrers import body_ref
-from cluster.objects.spill.registers import find_spill, locate_version
+from cluster.objects.spill.registers import find_spill, locate_version, resolve_version
 from cluster.objects.store import ObjectStore
 from cluster.register.anti_entropy import FindLacking, Lacking, RaiseFloor
 from cluster.register.changes import Cause
@@ -64,7 +64,9 @@ class GivingUp:
 
     async def delete_version(self, version_id: bytes | None) -> None:
         """Deletes a version of which some data is lost. None is the null version."""
-        ref, _ = await locate_version(self._store.context.registers, self.key_ref, version_id)
+        registers = self._store.context.registers
+        version_id = await resolve_version(registers, self.key_ref, version_id)
+        ref, _ = await locate_version(registers, self.key_ref, version_id)
         same = await self._require_lost(ref, version_id)
         await self._store.delete(
             self._bucket, self._key, (same,), version_id=version_id or b"", cause=_DELETION

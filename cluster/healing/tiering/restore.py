@@ -22,7 +22,7 @@ from cluster.objects.model import BodySummary, Bucket, Cause, Object, PutRequest
 from cluster.objects.read.get import StoredObject, choose_version
 from cluster.objects.read.source import object_source
 from cluster.objects.read.tiered import verify_copy
-from cluster.objects.spill.registers import change_version, locate_version
+from cluster.objects.spill.registers import change_version, locate_version, resolve_version
 from cluster.objects.tier_format import pack_outlines
 from cluster.objects.tier_storage import TIER_OPERATIONS
 from cluster.objects.write.moved_shards import require_in_place
@@ -76,9 +76,10 @@ async def _mark(
     context: StoreContext, request: RestoreRequest, bucket: Bucket
 ) -> tuple[RestoreOutcome, Version]:
     registers, ref = context.registers, context.key_ref(bucket, request.key)
+    version_id = await resolve_version(registers, ref, request.version_id)
     for _ in range(_MAX_TRIES):
-        _, state = await locate_version(registers, ref, request.version_id)
-        version = choose_version(state, request.version_id)
+        _, state = await locate_version(registers, ref, version_id)
+        version = choose_version(state, version_id)
         tiered = version.tiered
         if tiered is None:
             return RestoreOutcome.NOT_TIERED, version

@@ -32,6 +32,7 @@ from cluster.objects.tier_health import (
     health_of_tiers,
 )
 from cluster.objects.tier_storage import TIER_OPERATIONS
+from cluster.register.version_ids import version_text
 
 _PAGE = 1000  # versions
 _AT_ONCE = 8  # requests to a tier
@@ -242,7 +243,7 @@ class TierScrubber:
                     tier=tiered.tier,
                     bucket=bucket.name,
                     key=entry.key.decode(),
-                    version=version.version_id.hex() if version.version_id else "null",
+                    version=version_text(version.version_id),
                     reason=loss.reason,
                 )
             )

@@ -1,5 +1,6 @@
 """The interface between S3 and the object store: buckets, objects, uploads, listings, and the operations on them."""
 
+from cluster.layout.levels import FOURTH_LEVEL
 from cluster.metadata.scan import is_page_due
 from cluster.objects.model.buckets import Bucket, Quota, Sharing, Versioning
 from cluster.objects.model.listings import (
@@ -45,10 +46,21 @@ from cluster.register.records import (
     Version,
     VersionOutline,
 )
+from cluster.register.version_ids import (
+    FOREIGN_PATTERN,
+    NULL,
+    ORDER_PATTERN,
+    version_of_text,
+    version_text,
+)
 
 __all__ = [  # The S3 layer imports only this module, so it re-exports types of lower layers.
+    "FOREIGN_PATTERN",
+    "FOURTH_LEVEL",
     "MAX_FOREIGN_ORDER",
+    "NULL",
     "NULL_VERSION",
+    "ORDER_PATTERN",
     "Absent",
     "AttributesAre",
     "BodySummary",
@@ -91,4 +103,6 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "VersionPosition",
     "Versioning",
     "is_page_due",
+    "version_of_text",
+    "version_text",
 ]  # fmt: skip

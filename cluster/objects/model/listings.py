@@ -37,9 +37,9 @@ class VersionPosition(msgspec.Struct, frozen=True):
 
     Attributes:
         key: The first key to list.
-        behind: The order key after which the key's versions continue, or None to start at the newest. This
-            equals the version's id if it has one, and remains a valid position after the version is deleted.
-            NULL_VERSION stands for the key's null version; if there is none, the listing starts at the newest version.
+        behind: The order key after which the key's versions continue, or None to start at the newest. It remains
+            a valid position after the version is deleted. NULL_VERSION and an unresolved foreign id stand for the
+            order key of their version; if there is none, the listing starts at the newest version.
     """
 
     key: bytes

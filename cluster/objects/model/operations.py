@@ -185,13 +185,14 @@ class Objects(Protocol):
         bucket: Bucket,
         key: bytes,
         order: bytes,
-        merge: Callable[[bytes], bytes],
+        merge: Callable[[Version], bytes],
         *,
         cause: Cause = NO_CAUSE,
     ) -> Version:
         """Like `change_attributes`, for changes from another cluster to the version with this order key.
 
-        A delete marker is returned unchanged. Raises NotFoundError("version") and UnavailableError.
+        `merge` gets the whole version. A delete marker is returned unchanged.
+        Raises NotFoundError("version") and UnavailableError.
         """
         ...
 

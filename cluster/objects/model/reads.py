@@ -5,7 +5,7 @@ from typing import Protocol
 
 from cluster.register.records import PartOutline, Version
 
-# Identifies the null version. Every other version is identified by its 16-byte Version.version_id.
+# Identifies the null version. cluster.register.version_ids describes the other ids.
 NULL_VERSION = b""
 
 

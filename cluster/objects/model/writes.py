@@ -40,8 +40,9 @@ class Digest(Protocol):
 class Imported(msgspec.Struct, frozen=True, array_like=True):
     """What a new version keeps from another store.
 
-    With an order key, the version is inserted at that position and replaces nothing. If the key has it already, the
-    write returns the stored version. If it was a replica and was deleted, the write raises ReplicaDeletedError.
+    With an order key or `is_appended`, the version is inserted, and replaces nothing, even if versioning is suspended.
+    If the key has that order key or the foreign id already, the write returns the stored version. If it was a replica
+    and was deleted, the write raises ReplicaDeletedError.
     """
 
     mtime_ms: int
@@ -49,6 +50,15 @@ class Imported(msgspec.Struct, frozen=True, array_like=True):
     is_null: bool = False  # it stays the null version, unless the key has another
     is_replica: bool = False
     revives: bool = False  # it is stored even if it was deleted
+    foreign_id: bytes = b""  # level 4; see Version.foreign_id
+    is_appended: bool = (
+        False  # level 4; it has no order key, and is inserted as the current version
+    )
+
+    @property
+    def is_inserted(self) -> bool:
+        """Whether the version determines its id, which otherwise depends on the versioning of the bucket."""
+        return bool(self.order) or self.is_appended
 
 
 class BodySummary(msgspec.Struct, frozen=True, kw_only=True):

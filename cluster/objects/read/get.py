@@ -31,7 +31,7 @@ from cluster.objects.read.fallback import FallbackReader
 from cluster.objects.read.tiered import ColdObject, open_copy
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref
-from cluster.objects.spill.registers import find_register, locate_version
+from cluster.objects.spill.registers import find_register, locate_version, resolve_version
 from cluster.objects.tier_health import report_loss
 from cluster.register.keys import owner_row
 from cluster.register.mutations import find_version
@@ -56,6 +56,8 @@ async def find_object(
 ) -> Object:
     """Finds a version of a key. See Objects.get."""
     ref = context.key_ref(bucket, key)
+    if version_id:
+        version_id = await resolve_version(context.registers, ref, version_id)
     # Shards that come with the record count against the memory budget only once they are opened.
     shards = for_reading and version_id is None and not context.buffers.is_short
     for _ in range(_MAX_READS):

@@ -13,6 +13,7 @@ from cluster.metadata.commit import Revise, refusal_error
 from cluster.metadata.register_client import Reading, RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.context import StoreContext
+from cluster.objects.spill.aliases import read_aliases, write_aliases
 from cluster.register.changes import Announcement
 from cluster.register.keys import owner_row, spill_ballot, spill_oldest, spill_row, spills_from
 from cluster.register.mutations import (
@@ -34,10 +35,12 @@ from cluster.register.spill import (
     CloseSpill,
     FillSpill,
     MoveVersions,
+    find_by_foreign_id,
     is_spilled,
     leaving_versions,
 )
 from cluster.register.tiering import SetTiered
+from cluster.register.version_ids import ORDER_BYTES, foreign_id_of, is_unresolved
 
 _MAX_TRIES = 16  # retries are needed if other requests move versions of the same key
 _MAX_STEPS = 32  # of a move, in which a register with thousands of versions may be split
@@ -78,11 +81,41 @@ async def locate_version(
     return await find_register(registers, own, (await registers.read(own)).state, version_id)
 
 
+async def resolve_version(
+    registers: RegisterClient, ref: RegisterRef, version_id: bytes | None
+) -> bytes | None:
+    """Returns the stored id for one that a client has named. Raises UnavailableError.
+
+    Only a foreign id needs any reads, whose number does not depend on the number of versions. If the key lacks it, it
+    stays unresolved, and so matches no version.
+    """
+    if version_id is None or not is_unresolved(version_id):
+        return version_id
+    state = (await registers.read(ref)).state
+    found = await find_foreign(registers, ref, state, foreign_id_of(version_id))
+    return version_id if found is None else found[0]
+
+
+async def find_foreign(
+    registers: RegisterClient, ref: RegisterRef, state: KeyState, foreign_id: bytes
+) -> tuple[bytes, KeyState] | None:
+    """Returns the stored id of the version with a foreign id, and the state that holds it. See find_register."""
+    if (version := find_by_foreign_id(state, foreign_id)) is not None:
+        return version.order + foreign_id, state
+    if state.spilled is None or not foreign_id:
+        return None
+    for version_id in await read_aliases(registers, ref, foreign_id):
+        _, holder = await find_register(registers, ref, state, version_id)
+        if find_version(holder, version_id) is not None:
+            return version_id, holder
+    return None
+
+
 async def find_spill(
     registers: RegisterClient, ref: RegisterRef, order: bytes
 ) -> tuple[RegisterRef, KeyState] | None:
-    """Returns the newest non-empty spill register among those that begin at or below the order key `order`."""
-    start, stop = spills_from(ref.row, order)
+    """Returns the newest non-empty spill register among those that begin at or below an order key or id."""
+    start, stop = spills_from(ref.row, order[:ORDER_BYTES])
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
     found, _ = await Scanner(registers).scan([ref.set_id], span, 1, only_live=False)
     state = found[0].state if found else None
@@ -203,6 +236,7 @@ async def _move_out(
     filled = (await registers.commit(spill, fill, bodies=bodies)).state
     if not filled.ring:
         return None  # the fill arrived after `until_ms`
+    await write_aliases(registers, ref, filled.versions)
     after = Spilled(below=spilled.edge, edge=spilled.edge, changed=BALLOT_ZERO)
     # Another node may have filled the register, so the record drops what is really there.
     drops = frozenset(version.order for version in filled.versions)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket
-from cluster.objects.spill.registers import change_version, locate_version
+from cluster.objects.spill.registers import change_version, locate_version, resolve_version
 from cluster.register.changes import Cause
 from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
 from cluster.register.records import KeyState, Version
@@ -30,7 +30,7 @@ async def change_attributes(
     bucket: Bucket,
     key: bytes,
     version_id: bytes | None,
-    change: Callable[[bytes], bytes],
+    change: Callable[[Version], bytes],
     cause: Cause,
     choose: Callable[[KeyState, bytes | None], Version],
     *,
@@ -38,11 +38,12 @@ async def change_attributes(
 ) -> Version:
     """See Objects.change_attributes. `choose` finds the version that `version_id`, or an order key, names."""
     ref, announce = context.key_ref(bucket, key), context.announce(bucket, key, cause)
+    version_id = await resolve_version(context.registers, ref, version_id)
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(context.registers, ref, version_id)
         version = choose(state, version_id)
         is_fixed = version.delete_marker and not changes_markers
-        attributes = version.attributes if is_fixed else change(version.attributes)
+        attributes = version.attributes if is_fixed else change(version)
         if attributes == version.attributes:
             return version
         unchanged = AttributesAre(

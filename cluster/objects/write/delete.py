@@ -6,7 +6,13 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import PreconditionError, QuotaExceededError
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Imported, Versioning
-from cluster.objects.spill.registers import change_version, locate_version, start_move
+from cluster.objects.spill.aliases import remove_alias
+from cluster.objects.spill.registers import (
+    change_version,
+    locate_version,
+    resolve_version,
+    start_move,
+)
 from cluster.objects.write.imported import (
     commit_version,
     committed_version,
@@ -36,7 +42,9 @@ async def delete_key(
     cause: Cause,
 ) -> Version | None:
     """See Objects.delete."""
-    ref, mutation = context.key_ref(bucket, key), DeleteVersion(version_id=version_id or None)
+    ref = context.key_ref(bucket, key)
+    version_id = await resolve_version(context.registers, ref, version_id)
+    mutation = DeleteVersion(version_id=version_id or None)
     try:
         if version_id is None and bucket.versioning is not Versioning.UNVERSIONED:
             return await _insert_marker(context, bucket, key, expect, imported, cause)
@@ -53,7 +61,9 @@ async def delete_key(
             if find_version(state, mutation.version_id) is not None:
                 raise PreconditionError("the current version is a delete marker") from None
         return None
-    return removed_version(done, mutation.version_id)
+    if (removed := removed_version(done, mutation.version_id)) is not None:
+        await remove_alias(context.registers, ref, removed)
+    return removed
 
 
 async def _insert_marker(

@@ -12,13 +12,13 @@ from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Revise
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.model import Imported
-from cluster.objects.spill.registers import find_spill, finish_move
+from cluster.objects.spill.registers import find_foreign, find_spill, finish_move
 from cluster.register.changes import Announcement
 from cluster.register.mutations import CompleteUpload, Mutation, Precondition, PutVersion
-from cluster.register.order import Insertion, place_version, was_deleted
+from cluster.register.order import Insertion, find_inserted, place_version, was_deleted
 from cluster.register.proposer import Committed
 from cluster.register.records import BodyId, Version
-from cluster.register.spill import find_by_order, is_spilled, must_join
+from cluster.register.spill import is_spilled, must_join
 
 _MAX_TRIES = 16  # retries are needed if other requests move versions of the same key
 
@@ -33,10 +33,15 @@ def imported_as(version: Version, imported: Imported | None) -> Version:
 
 
 def insertion_of(imported: Imported | None) -> Insertion | None:
-    """Returns the position that a new version keeps, or None if it becomes the current version."""
-    if imported is None or not imported.order:
+    """Returns the position and the id that a new version keeps, or None if it is written like any other."""
+    if imported is None or not imported.is_inserted:
         return None
-    return Insertion(order=imported.order, is_null=imported.is_null, revives=imported.revives)
+    return Insertion(
+        order=imported.order,
+        foreign_id=imported.foreign_id,
+        is_null=imported.is_null,
+        revives=imported.revives,
+    )
 
 
 async def commit_version(
@@ -71,14 +76,16 @@ async def commit_version(
         early, ref = None, ref.validated()
         holder = state = await finish_move(registers, ref)
         order = insertion.order
-        if state.spilled and is_spilled(order, state) and find_by_order(state, order) is None:
+        if state.spilled and find_inserted(insertion, state) is None:
             # Until `changed` advances, the spill registers can only lose versions.
             insertion = replace(insertion, searched=state.spilled.changed, joins=b"")
-            if (found := await find_spill(registers, ref, order)) is not None:
+            if twin := await find_foreign(registers, ref, state, insertion.foreign_id):
+                _, holder = twin
+            elif is_spilled(order, state) and (found := await find_spill(registers, ref, order)):
                 spill, holder = found
                 if must_join(replace(mutation.version, version_id=order), holder):
                     insertion = replace(insertion, joins=spill.row)
-        if (present := find_by_order(holder, order)) is not None:
+        if (present := find_inserted(insertion, holder)) is not None:
             return Committed(
                 ballot=BALLOT_ZERO,
                 state=holder,

@@ -8,8 +8,7 @@ import pytest
 
 from cli.chaos.versions.checker import find_violation
 from cli.chaos.versions.model import MARKER, ListedVersions, Outcome, Put, Read, Remove, Update
-from cluster.objects.model import Versioning
-from s3.protocol.version_ids import NULL
+from cluster.objects.model import NULL, Versioning
 
 SUSPENDED = frozenset({Versioning.SUSPENDED})
 

@@ -69,7 +69,7 @@ def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path
     assert report == planned
     assert_equal(stores, *BUCKETS)
     rows = list(csv.reader((tmp_path / "ids.csv").read_text().splitlines()))
-    assert len(rows) == 20
+    assert len(rows) == 18  # all but the two null versions
     assert {row[2] == row[3] for row in rows if row[0] == "locked"} == {True}
     for bucket, key, *ids in [row for row in rows if row[0] == "locked"]:
         pairs = zip((old, new), ids, strict=True)
@@ -93,6 +93,24 @@ def test_everything_is_carried_over_and_a_second_run_catches_up(stores, tmp_path
     assert findings(report) == [(False, "parts"), (False, None)]
     assert migrate(*stores.nodes, *BUCKETS, "--delete")["findings"] == []
     assert_equal(stores, *BUCKETS)
+
+
+def test_uuids_are_kept_and_a_null_version_is_replaced_by_the_next(stores):
+    (source, _), old, new = stores.nodes, stores.old, stores.new
+    uuid = "0d1f6c52-7a0e-4b8f-9c3d-5e2a1b4c6d7f"
+    old.create_bucket(Bucket="ids")
+    old.put_bucket_versioning(Bucket="ids", VersioningConfiguration={"Status": "Suspended"})
+    with closing(Client(source.endpoint, source.access_key, source.secret_key)) as client:
+        long_ago = {"x-amz-storectl-last-modified": "2020-01-01T00:00:00Z"}
+        client.ask("PUT", "/ids/k", b"named", headers=long_ago | {"x-amz-storectl-version": uuid})
+    old.delete_object(Bucket="ids", Key="deleted")
+    for body in b"first", b"second":
+        old.put_object(Bucket="ids", Key="k", Body=body)
+        assert migrate(*stores.nodes, "ids", "--verify")["findings"] == []
+        assert_equal(stores, "ids")
+        page = new.list_object_versions(Bucket="ids")
+        ids = [entry["VersionId"] for entry in page["Versions"] + page["DeleteMarkers"]]
+        assert ids == ["null", uuid, "null"]
 
 
 def test_what_is_not_carried_over_is_reported_and_newer_data_stays(stores, tmp_path):

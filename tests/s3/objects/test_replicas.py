@@ -28,6 +28,7 @@ from tests.support.s3.fake_objects import START_MS
 
 VERSION, REPLICA, CHANGED = (f"x-amz-storectl-{name}" for name in ("version", "replica", "changed"))
 OLD, NEW, FUTURE = "00" * 15 + "01", "00" * 15 + "02", "7f" + "00" * 15
+UUID = "0d1f6c52-7a0e-4b8f-9c3d-5e2a1b4c6d7f"
 SOON, LATER = "2090-01-01T00:00:00.000Z", "2091-01-01T00:00:00.000Z"
 FAR = 10**17  # a time of a change that no clock here has reached
 
@@ -178,6 +179,7 @@ async def test_each_change_needs_its_permissions(client, times, headers, actions
         (OLD, "s3:PutObjectVersionTagging", {"s3:ExistingObjectTag/class": "secret"}),
         (OLD, "s3:PutObjectVersionTagging", {"s3:RequestObjectTag/class": "public"}),
         (OLD, "s3:PutObjectVersionTagging", {"s3:VersionId": OLD}),
+        (f"{UUID}:{OLD}", "s3:PutObjectVersionTagging", {"s3:VersionId": UUID}),
         (f"null:{OLD}", "s3:PutObjectVersionTagging", {"s3:VersionId": "null"}),
         (OLD, "s3:ReplicateTags", {"s3:ExistingObjectTag/class": "secret"}),
         (OLD, "s3:ReplicateTags", {"s3:RequestObjectTag/class": "public"}),
@@ -211,6 +213,8 @@ async def test_an_import_does_not_skip_the_default_retention(client, write):
         {VERSION: OLD},
         replica(OLD, "true"),
         replica("null"),
+        replica(UUID),
+        THEN | {VERSION: ""},
         replica("00" * 16),
         replica("80" + "00" * 15),
         replica(OLD) | {CHANGED: "1,2"},
@@ -222,7 +226,7 @@ async def test_malformed_replicas_are_refused(client, headers):
 
 async def test_a_replica_needs_versioning(client):
     await client("PUT", "/plain")
-    assert (await client("HEAD", "/plain")).headers["x-amz-storectl-imports"] == "1"
+    assert (await client("HEAD", "/plain")).headers["x-amz-storectl-imports"] == "2"
     for method, query in ("PUT", ""), ("POST", "uploads"), ("DELETE", ""):
         refused = await client.refused(method, "/plain/k", query, headers=replica(OLD))
         assert refused.code == "InvalidRequest"

@@ -62,9 +62,10 @@ from cluster.register.mutations import (
     find_upload,
     find_version,
 )
-from cluster.register.order import was_deleted
+from cluster.register.order import find_inserted, was_deleted
 from cluster.register.records import CompletedUpload, KeyState, Part, Version
-from cluster.register.spill import find_by_order
+from cluster.register.spill import find_by_foreign_id
+from cluster.register.version_ids import foreign_id_of
 
 START_MS = 1_700_000_000_000
 
@@ -237,7 +238,7 @@ class FakeObjects:
     ) -> Version:
         base, insertion = self._state(bucket, key), insertion_of(summary.imported)
         if insertion is not None:
-            if (present := find_by_order(base, insertion.order)) is not None:
+            if (present := find_inserted(insertion, base)) is not None:
                 if isinstance(mutation, CompleteUpload):
                     self._commit(bucket, key, AbortUpload(upload_id=mutation.upload_id))
                 return present
@@ -245,6 +246,10 @@ class FakeObjects:
                 raise ReplicaDeletedError
         state = self._commit(bucket, key, replace(mutation, insertion=insertion), expect)
         return max(state.versions, key=lambda version: version.version_ballot)
+
+    def _resolve(self, bucket: Bucket, key: bytes, version_id: bytes | None) -> bytes | None:
+        found = find_by_foreign_id(self._state(bucket, key), foreign_id_of(version_id))
+        return version_id if found is None else found.version_id
 
     async def _drain(self, request: PutRequest) -> tuple[bytes, BodySummary]:
         data = bytearray()
@@ -281,6 +286,7 @@ class FakeObjects:
         for_reading: bool = False,
     ) -> FakeObject:
         await trio.lowlevel.checkpoint()
+        version_id = self._resolve(bucket, key, version_id)
         return FakeObject(self, choose_version(self._state(bucket, key), version_id))
 
     async def check(self, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]) -> None:
@@ -300,6 +306,7 @@ class FakeObjects:
     ) -> Version | None:
         await trio.lowlevel.checkpoint()
         base, now = self._state(bucket, key), self._now(bucket)
+        version_id = self._resolve(bucket, key, version_id)
         refused = check_preconditions(expect, base)
         if refused is not None and refused.reason == "absent":
             if version_id is not None and find_version(base, version_id or None) is not None:
@@ -322,7 +329,7 @@ class FakeObjects:
         *,
         cause: Cause = NO_CAUSE,
     ) -> Version:
-        version = choose_version(self._state(bucket, key), version_id)
+        version = choose_version(self._state(bucket, key), self._resolve(bucket, key, version_id))
         changed = replace(version, attributes=change(version.attributes))
         self._commit(
             bucket,
@@ -336,14 +343,16 @@ class FakeObjects:
         bucket: Bucket,
         key: bytes,
         order: bytes,
-        merge: Callable[[bytes], bytes],
+        merge: Callable[[Version], bytes],
         *,
         cause: Cause = NO_CAUSE,
     ) -> Version:
         version = choose_by_order(self._state(bucket, key), order)
         if version.delete_marker:
             return version
-        return await self.change_attributes(bucket, key, version.version_id or b"", merge)
+        return await self.change_attributes(
+            bucket, key, version.version_id or b"", lambda _: merge(version)
+        )
 
     async def list(
         self,
