@@ -3,6 +3,7 @@
 All nodes of a cluster may have the same file. A node that loses the race for a step plans again, and finds it done.
 """
 
+from collections.abc import Callable
 from pathlib import Path
 
 import attrs
@@ -44,12 +45,16 @@ def plan_file(file: Path, state: Path) -> list[PlanStep]:
 
 @attrs.define
 class DeclarationApplier:
-    """Runs the steps of `plan` through the admin socket in the directory `state`. `name` is for the log."""
+    """Runs the steps of `plan` through the admin socket in the directory `state`. `name` is for the log.
+
+    `note` is called with the name and the reason of each lasting refusal, or with "" after a success.
+    """
 
     _name: str
     _plan: Planner
     _state: Path
     _emit: Emit
+    _note: Callable[[str, str], None]
     _is_settled: trio.Event = attrs.field(init=False, factory=trio.Event)
     _is_due: trio.Event = attrs.field(init=False, factory=trio.Event)
     _scope: trio.CancelScope = attrs.field(init=False, factory=trio.CancelScope)
@@ -80,6 +85,7 @@ class DeclarationApplier:
                 self._apply, abandon_on_cancel=True
             )
             if not reason:
+                self._note(self._name, "")
                 self._emit(DeclarationApplied(self._name, changes))
                 self._is_settled.set()
                 delay, last_reason = _FIRST_DELAY_SECONDS, ""
@@ -88,6 +94,7 @@ class DeclarationApplier:
             # The delays so far add up to about `delay`. The other nodes may still be starting.
             is_lasting = status not in _TRANSIENT_STATUSES or 2 * delay > _FIRST_SECONDS
             if reason != last_reason and is_lasting:
+                self._note(self._name, reason)
                 self._emit(DeclarationRefused(self._name, reason))
                 self._is_settled.set()
                 last_reason = reason

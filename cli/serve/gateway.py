@@ -298,6 +298,10 @@ class _ForwardedHealth:
         """See Health."""
         return await self._check("can_stop", _STOP_CHECK_SECONDS)
 
+    async def is_declared(self) -> tuple[bool, str]:
+        """See Health."""
+        return await self._check("is_declared")
+
     async def _check(
         self, name: HealthCheckName, seconds: float = _HEALTH_SECONDS
     ) -> tuple[bool, str]:

@@ -35,6 +35,7 @@ from cli.serve.shared_state import SharedState
 from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
 from cluster.admin.index_renewal import IndexRenewal
+from cluster.admin.new_volumes import fill_new_volumes
 from cluster.admin.redundancy import LowRedundancy, warn_of_redundancy
 from cluster.admin.service import AdminService
 from cluster.base.listening import adopt_listeners, bound_port, listener_url, open_listeners
@@ -210,6 +211,7 @@ class _Running:
                 connect_queries(node.core, self._extensions.values())
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "expiry": functools.partial(self._expire, _expirer(config, node, runtime)),
+                    "new volumes": functools.partial(fill_new_volumes, node, config),
                     "event loop lag": measure_loop_lag,
                     "damaged indexes": IndexRenewal(node, emit).run,
                     "idle memory": functools.partial(
@@ -257,7 +259,7 @@ class _Running:
                 await self._publish_endpoint(admin_url, nursery)
                 await volume_import.run(service, front_end.delegated, self._config)
             self._is_imported.set()
-            await self._start_appliers(nursery)
+            await self._start_appliers(node, nursery)
             for server in self._s3_servers:
                 await nursery.start(server.serve, _duplicate(listeners))
             is_open.set()
@@ -321,7 +323,7 @@ class _Running:
         elif warning:
             self._emit(LowRedundancy(warning))
 
-    async def _start_appliers(self, nursery: trio.Nursery) -> None:
+    async def _start_appliers(self, node: Node, nursery: trio.Nursery) -> None:
         """Starts applying the declarations of the command and `apply.file`, and waits for their first outcomes."""
         planners, file = dict(self._launch.planners), self._config.apply_file
         if not planners and not file:
@@ -331,7 +333,8 @@ class _Running:
         if file:
             planners[file] = functools.partial(plan_file, Path(file))
         for name, plan in planners.items():
-            applier = DeclarationApplier(name, plan, self._state, self._emit)
+            node.declarations[name] = "pending"
+            applier = DeclarationApplier(name, plan, self._state, self._emit, node.note_declaration)
             self._appliers.append(applier)
             nursery.start_soon(applier.run)
             await applier.wait_settled()

@@ -16,7 +16,8 @@ from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
 from cluster.access.key_server import KeyServer
 from cluster.access.master_key import AskPeers, MasterKeyKeeper, RetiredKeyError, ask_no_peers
-from cluster.access.records import ROOT
+from cluster.access.records import ROOT, key_name
+from cluster.access.root_history import RootHistory
 from cluster.access.rotation import RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
@@ -27,11 +28,22 @@ from cluster.state.key_shares import KeyShares
 from cluster.state.late_writes import write_eventually
 from cluster.state.secrets import ALLOW_WELL_KNOWN, KeyPair, MasterKeys, Vault, draw_key_pair, seal
 
+ROOT_IGNORED = (
+    "the root key pair with which this node was started is not in force: it was replaced, or a user has its access "
+    "key, or `storectl cluster upgrade` has yet to run. Restart the node with the cluster's pair, or with a new one"
+)
+
 
 class RootKeyPairReplaced(msgspec.Struct, frozen=True):
     """The event that the root key pair was replaced by the different one that the operator has supplied."""
 
     access_key: str
+
+
+class RootKeyPairIgnored(msgspec.Struct, frozen=True):
+    """The event that the node serves with the cluster's root key pair, although it was given another."""
+
+    advice: str
 
 
 class RootSecretWellKnown(msgspec.Struct, frozen=True):
@@ -58,6 +70,8 @@ class ClusterKeys:
     _members_secret: Callable[[], bytes | None] = lambda: None
     # Whether `given` replaces a different pair, if the node has no peers that could be given another.
     _adopts_given: bool = attrs.field(default=False, kw_only=True)
+    # Whether it does so in any store, provided that it is not outdated. The node then also starts with an outdated one.
+    _follows_changes: bool = attrs.field(default=False, kw_only=True)
     _allows_well_known: bool = attrs.field(default=False, kw_only=True)
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _saved: KeyPair | None = attrs.field(default=None, init=False)
@@ -77,6 +91,19 @@ class ClusterKeys:
     def is_root_guessable(self) -> bool:
         """Whether the current root secret key is one that an attacker would try."""
         return self._saved is not None and self._saved.is_guessable
+
+    @property
+    def is_given_ignored(self) -> bool:
+        """Whether this node adopts changed root key pairs, and was given another than the cluster's."""
+        return (
+            self._follows_changes
+            and None not in {self.given, self._saved}
+            and self.given != self._saved
+        )
+
+    @property
+    def _history(self) -> RootHistory:
+        return RootHistory(self.directory, self._registers, self._runtime)
 
     async def recall(self) -> None:
         """Loads the keys of the state directory, which authenticate requests for the status until a quorum answers."""
@@ -104,14 +131,9 @@ class ClusterKeys:
             keys = await self.master_key.load(record, known[0])
             pair = keys.unseal(known[0])
         if self.given is not None and self.given != pair:
-            if has_peers or not self._adopts_given:
-                raise ConfigError(
-                    "the root key pair that was given is not this cluster's (was it rotated?): leave "
-                    "STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY out, or give the right ones"
-                )
-            pair = self.given
-            await self._access.access_keys.write_root(seal(pair, keys.current, self._runtime.rng))
-            self._runtime.emit(RootKeyPairReplaced(pair.access_key))
+            pair = await self._reconcile(self.given, pair, keys.current, has_peers=has_peers)
+        if self._follows_changes and self.given == pair:
+            await self._history.note_given(pair, keys.current)
         self._check_well_known(pair)
         self._vault.hold(keys)
         await self._save(pair)
@@ -120,8 +142,29 @@ class ClusterKeys:
             with suppress(ClusterError):  # another node or the next start will retry
                 await self.master_key.escrow_unless_present(record)
 
+    async def _reconcile(
+        self, given: KeyPair, current: KeyPair, key: bytes, *, has_peers: bool
+    ) -> KeyPair:
+        """Returns the one of two different pairs that is in force afterwards. `key` is the master key."""
+        if has_peers or not self._adopts_given:
+            if not self._follows_changes:
+                raise ConfigError(
+                    "the root key pair that was given is not this cluster's (was it rotated?): leave "
+                    "STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY out, or give the right ones"
+                )
+            is_taken = await self._registers.read_document(key_name(given.access_key)) is not None
+            if is_taken or not await self._history.is_change(given, current, key):
+                self._runtime.emit(RootKeyPairIgnored(ROOT_IGNORED))
+                return current
+        await self._history.note_former(current)
+        await self._access.access_keys.write_root(seal(given, key, self._runtime.rng))
+        self._runtime.emit(RootKeyPairReplaced(given.access_key))
+        return given
+
     async def rotate_root(self) -> KeyPair:
         """Replaces the root key pair in the cluster and in the state directory. Raises the errors of Directory."""
+        if known := await self._registers.read_document(ROOT):
+            await self._history.note_former(self._vault.unseal(known[0]))
         pair = await self._access.access_keys.rotate_root()
         await self._save(pair)
         return pair

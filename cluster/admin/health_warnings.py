@@ -1,10 +1,11 @@
 """Composes the warnings of the cluster's status, each with the advice that fits its cause."""
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 import trio
 
+from cluster.access.keyring import ROOT_IGNORED
 from cluster.admin.api.status import QueueReport, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.admin.backlogs import list_queue_warnings
@@ -20,14 +21,16 @@ from cluster.admin.revocation import list_revocation_warnings
 from cluster.admin.slow_drives import warn_of_slow_drives
 from cluster.admin.space_warnings import list_space_warnings
 from cluster.admin.state_disks import list_state_warnings
-from cluster.base.ids import DriveId, PartitionId
+from cluster.base.ids import PartitionId
 from cluster.drives.disk_errors import RECENT_DAYS
 from cluster.drives.drive import ANSWERING, FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import describe_partition
+from cluster.layout.levels import FOURTH_LEVEL
 from cluster.layout.members import EXCLUDED, REMOVED
 from cluster.layout.names import node_names
 from cluster.node.core import Core
+from cluster.node.recent_writes import WriteLag
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
 from cluster.node.running import Node
 from cluster.rpc.node import RemoteNode
@@ -40,7 +43,7 @@ def list_warnings(
     queues: QueueReport | None,
     tiers: Sequence[TierScrub],
     moves: MoveProgress,
-    slow: Collection[DriveId],
+    lag: WriteLag,
 ) -> list[str]:
     """Returns everything that needs an operator's attention, as seen by this node."""
     core, layout = node.core, node.layout
@@ -54,7 +57,8 @@ def list_warnings(
     warnings = [*filter(None, [node.import_status, node.describe_outdated_secrets()])]
     warnings += [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
-    warnings += warn_of_slow_drives(layout, drives, slow)
+    warnings += warn_of_slow_drives(layout, drives, lag.slow)
+    warnings += _merge_local_warnings(core, lag)
     warnings += [*_warn_of_failing_disks(core, drives), *warn_of_lost_ranges(layout, drives)]
     warnings += [
         f"{describe_partition(layout, PartitionId(one.set))} is out of space, so a PUT gets 507: {one.refusal}"
@@ -93,6 +97,15 @@ def list_warnings(
     return list(dict.fromkeys(warnings))
 
 
+def _merge_local_warnings(core: Core, lag: WriteLag) -> list[str]:
+    """Returns each warning that nodes have reported once, with the names of those nodes."""
+    names, reporters = node_names(core.layout.nodes), dict[str, list[str]]()
+    for node, texts in lag.warnings.items():
+        for text in texts:
+            reporters.setdefault(text, []).append(names[node])
+    return sorted(f"{', '.join(sorted(nodes))}: {text}" for text, nodes in reporters.items())
+
+
 def _warn_of_background_work(node: Node, drives: Sequence[DriveStatus]) -> list[str]:
     warnings = []
     settings = node.core.background.switch.settings
@@ -108,6 +121,8 @@ def _warn_of_background_work(node: Node, drives: Sequence[DriveStatus]) -> list[
 
 
 def _warn_of_secrets(node: Node) -> Iterator[str]:
+    if node.keyring.is_given_ignored:
+        yield ROOT_IGNORED
     if node.keyring.is_root_guessable:
         yield (
             "the root password is a well-known one, so anyone who reaches this node can read and delete everything: "
@@ -123,6 +138,9 @@ def _warn_of_secrets(node: Node) -> Iterator[str]:
             "the cluster secret of this node admits no new node, because a revoked node knows it: join with "
             "`storectl node token`, and give all nodes a new secret at their next restart"
         )
+    has_secret = node.member is not None and node.member.cluster_secret_id
+    if has_secret and node.layout.feature_level < FOURTH_LEVEL <= node.layout.supported_level:
+        yield "a node that returns with empty volumes is not filled by itself until you run `storectl cluster upgrade`"
     if node.rotation.record.rotation is not None:
         yield "a rotation of the cluster's secrets has not ended: `storectl cluster secrets` shows what it waits for"
 
@@ -145,6 +163,11 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
                     f"node {name} is in maintenance, so new objects are stored without its drives: restart it, or run "
                     f"`storectl node maintenance off --node {name}`"
                 )
+        elif (successor := core.layout.successors.get(member)) is not None:
+            yield (
+                f"node {name} has lost its drives, and node {names[successor]} takes its place. It is removed "
+                "automatically when its data has been rebuilt"
+            )
         elif _is_refusing(peer := core.peers.node(member)):
             yield peer.reason
         elif silent[machine] == sizes[machine] > 1:

@@ -63,11 +63,12 @@ async def plan_replacement(
     force: bool = False,
     accept_data_loss: bool = False,
     reserved: Collection[str] = (),
+    checks_mount: bool = True,
 ) -> Replacement:
     """Chooses the new drive, and checks that it can take over. Nothing is changed.
 
-    The arguments are those of PlanDriveReplacement. Raises ConfigError, NotFoundError, and UnavailableError if the
-    system set has no quorum.
+    The arguments are those of PlanDriveReplacement. A caller that knows the new disk to be mounted clears
+    `checks_mount`. Raises ConfigError, NotFoundError, and UnavailableError if the system set has no quorum.
     """
     drives = await known_drives(node)
     failed = find_known_drive(drives, old, node.core.me)
@@ -108,7 +109,8 @@ async def plan_replacement(
         await _check_size(node, directory, drives, failed)
         if not force and not renews_index:
             await node.node_drives.check_index_disks(directory)
-            await node.node_drives.check_mount(directory)
+            if checks_mount:
+                await node.node_drives.check_mount(directory)
     down = {one.ref.drive for one in drives if one.status.state not in ANSWERING}
     sets = {one.set_id for one in find_positions(node.layout, failed.ref.drive)} or changed.by_set
     meanwhile = min(tolerates(changed, down | {ref.drive}, set_id=one).drives for one in sets)

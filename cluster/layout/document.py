@@ -11,7 +11,7 @@ import msgspec
 
 from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
 from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
-from cluster.layout.members import DriveEntry, NodeEntry
+from cluster.layout.members import DriveEntry, MountDepth, NodeEntry
 from cluster.layout.names import Machines, machines_of
 from cluster.layout.partitions import SYSTEM, Code, CodeChange, DriveRef, Partition
 from cluster.layout.quorum import needed_shards
@@ -120,6 +120,20 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """The nodes that are not excluded, and so may connect to each other."""
         excluded = self.excluded
         return [entry.node for entry in self.nodes if entry.node not in excluded]
+
+    @cached_property
+    def successors(self) -> Mapping[NodeId, NodeId]:
+        """For each member in whose place another one has joined, that other member."""
+        members = set(self.members)
+        return {
+            entry.node: entry.successor
+            for entry in self.nodes
+            if entry.successor is not None and {entry.node, entry.successor} <= members
+        }
+
+    def mount_depths_of(self, node: NodeId) -> Mapping[str, MountDepth]:
+        """Returns how a node's drives were mounted, as far as it has recorded that."""
+        return next((entry.mount_depths for entry in self.nodes if entry.node == node), {})
 
     @property
     def supported_level(self) -> int:

@@ -21,6 +21,13 @@ EXCLUDED = (
 )
 
 
+class MountDepth(msgspec.Struct, frozen=True, array_like=True):
+    """The number of directories by which a drive lies below its mount point, and below the root of its file system."""
+
+    below_mount_point: int
+    below_root: int
+
+
 class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
     """A member of the cluster."""
 
@@ -35,6 +42,13 @@ class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
     supported_level: int = FIRST_LEVEL  # the highest feature level of that version
     zone: str = ""  # level 2: the failure domain above the machine, such as a rack
     in_maintenance: bool = False  # level 2: its drives are not rebuilt, however long it is away
+    successor: NodeId | None = None  # level 4: the node that has joined in its place (ADR 112)
+    mounts: tuple[tuple[str, MountDepth], ...] = ()  # level 4: by path, if it has a cluster secret
+
+    @property
+    def mount_depths(self) -> dict[str, MountDepth]:
+        """The field `mounts`, as a mapping."""
+        return dict(self.mounts)
 
     def at_level(self, level: int) -> "NodeEntry":
         """Returns the entry of a new member, as a layout of this feature level may store it."""

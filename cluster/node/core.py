@@ -98,8 +98,16 @@ class Core(Coordinator):
             runtime.emit,
             settings.feed,
         )
+        # What only this node knows of, and the status of every node shows, by subject. A text may be empty.
+        self.local_warnings: dict[str, str] = {}
         self.stop_gate = StopGate(
-            self.store.context, self.peers, self.layout_drives, own, settings.healing, self.gateways
+            self.store.context,
+            self.peers,
+            self.layout_drives,
+            own,
+            settings.healing,
+            self.gateways,
+            self.local_warnings,
         )
         self.maintenance = Maintenance(self.store.context, self.stop_gate)
         self.server = self._make_server()

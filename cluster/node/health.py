@@ -54,6 +54,15 @@ class NodeHealth:
             return True, "this node can be stopped"
         return False, "stopping this node would fail requests: `storectl node ok-to-stop` says why"
 
+    async def is_declared(self) -> tuple[bool, str]:
+        """See Health."""
+        outcomes = self._node.declarations.values()
+        if "refused" in outcomes:
+            return False, "the declaration is refused: `storectl cluster status` says why"
+        if "pending" in outcomes:
+            return False, "the declaration is not applied yet"
+        return True, "all declarations are applied"
+
     def describe_faults(self) -> str:
         """See Health."""
         return self._node.core.describe_faults()

@@ -14,7 +14,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.base.ids import DriveId
+from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import STAGING, DriveState, DriveStatus
 from cluster.node.core import Core
 from cluster.objects.stop_notices import SETTLE_SECONDS
@@ -33,6 +33,7 @@ class WriteLag(msgspec.Struct, frozen=True, kw_only=True):
     left_out_ms: Mapping[DriveId, int]  # when a write last left out each drive
     known_since_ms: int  # nothing is known about earlier writes
     queued: int  # uploads that wait for admission
+    warnings: Mapping[NodeId, Sequence[str]] = {}  # see Core.local_warnings
 
 
 class RecentWrites:
@@ -62,6 +63,7 @@ class RecentWrites:
             unaware={drive for drive, age_ms in ages.items() if age_ms < 1000 * SETTLE_SECONDS},
             left_out_ms={drive: now_ms - age_ms for drive, age_ms in ages.items()},
             known_since_ms=now_ms - (int(1000 * REMEMBERED_SECONDS) if have_all_answered else 0),
+            warnings={node: outlook.warnings for node, outlook in outlooks.items()},
             queued=sum(one.queued for one in outlooks.values()),
         )
 

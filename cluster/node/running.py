@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Sequence
+from typing import Literal
 
 import msgspec
 import trio
@@ -82,6 +83,7 @@ class Node:
         self.is_registering = False  # see Activation.wait_registered
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
         self.import_status = ""  # the progress of an import, until whose end clients must wait
+        self.declarations: dict[str, Literal["pending", "applied", "refused"]] = {}  # by file
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         self._has_retired_key = False
@@ -163,6 +165,13 @@ class Node:
             with trio.move_on_after(math.inf if is_done else _SHARES_RETRY_SECONDS):
                 while self.slots.by_id is drives and self.layout.k == k:
                     await self.node_drives.wait_changed()
+
+    def note_declaration(self, name: str, refusal: str) -> None:
+        """Records the outcome of an attempt to apply a declaration. `refusal` is empty after a success."""
+        self.declarations[name] = "refused" if refusal else "applied"
+        self.core.local_warnings[f"declaration {name}"] = refusal and (
+            f"the declaration in {name} is refused, and is tried again every minute: {refusal}"
+        )
 
     def set_waiting(self, error: Exception) -> None:
         """Records why the start cannot finish. Clients get 503 until it does."""

@@ -34,13 +34,15 @@ def list_services(
         services |= {
             "joining": member.serve_joining,
             "key shares": partial(member.with_each_identity, node.keep_key_shares),
-            "own entry": partial(member.with_each_identity, partial(member.keep_entry, recorded)),
+            "own entry": partial(
+                member.with_each_identity, partial(member.keep_entry, recorded, node.plan)
+            ),
             "certificate": partial(member.with_each_identity, member.renew),
             "watermarks of peers": partial(peer_watermarks.keep, core),
             "refusal as a copy": node.stop_while_refused,
         }
     else:
         services["own entry"] = partial(
-            keep_own_entry, core, recorded, name=config.node_name, zone=config.zone
+            keep_own_entry, core, recorded, name=config.node_name, zone=config.zone, mounts={}
         )
     return services

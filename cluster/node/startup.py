@@ -31,6 +31,7 @@ from cluster.node.initial_layout import find_layout
 from cluster.node.join.admission import StartOptions
 from cluster.node.join.copy_refusal import inquire_of_peers
 from cluster.node.join.first_start import enter_cluster
+from cluster.node.join.lost_volumes import LostVolumes
 from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
 from cluster.node.join.peer_watermarks import PeerWatermarks
 from cluster.node.preparation import (
@@ -101,6 +102,9 @@ async def open_node(
         await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
         layout = await runtime.offload(partial(find_layout, plan, slots, admission, config))
         codec_for(layout.k, layout.m)
+        if options.secret is not None:
+            volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)
+            await volumes.fetch_state(plan, layout)
         addresses = AddressBook(plan.node, lambda: layout, options.seeds)
         peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
         port = await stack.enter_async_context(
@@ -133,6 +137,7 @@ async def open_node(
             shares,
             state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,
             ask_peers=partial(fetch_master_keys, core), key_server=options.key_server,
+            follows_changes=options.secret is not None,
         )  # fmt: skip
         await keyring.recall()
         member = (

@@ -30,6 +30,7 @@ _REPLY_SECONDS = 3.0  # a peer that takes longer counts as down
 _CATCH_UP_SECONDS = 4.0  # how long one check waits for imminent repairs
 _POLL_SECONDS = 0.5
 _SEARCH_SECONDS = 12.0
+_WARNING_LENGTH = 1000
 _CHECK_MS = 60_000  # no check lasts longer
 
 Outlooks = Mapping[NodeId, rpc.StopOutlook]  # of the nodes that replied, including this one
@@ -53,7 +54,9 @@ class StopGate:
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
         gateways: GatewayGroup,
+        warnings: Mapping[str, str],
     ) -> None:
+        self._warnings = warnings
         self._context, self._peers, self._drives = context, peers, drives
         self._own, self._settings, self._gateways = own, settings, gateways
 
@@ -103,6 +106,11 @@ class StopGate:
             slow=tuple(monitor.slow_drives.find(now)),
             left_out={bytes(drive): age for drive, age in monitor.list_left_out(now).items()},
             queued=self._context.uploads.waiting,
+            warnings=tuple(
+                text[:_WARNING_LENGTH].encode(errors="replace").decode()
+                for text in self._warnings.values()
+                if text
+            ),
             leaving=tuple(sorted(notices.leaving(now))),
             down=tuple(sorted(self._drives.find_down())),
             uploads=notices.count_earlier_uploads(sender) if is_notice else 0,

@@ -505,6 +505,7 @@ class StopOutlook(Wire, frozen=True, tag=12):
     slow: tuple[Bytes16, ...] = ()  # drives that its uploads leave out for being far slower
     left_out: Mapping[Bytes16, Uint32] = {}  # milliseconds since it last wrote without each drive
     queued: Uint32 = 0  # its uploads that wait for admission
+    warnings: tuple[str, ...] = ()  # for the status, which only this node knows of
 
 
 class Forwarded(Wire, frozen=True, tag=20):

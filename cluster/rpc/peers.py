@@ -55,8 +55,13 @@ class Peers:
         return tuple(node for node, peer in self._detectors().items() if peer.is_suspect(now))
 
     def _detectors(self) -> dict[NodeId, FailureDetector]:
-        others = (node for node in self._layout().members if node != self._me)
-        return {node: self.node(node).monitor.detector for node in others}
+        """Leaves out the members that are down and have a successor, since these are not expected to return."""
+        layout = self._layout()
+        return {
+            node: self.node(node).monitor.detector
+            for node in layout.members
+            if node != self._me and (self.node(node).is_up or node not in layout.successors)
+        }
 
     async def refresh_drives(self) -> None:
         """Asks all live peers for their drives, in order to see those added since the last ping."""

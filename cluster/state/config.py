@@ -117,6 +117,12 @@ class Config:
         "Whether a store whose drives were copied or moved keeps replication, notifications and changes on tiers off "
         "until `storectl cluster promote`.",
     )
+    replace_volumes: Literal["mounted", "empty", "never"] = _setting(
+        "node.replace_volumes",
+        "mounted",
+        "Which empty directories a node with the cluster secret fills in the place of lost drives: those that are "
+        "`mounted` as the drives were, all that are `empty`, or none (`never`).",
+    )
     run_as_owner: bool = _setting(
         "node.run_as_owner",
         False,

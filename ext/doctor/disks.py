@@ -11,12 +11,13 @@ from cluster.admin.api.diagnosis import CheckResult
 from cluster.base.capacity import memory_bytes
 from cluster.engine.local.block_devices import is_rotational
 from cluster.engine.local.drive import LocalDrive
+from cluster.engine.local.mount_table import Mount, find_mount, read_mounts
 from cluster.healing.rebalance.inventory import Inventory, take_inventory
 from cluster.layout.partitions import DriveRef
 from cluster.node.running import Node
 from ext.doctor.hardware import DriveHardware, check_hardware
 from ext.doctor.machine import inspect_drive_directory
-from ext.doctor.mounts import Mount, check_mounts, find_mount, parse_mounts
+from ext.doctor.mounts import check_mounts
 
 _SECONDS = 1.5  # the node that was asked waits five seconds for all checks
 
@@ -36,7 +37,7 @@ async def examine_disks(node: Node) -> list[CheckResult]:
 def _examine(
     drives: Sequence[LocalDrive], inventory: Inventory, directories: Sequence[Path]
 ) -> list[CheckResult]:
-    mounts = parse_mounts(Path("/proc/self/mountinfo").read_text(errors="replace"))
+    mounts = read_mounts()
     described = [_describe(one, inventory, mounts) for one in drives]
     findings = list(check_hardware(described, memory_bytes(), list(map(str, directories))))
     for directory in sorted({one.index_directory for one in described} - {""}):

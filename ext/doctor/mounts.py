@@ -1,6 +1,5 @@
 """Judges the file systems on which a node's drives lie. This module performs no I/O."""
 
-import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from pathlib import PurePath
@@ -8,21 +7,12 @@ from pathlib import PurePath
 import attrs
 
 from cluster.admin.api.diagnosis import CheckResult
+from cluster.engine.local.mount_table import Mount, find_mount
 
 _IN_MEMORY = frozenset({"tmpfs", "ramfs"})
 _OVER_A_NETWORK = ("nfs", "cifs", "smb", "9p", "ceph", "glusterfs", "fuse.")
 _WITHOUT_BARRIERS = frozenset({"nobarrier", "barrier=0", "volatile", "fsync=volatile"})
 _FEW_INODES = 0.05  # of all
-
-
-@attrs.frozen
-class Mount:
-    """A line of /proc/self/mountinfo. See proc_pid_mountinfo(5)."""
-
-    device: str
-    point: PurePath
-    kind: str
-    options: frozenset[str]
 
 
 @attrs.frozen
@@ -33,24 +23,6 @@ class InspectedDrive:
     resolved: PurePath
     inodes: int
     free_inodes: int
-
-
-def parse_mounts(mountinfo: str) -> list[Mount]:
-    """Parses the content of /proc/self/mountinfo."""
-    mounts = []
-    for line in mountinfo.splitlines():
-        before, _, after = line.partition(" - ")
-        _, _, device, _, point, options, *_ = before.split(" ")
-        kind, *_, more_options = after.split(" ")
-        path = PurePath(re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), point))
-        mounts.append(Mount(device, path, kind, frozenset(f"{options},{more_options}".split(","))))
-    return mounts
-
-
-def find_mount(mounts: Sequence[Mount], resolved: PurePath) -> Mount | None:
-    """Returns the mount that holds a path. Of two mounts at one point, the later hides the earlier."""
-    above = [mount for mount in reversed(mounts) if resolved.is_relative_to(mount.point)]
-    return max(above, key=lambda one: len(one.point.parts), default=None)
 
 
 def check_mounts(

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import get_args
 
 import trio
@@ -16,6 +15,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.space_warnings import describe_unequal, list_narrow_sets
 from cluster.admin.state_disks import warn_of_state_fault
 from cluster.drives.drive import ANSWERING, Drive
+from cluster.engine.local.mount_table import read_mounts
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
@@ -29,7 +29,7 @@ from ext.doctor.machine import (
     describe_system,
     inspect_drive_directory,
 )
-from ext.doctor.mounts import InspectedDrive, check_mounts, parse_mounts
+from ext.doctor.mounts import InspectedDrive, check_mounts
 from ext.doctor.policies import check_policies
 from ext.site import admin_actions
 
@@ -87,7 +87,7 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
     def examine_machine() -> Diagnosis:
         state = find_state_directory(config, expand_drives(config.drives))
         system = describe_system(name, state)
-        mounts = parse_mounts(Path("/proc/self/mountinfo").read_text(errors="replace"))
+        mounts = read_mounts()
         findings = [
             *check_limits(config, system.open_files),
             *check_mounts(mounts, directories),

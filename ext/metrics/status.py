@@ -272,6 +272,14 @@ _OF_NODE: Measures[Node] = {
         "for `storectl cluster promote`.",
     ): lambda node: bool(node.core.outbound.sign_of_copy),
     GaugeMeter(
+        "declaration_refused",
+        "Whether this node cannot apply `apply.file`, or what MinIO's variables declare.",
+    ): lambda node: "refused" in node.declarations.values(),
+    GaugeMeter(
+        "cluster_replaced_nodes",
+        "The members that have lost their drives, and whose data is being rebuilt on a successor.",
+    ): lambda node: len(node.layout.successors),
+    GaugeMeter(
         "peer_certificate_expiry_timestamp_seconds",
         "When the certificate for connections between nodes expires. The node renews it by itself.",
     ): _peer_certificate_expiry,

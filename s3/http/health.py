@@ -30,6 +30,10 @@ class Health(Protocol):
         """Checks whether all objects would stay readable and writable without this node. It may take seconds."""
         ...
 
+    async def is_declared(self) -> tuple[bool, str]:
+        """Checks whether this node has applied its declarations, if it has any."""
+        ...
+
     def describe_faults(self) -> str:
         """Returns why nodes or drives are out of service, or "" if none is. This is for the log, not for clients."""
         ...
@@ -49,6 +53,7 @@ async def answer_health(health: Health, head: RequestHead) -> Response:
         b"/-/ready": health.ready,
         b"/-/cluster": health.can_write,
         b"/-/cluster/read": health.can_read,
+        b"/-/declared": health.is_declared,
     }
     if head.path not in checks:
         return _answer(404, "not found")

@@ -93,7 +93,7 @@ async def describe_cluster(node: Node) -> api.ClusterStatus:
         uploads_waiting=lag.queued,
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
         background=describe_background(node.core.background.switch.settings),
-        warnings=list_warnings(node, statuses, sets, queues, tiers or (), moves, lag.slow),
+        warnings=list_warnings(node, statuses, sets, queues, tiers or (), moves, lag),
         fork=describe_fork(layout),
         sign_of_copy=node.core.outbound.sign_of_copy or None,
         queues=queues,

@@ -38,18 +38,27 @@ class Absences:
         return {drive: now - since for drive, since in self._since.items()}
 
 
+def find_replaced(
+    layout: Layout, absent_nodes: Collection[NodeId], down: Collection[DriveId]
+) -> list[NodeId]:
+    """Returns the absent nodes whose successors are ready for their data (I40)."""
+    ready = {entry.node for entry in usable_drives(layout) if entry.drive not in down}
+    return [old for old, new in layout.successors.items() if old in absent_nodes and new in ready]
+
+
 def find_overdue(
     layout: Layout,
     absences: Mapping[DriveId, float],
     absent_nodes: Collection[NodeId],
     spared_nodes: Collection[NodeId],
     settings: HealingSettings,
+    replaced: Collection[NodeId] = (),
 ) -> list[DriveId]:
     """Returns the usable drives that have been away too long. `spared_nodes` have announced their maintenance."""
     given_up = layout.given_up
 
     def is_overdue(entry: DriveEntry) -> bool:
-        if entry.node in layout.revoked:
+        if entry.node in layout.revoked or (entry.node in replaced and entry.drive in absences):
             return True
         is_absent = entry.node in absent_nodes
         limit = settings.rebuild_node_seconds if is_absent else settings.rebuild_drive_seconds
@@ -59,12 +68,15 @@ def find_overdue(
 
 
 def find_dead(
-    layout: Layout, absences: Mapping[DriveId, float], dropped: Collection[DriveId]
+    layout: Layout,
+    absences: Mapping[DriveId, float],
+    dropped: Collection[DriveId],
+    replaced: Collection[NodeId],
 ) -> set[DriveId]:
     """Returns the drives whose positions are rebuilt, instead of being handed over."""
     usable = {one.drive for one in usable_drives(layout)}
-    revoked = {one.drive for one in layout.drives if one.node in layout.revoked} - usable
-    return {*dropped, *layout.given_up, *revoked} | {
+    gone = {one.drive for one in layout.drives if one.node in {*layout.revoked, *replaced}} - usable
+    return {*dropped, *layout.given_up, *gone} | {
         drive
         for drive, seconds in absences.items()
         if drive not in usable and seconds >= _LEAVING_SECONDS

@@ -20,7 +20,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.throttle import BackgroundSwitch
-from cluster.healing.rebalance.absences import Absences, find_dead, find_overdue
+from cluster.healing.rebalance.absences import Absences, find_dead, find_overdue, find_replaced
 from cluster.healing.rebalance.code_changes import CodeChanger
 from cluster.healing.rebalance.inventory import (
     Inventory,
@@ -48,6 +48,7 @@ from cluster.topology.changes.checked import as_checked
 from cluster.topology.changes.code import begin_code_change
 from cluster.topology.changes.drive_list import list_drives, set_drive_state, usable_drives
 from cluster.topology.changes.handover import finished
+from cluster.topology.changes.members import is_in_use, remove_node
 from cluster.topology.changes.positions import (
     PositionRef,
     PositionStep,
@@ -190,12 +191,14 @@ class Rebalancer:
         if not self.is_acting:
             self._planned_for = self._refusal = None
             return
-        dead = find_dead(layout, absences, self._drives.find_dropped())
+        replaced = find_replaced(layout, self._list_absent(layout), down)
+        dead = find_dead(layout, absences, self._drives.find_dropped(), replaced)
         for act in (
             partial(self._end_handovers, layout, states, dead),
             partial(self._end_resizes, layout, states, dead),
             partial(self._update_list, layout),
-            partial(self._judge_absences, layout, absences, down),
+            partial(self._judge_absences, layout, absences, down, replaced),
+            partial(self._remove_replaced, layout, replaced),
             partial(self._plan, layout),
             partial(self._begin_moves, layout, states, dead),
             partial(self._change_code, layout, states),
@@ -205,20 +208,31 @@ class Rebalancer:
             if self._agreement.current is not layout:
                 return
 
+    def _list_absent(self, layout: Layout) -> list[NodeId]:
+        return [node for node in layout.members if not self._is_routable(node)]
+
+    async def _remove_replaced(self, layout: Layout, replaced: Collection[NodeId]) -> None:
+        if unused := [node for node in replaced if not is_in_use(layout, node)]:
+            await self._propose_after(layout, remove_node(layout, unused[0]))
+
     # -- the list of drives
 
     async def _update_list(self, layout: Layout) -> None:
         """Lists new drives once no more have come for a while, because nodes and drives are often added together."""
-        now, placed = trio.current_time(), set(layout.all_drives())
+        now = trio.current_time()
         new = {ref for ref in self.known_drives() if ref.drive not in layout.entries}
+        due = {
+            *layout.all_drives(),
+            *(ref for ref in new if ref.node in layout.successors.values()),
+        }
         # Without parity, each further drive makes a loss more likely, so the operator decides about it.
         is_leaving = len(usable_drives(layout)) < len(layout.drives)
         if not is_leaving and any(not layout.target_code(one).m for one in layout.by_set):
-            new &= placed
+            new &= due
         if new != self._new[0]:
             self._new = set(new), now
         if self._is_held or now < self._new[1] + self._settings.grow_after_seconds:
-            new &= placed
+            new &= due
         has_dropped = any(
             layout.entries[drive].state != "retiring" or not layout.positions_of(drive)
             for drive in self._drives.find_dropped() & layout.entries.keys()
@@ -227,10 +241,10 @@ class Rebalancer:
             await probe_retired_drives(layout, self._drives)
             self._measured_at, inventory = now, await self.take_inventory()
             entries = inventory.entries()
-            added = [one for one in entries if one.ref in new - placed]
+            added = [one for one in entries if one.ref in new - due]
             check = partial(would_shrink, inventory, added)
             if added and not is_leaving and await self._runtime.offload(check):
-                self._held, new = (self._new[0], layout.drives), new & placed
+                self._held, new = (self._new[0], layout.drives), new & due
             await self._list(
                 [one for one in entries if one.ref in new or one.drive in layout.entries]
             )
@@ -242,7 +256,11 @@ class Rebalancer:
             await self._agreement.propose(self._registers, change)
 
     async def _judge_absences(
-        self, layout: Layout, absences: Mapping[DriveId, float], down: Collection[DriveId]
+        self,
+        layout: Layout,
+        absences: Mapping[DriveId, float],
+        down: Collection[DriveId],
+        replaced: Collection[NodeId],
     ) -> None:
         """Takes back the failed drives that respond, and marks overdue ones as failed if others can replace them."""
         given_up = layout.given_up
@@ -256,11 +274,11 @@ class Rebalancer:
                 self._registers, partial(set_drive_state, drives=returned, state="active")
             )
             return
-        absent = [node for node in layout.members if not self._is_routable(node)]
+        absent = self._list_absent(layout)
         spared = [
             one.node for one in layout.nodes if one.in_maintenance or self._in_maintenance(one.node)
         ]
-        overdue = tuple(find_overdue(layout, absences, absent, spared, self._settings))
+        overdue = tuple(find_overdue(layout, absences, absent, spared, self._settings, replaced))
         if not overdue or self.is_paused:
             self._refusal = None
             return

@@ -34,6 +34,9 @@ def find_shortage(
     if keeps_tolerance:
         with suppress(ShortageError):  # it has too few drives for its new code already
             keep = _find_tolerance_to_keep(inventory)
+            if any(one.drive in leaving and one.node in layout.successors for one in layout.drives):
+                # A successor in another zone protects the data better than a node that is gone.
+                keep = replace(keep, read_zones=0, write_zones=0)
     rest = [disk for disk in disks_of(layout) if disk.id not in leaving]
     spaces = key_spaces(layout, set_bytes)
     # `shortage` also tells whether the missing drives need new machines.

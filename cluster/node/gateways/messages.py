@@ -81,7 +81,7 @@ class GatewayReport(msgspec.Struct, frozen=True, kw_only=True):
     queued: int
 
 
-HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop"]
+HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop", "is_declared"]
 
 
 class CheckHealth(msgspec.Struct, frozen=True, tag=True):

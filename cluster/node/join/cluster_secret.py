@@ -3,11 +3,13 @@
     query = "storectl-seed/1" ‖ nonce(12) ‖ AES-GCM(no plaintext, associated data "storectl-seed/1")
     reply = nonce(12) ‖ AES-GCM(SeedState, associated data query), or nothing if the query cannot be verified
 
+A node that has lost volumes exchanges a MemberQuery and a MemberReply in the same way, under "storectl-member/1".
+
 The key is derived from the secret with HKDF-SHA256. A reply is bound to its query, so it cannot be replayed. Pure.
 """
 
 from random import Random
-from typing import Final, Literal
+from typing import Final, Literal, TypeVar
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -16,11 +18,14 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from cluster.base.errors import ConfigError
+from cluster.base.ids import NodeId
 from cluster.node.join.messages import JoinError
 from cluster.node.join.tokens import TokenError, decode_token
 from cluster.state.secrets import identify_key
 
 QUERY_PREFIX: Final = b"storectl-seed/1"
+MEMBER_QUERY_PREFIX: Final = b"storectl-member/1"
+_T = TypeVar("_T")
 _NONCE_BYTES = 12
 # The recipient of a query can test guesses offline, so a secret must be random. These limits catch the obvious cases.
 _MIN_LENGTH, _MIN_DISTINCT = 32, 8
@@ -35,7 +40,30 @@ class SeedState(msgspec.Struct, frozen=True, kw_only=True):
     token: str = ""  # a join token for one node, unless it is new
 
 
+class MemberQuery(msgspec.Struct, frozen=True, array_like=True):
+    """What a node that has lost volumes still knows about itself (ADR 112)."""
+
+    name: str
+    cluster: bytes = b""
+    node: NodeId | None = None
+    wants_authority: bool = False
+
+
+class MemberReply(msgspec.Struct, frozen=True, array_like=True):
+    """What a member knows about the sender of a MemberQuery."""
+
+    epoch: int
+    layout: bytes  # serialized
+    running: tuple[NodeId, ...]  # the members with that name or id that answer at their addresses
+    lost_quorum: str  # why no node can join now
+    refusal: str  # why the sender is not the node that it has named
+    # The certificate and the key (PEM) of the current authority, and during a rotation those of the next one.
+    authorities: tuple[tuple[bytes, bytes], ...] = ()
+
+
 _STATE = msgspec.msgpack.Decoder(SeedState)
+_MEMBER_QUERY = msgspec.msgpack.Decoder(MemberQuery)
+_MEMBER_REPLY = msgspec.msgpack.Decoder(MemberReply)
 
 
 class ClusterSecret:
@@ -78,6 +106,34 @@ class ClusterSecret:
         except (msgspec.DecodeError, TokenError) as error:
             raise JoinError("it runs another version of storectl") from error
         return state
+
+    def make_member_query(self, query: MemberQuery, rng: Random) -> bytes:
+        """Returns a message that differs from all earlier ones."""
+        return MEMBER_QUERY_PREFIX + self._encrypt(
+            msgspec.msgpack.encode(query), MEMBER_QUERY_PREFIX, rng
+        )
+
+    def read_member_query(self, message_untrusted: bytes) -> MemberQuery | None:
+        """Returns the query in a message, or None if that cannot be verified."""
+        return self._decode(
+            message_untrusted.removeprefix(MEMBER_QUERY_PREFIX), MEMBER_QUERY_PREFIX, _MEMBER_QUERY
+        )
+
+    def make_member_reply(self, message: bytes, reply: MemberReply, rng: Random) -> bytes:
+        """Encrypts the reply to a verified message."""
+        return self._encrypt(msgspec.msgpack.encode(reply), message, rng)
+
+    def read_member_reply(self, message: bytes, reply_untrusted: bytes) -> MemberReply | None:
+        """Returns the reply to a message, or None if it cannot be verified."""
+        return self._decode(reply_untrusted, message, _MEMBER_REPLY)
+
+    def _decode(
+        self, data: bytes, associated: bytes, decoder: "msgspec.msgpack.Decoder[_T]"
+    ) -> _T | None:
+        try:
+            return decoder.decode(self._decrypt(data, associated) or b"")
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            return None
 
     def _encrypt(self, plain: bytes, associated: bytes, rng: Random) -> bytes:
         nonce = rng.randbytes(_NONCE_BYTES)

@@ -7,6 +7,7 @@ from functools import partial
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.access.master_key import master_key_made
 from cluster.base.errors import ConfigError
@@ -25,8 +26,9 @@ from cluster.node.join.admission import (
     read_admission,
 )
 from cluster.node.join.bootstrap import ClusterBootstrap, NoMembers
-from cluster.node.join.client import AGAIN_SECONDS, JoiningWaits, request_join, try_tokens
+from cluster.node.join.client import request_join, try_tokens
 from cluster.node.join.discovery import FormCluster, digest_seeds
+from cluster.node.join.lost_volumes import LostVolumes
 from cluster.node.join.messages import PROTOCOL, JoinAccepted, JoinRequest
 from cluster.node.join.peer_identity import (
     PeerIdentity,
@@ -50,6 +52,7 @@ from cluster.node.preparation import find_clusters
 from cluster.state.config import Config
 from cluster.state.directory import KEY_BYTES, StateDirectory
 from cluster.state.locations import DriveLocation
+from cluster.transport.base import PeerDownError
 from cluster.transport.dialling import split_address
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import (
@@ -86,6 +89,8 @@ async def enter_cluster(
     was_joining = state.is_joining and not options.bootstrap
     if known is not None or not (options.wants_peers or was_joining):
         return known
+    if options.secret is not None:
+        await LostVolumes(config, options.seeds, options.secret, state, runtime).give_up_identity()
     clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
     if clusters:
         if options.join is not None:
@@ -122,25 +127,26 @@ async def _form_or_join(
     assert options.secret is not None
     peer_address(config)  # fails early for an address that other nodes could not dial
     key = await runtime.offload(partial(read_key, state.path))
-    survey, reported = SeedSurvey(options.seeds, options.secret, key, runtime), ""
-
-    def report(reason: str) -> None:
-        nonlocal reported
-        if reason != reported:
-            reported = reason
-            runtime.emit(JoiningWaits(reason))
-
+    survey = SeedSurvey(options.seeds, options.secret, key, runtime)
+    volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)
+    me = node_of(request_fingerprint(make_request(key)))
     while True:
-        decision = await survey.wait_for_decision(config.peer_listen, report)
+        decision = await survey.wait_for_decision(config.peer_listen, volumes.report)
         if isinstance(decision, FormCluster):
             return await bootstrap_cluster(config, options, paths, state, runtime)
+        try:
+            predecessor = await volumes.find_predecessor(me, decision.tokens)
+        except PeerDownError as error:
+            await volumes.pause(str(error))
+            continue
         async with _open_request(config, key, paths) as request:
-            outcome = await try_tokens(decision.tokens, request, runtime)
+            outcome = await try_tokens(
+                decision.tokens, replace(request, predecessor=predecessor), runtime
+            )
         if isinstance(outcome, JoinAccepted):
             drives = _drive_ids(key, paths)
             return await runtime.offload(partial(_store_membership, state, outcome, drives))
-        report(outcome)
-        await trio.sleep(AGAIN_SECONDS)
+        await volumes.pause(outcome)
 
 
 def _refuse_foreign_drives(join: JoinOptions, clusters: AbstractSet[ClusterId]) -> None:

@@ -12,14 +12,17 @@ import trio
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
+from cluster.drive_lifecycle.mount_depths import MountDepths, measure_depths, select_depths
+from cluster.drive_lifecycle.start_plan import Plan, inspect_directories
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.membership.addresses import AddressBook
 from cluster.node.core import Core
 from cluster.node.join.address import peer_address
-from cluster.node.join.cluster_secret import ClusterSecret
+from cluster.node.join.cluster_secret import MEMBER_QUERY_PREFIX, ClusterSecret
 from cluster.node.join.key_copies import copy_node_key, restore_node_key
+from cluster.node.join.member_queries import answer_member_query
 from cluster.node.join.outdated_authority import is_authority_outdated
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.peer_identity import (
@@ -40,11 +43,13 @@ from cluster.state.authority_files import (
 from cluster.state.backup import RESTORE_NEWEST
 from cluster.state.config import Config
 from cluster.state.directory import AUTHORITY_FILE, NEXT_AUTHORITY_FILE, StateDirectory
-from cluster.topology.changes.members import add_node
+from cluster.state.locations import only_directories
+from cluster.topology.changes.members import add_node, add_successor
 from cluster.transport.acceptor import join_address
 from cluster.transport.dialling import is_running_at, split_address
+from cluster.transport.join_channel import JoinChannel
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
-from cluster.transport.tls.identity import PeerName, fingerprint, key_fingerprint
+from cluster.transport.tls.identity import Authority, PeerName, fingerprint, key_fingerprint
 from cluster.transport.tls.keyring import Keyring
 
 
@@ -127,9 +132,26 @@ class ClusterMember:
 
     async def serve_joining(self) -> None:
         """Runs the join server until cancelled."""
-        await self._opened.wait()
-        assert self.join_server is not None
-        await self.transport.serve_joining(self.join_server.handle)
+        if (
+            self._secret is None
+        ):  # otherwise a peer may need its state from here before there is a quorum
+            await self._opened.wait()
+        await self.transport.serve_joining(self._answer)
+
+    async def _answer(self, channel: JoinChannel) -> None:
+        message = await channel.receive()
+        if self._secret is not None and message.startswith(MEMBER_QUERY_PREFIX):
+            await channel.send(
+                await answer_member_query(
+                    message, self._secret, self._core, self.transport.ask, self._list_authorities
+                )
+            )
+        elif self.join_server is not None:
+            await channel.send(await self.join_server.reply_to(message))
+
+    def _list_authorities(self) -> list[Authority]:
+        following = read_next_authority(self._state.path)
+        return [self.identity.authority, *([] if following is None else [following])]
 
     async def _admit(self, joining: JoiningNode) -> Layout:
         """Adds a node to the layout. Raises TokenError or ClusterError."""
@@ -153,6 +175,8 @@ class ClusterMember:
             assert self.join_server is not None
             # Check again, because this node's layout may have missed a removal that revoked the token.
             self.join_server.check_token(joining.token, layout.token_salt)
+            if joining.predecessor is not None:
+                return add_successor(layout, entry, joining.predecessor)
             return add_node(layout, entry)
 
         layout = await core.agreement.propose(core.registers, add)
@@ -161,7 +185,7 @@ class ClusterMember:
             self._runtime.emit(NodeAdmitted(name_of(layout, entry.node), entry.address, advice))
         return layout
 
-    async def keep_entry(self, recorded: trio.Event) -> None:
+    async def keep_entry(self, recorded: trio.Event, plan: Plan) -> None:
         """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""
         await self._opened.wait()
         await keep_own_entry(
@@ -171,9 +195,22 @@ class ClusterMember:
             address=self._core.addresses.own,
             machine=self._config.machine,
             zone=self._config.zone,
+            mounts={} if self._secret is None else await self._measure_mounts(plan),
             fingerprint=key_fingerprint(self.identity.credentials.certificate),
             authority=fingerprint(self.identity.authority.certificate),
         )
+
+    async def _measure_mounts(self, plan: Plan) -> MountDepths:
+        """Measures the directories that hold their drives. The others keep the depths that they had with them."""
+        paths = only_directories(slot.path for slot in plan.slots)
+
+        def measure() -> MountDepths:
+            depths = measure_depths(paths)
+            present = (found.path for found in inspect_directories(paths) if found.format)
+            return select_depths(depths, only_directories(present))
+
+        known = self._core.layout.mount_depths_of(self._core.me)
+        return {**select_depths(known, paths), **await self._runtime.offload(measure)}
 
     async def renew(self) -> None:
         """Keeps the certificate valid, until cancelled."""

@@ -6,7 +6,8 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
-from cluster.layout.levels import SECOND_LEVEL, SUPPORTED_LEVEL
+from cluster.drive_lifecycle.mount_depths import MountDepths
+from cluster.layout.levels import FOURTH_LEVEL, SECOND_LEVEL, SUPPORTED_LEVEL
 from cluster.node.core import Core
 from cluster.topology.changes.members import change_node
 from storectl import __version__
@@ -15,7 +16,9 @@ _FIRST_RETRY_SECONDS, _POLL_SECONDS = 0.2, 5.0
 _RECORD_SECONDS = 3.0
 
 
-async def keep_own_entry(core: Core, recorded: trio.Event, *, zone: str, **fields: object) -> None:
+async def keep_own_entry(
+    core: Core, recorded: trio.Event, *, zone: str, mounts: MountDepths, **fields: object
+) -> None:
     """Changes the layout whenever this node's NodeEntry differs from these fields or its version, until cancelled.
 
     Sets `recorded` when the entry is first up to date.
@@ -23,7 +26,9 @@ async def keep_own_entry(core: Core, recorded: trio.Event, *, zone: str, **field
     fields |= {"version": __version__, "supported_level": SUPPORTED_LEVEL}
     pause = _FIRST_RETRY_SECONDS
     while True:
-        if await _update(core, fields | _level_2_fields(core, zone=zone)):
+        if await _update(
+            core, fields | _level_2_fields(core, zone=zone) | _level_4_fields(core, mounts)
+        ):
             recorded.set()
             pause = _POLL_SECONDS
         await trio.sleep(pause)
@@ -40,6 +45,18 @@ def _level_2_fields(core: Core, **fields: object) -> dict[str, object]:
     if core.layout.feature_level < SECOND_LEVEL:
         return {}
     return fields | {"in_maintenance": core.maintenance.is_on}
+
+
+def _level_4_fields(core: Core, mounts: MountDepths) -> dict[str, object]:
+    """A node that turns out to run beside its successor is not replaced. At one address, only one of them can stay."""
+    layout = core.layout
+    if layout.feature_level < FOURTH_LEVEL:
+        return {}
+    fields: dict[str, object] = {"mounts": tuple(sorted(mounts.items()))}
+    successor = layout.successors.get(core.me)
+    if successor is not None and core.addresses.address_of(successor) != core.addresses.own:
+        fields["successor"] = None
+    return fields
 
 
 async def _update(core: Core, fields: dict[str, object]) -> bool:

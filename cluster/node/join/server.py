@@ -77,6 +77,7 @@ class JoiningNode(msgspec.Struct, frozen=True, kw_only=True):
     entry: NodeEntry  # its future entry in the layout
     drives: tuple[DriveId, ...]
     token: Token
+    predecessor: NodeId | None = None
 
 
 class JoinPendingError(Exception):
@@ -127,17 +128,19 @@ class JoinServer:
 
     async def handle(self, channel: JoinChannel) -> None:
         """Answers one request. Raises StreamBrokenError."""
-        message = await channel.receive()
+        await channel.send(await self.reply_to(await channel.receive()))
+
+    async def reply_to(self, message: bytes) -> bytes:
+        """Returns the reply to an untrusted request or query."""
         if message.startswith(QUERY_PREFIX):
-            await channel.send(self._answer_query(message))
-            return
+            return self._answer_query(message)
         try:
             reply = await self._answer(decode_request(message))
         except (JoinPendingError, UnavailableError) as error:
             reply = JoinPending(str(error))
         except (JoinError, TokenError, IdentityError, ClusterError) as error:
             reply = JoinRefused(str(error))
-        await channel.send(encode_join_message(reply))
+        return encode_join_message(reply)
 
     def _answer_query(self, query_untrusted: bytes) -> bytes:
         if self._shared is None or self._is_revoked(self._shared):
@@ -169,7 +172,9 @@ class JoinServer:
             version=request.version, supported_level=request.supported_level, zone=request.zone,
         )  # fmt: skip
         drives = tuple(DriveId(drive) for drive in request.drives)
-        layout = await self.admit(JoiningNode(entry=entry, drives=drives, token=token))
+        layout = await self.admit(
+            JoiningNode(entry=entry, drives=drives, token=token, predecessor=request.predecessor)
+        )
         self._runtime.emit(NodeJoins(name_of(layout, node), request.address, "is a member"))
         name = PeerName(secrets.cluster, node)
         return JoinAccepted(

@@ -96,6 +96,10 @@ def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
         yield f"runs storectl {new.version}"
     if new.in_maintenance != old.in_maintenance:
         yield "is in maintenance" if new.in_maintenance else "is no longer in maintenance"
+    if new.mounts != old.mounts:
+        yield "has recorded the mounts of its drives"
+    if new.successor != old.successor:
+        yield "is no longer being replaced" if new.successor is None else "is being replaced"
     if new.state != old.state:
         yield "is being retired" if new.state == "draining" else "is no longer being retired"
 

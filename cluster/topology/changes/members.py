@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.layout.document import Layout
-from cluster.layout.levels import THIRD_LEVEL, FeatureLevelError
+from cluster.layout.levels import FOURTH_LEVEL, THIRD_LEVEL, FeatureLevelError, require_level
 from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
@@ -47,6 +47,22 @@ def add_node(layout: Layout, node: NodeEntry) -> Layout:
     if any(node.node == known.node for known in layout.nodes):
         raise DriveInUseError(f"node {node.node} is a member already: remove it first")
     return next_epoch(layout, nodes=(*layout.nodes, node.at_level(layout.feature_level)))
+
+
+def add_successor(layout: Layout, node: NodeEntry, predecessor: NodeId) -> Layout:
+    """Adds a node in the place of a member, and of those that this member was still replacing.
+
+    Raises as `add_node` does, or NotInLayoutError if the predecessor is unknown.
+    """
+    require_level(layout.feature_level, FOURTH_LEVEL, "taking the place of a node")
+    added = add_node(layout, replace(node, mounts=_find_entry(layout, predecessor).mounts))
+    nodes = (
+        replace(entry, successor=node.node)
+        if predecessor in {entry.node, entry.successor}
+        else entry
+        for entry in added.nodes
+    )
+    return replace(added, nodes=tuple(nodes))
 
 
 def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:

@@ -31,6 +31,8 @@ async def test_only_a_lasting_failure_is_reported(
         if event == APPLIED:
             applier.stop()
 
-    applier = DeclarationApplier("file", plan, tmp_path, emit)
+    notes = []
+    applier = DeclarationApplier("file", plan, tmp_path, emit, lambda _, why: notes.append(why))
     await applier.run()
     assert events == expected
+    assert notes == ["no" if event == REFUSED else "" for event in expected]

@@ -4,49 +4,21 @@ import itertools
 import json
 import secrets
 import shutil
-import time
 
 import pytest
 
+from tests.e2e.cluster.identical_nodes import identical_nodes, share, wait_for_one_cluster
 from tests.support.e2e.client import ask
-from tests.support.e2e.cluster import free_port, is_ready
-from tests.support.e2e.node import NO_RESERVE, READY_SECONDS, NodeProcess
+from tests.support.e2e.node import NodeProcess
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
-SECRET = secrets.token_hex(32)
-
-
-def share(secret: str) -> dict[str, str]:
-    return NO_RESERVE | {"STORECTL_CLUSTER_SECRET": secret}
 
 
 @pytest.fixture
 def nodes(tmp_path):
-    """Four nodes that have not been started. The first three are the seeds."""
-    addresses = sorted(f"127.0.0.1:{free_port()}" for _ in range(4))
-    seeds = [f"--seed={address}" for address in addresses[:3]]
-    made = []
-    for number, address in enumerate(addresses):
-        root = tmp_path / f"node{number}"
-        root.mkdir()
-        arguments = (f"--name=node{number}", f"--peer-listen={address}", *seeds)
-        made.append(NodeProcess(root, 2, "root", SECRET[:20], arguments, share(SECRET)))
-    yield made
-    for node in made:
-        if node.process is not None:
-            node.kill()
-
-
-def wait_for_one_cluster(*nodes: NodeProcess) -> str:
-    deadline = time.monotonic() + READY_SECONDS
-    for node in nodes:
-        node.wait_ready()
-        while not is_ready(node):
-            assert time.monotonic() < deadline, node.log.read_text()
-            time.sleep(0.1)
-    (cluster,) = {json.loads((node.state / "node.json").read_text())["cluster"] for node in nodes}
-    return cluster
+    with identical_nodes(tmp_path, 4) as made:
+        yield made
 
 
 def erase(node: NodeProcess) -> None:

@@ -122,6 +122,8 @@ def test_every_metric_of_a_node_changes(tmp_path):
         == CLUSTER_FAMILIES
         | {
             "internal_errors_total",
+            "declaration_refused",  # see tests/e2e/node/test_apply.py
+            "cluster_replaced_nodes",  # see tests/e2e/cluster/test_lost_volumes.py
             "node_may_be_copy",  # see tests/e2e/recovery/test_copied_stores.py
             "cluster_revoked_nodes",  # see tests/e2e/rotation/test_theft.py, also for the next one
             "cluster_exposed_secrets",

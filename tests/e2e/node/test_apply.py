@@ -18,6 +18,7 @@ from tests.support.checkout import ROOT
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.support.identity.clients import trusting
+from tests.support.metrics.scraping import Scraper
 
 pytestmark = pytest.mark.e2e
 GUIDE = (ROOT / "docs/how-to/declare-buckets-and-users.md").read_text()
@@ -299,7 +300,15 @@ def test_a_node_applies_its_file_before_it_serves_and_survives_a_bad_one(tmp_pat
     file.write_text(EXAMPLE)
     (tmp_path / "ann.password").write_text("hush-hush")
     settings = NO_RESERVE | {"STORECTL_APPLY_FILE": str(file), "GALLERY_SECRET": "hush-hush"}
-    node = NodeProcess(tmp_path, 1, "root-key", "root-secret-key", ("--workers", "2"), settings)
+    settings["STORECTL_ADMIN_METRICS_PUBLIC"] = "true"
+    node = NodeProcess(
+        tmp_path,
+        1,
+        "root-key",
+        "root-secret-key",
+        ("--workers", "2", "--admin-listen=127.0.0.1:0"),
+        settings,
+    )
     node.drive(1).mkdir()
     node.start()
     try:
@@ -308,10 +317,17 @@ def test_a_node_applies_its_file_before_it_serves_and_survives_a_bad_one(tmp_pat
         file.write_text("buckets: [")
         node.start()
         node.wait_logged("DeclarationRefused")
+        assert status_of(node, "no", "key", "GET", "/-/declared") == 503
+        assert str(file) in str(node.status()["warnings"])
+        assert str(file) in node.storectl("doctor", "--json").stdout
+        Scraper(node).has("declaration_refused", 1)
         assert status_of(node, "gallery-key", "hush-hush", "GET", "/photos/a") == 200
         file.write_text("buckets: {later: }")
         node.process.send_signal(signal.SIGHUP)
         node.wait_logged("DeclarationApplied")
+        assert status_of(node, "no", "key", "GET", "/-/declared") == 200
+        assert str(file) not in str(node.status()["warnings"])
+        Scraper(node).has("declaration_refused", 0)
         assert status_of(node, node.access_key, node.secret_key, "HEAD", "/later") == 200
     finally:
         node.kill()

@@ -7,13 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId
+from cluster.engine.local.mount_table import parse_mounts
 from cluster.state.backup import Backup, note_backup
 from cluster.state.config import Config
 from cluster.state.directory import StateDirectory
 from cluster.transport.tls.identity import make_authority
 from ext.doctor.hardware import DriveHardware, check_hardware
 from ext.doctor.machine import check_certificates, check_limits, describe_system
-from ext.doctor.mounts import InspectedDrive, check_mounts, parse_mounts
+from ext.doctor.mounts import InspectedDrive, check_mounts
 from ext.doctor.operation import compare_systems
 from tests.support.certificates import make_files
 

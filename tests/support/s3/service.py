@@ -46,7 +46,7 @@ class FixedHealth:
 
     def __init__(self, *failing, faults=""):
         self._failing, self._faults = failing, faults
-        for check in ("ready", "can_write", "can_read", "can_stop"):
+        for check in ("ready", "can_write", "can_read", "can_stop", "is_declared"):
             setattr(self, check, partial(self._check, check))
 
     async def _check(self, name):

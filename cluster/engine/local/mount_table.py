@@ -1,0 +1,46 @@
+"""Reads the table of this process's mounts. See proc_pid_mountinfo(5)."""
+
+import os
+import re
+from collections.abc import Sequence
+from pathlib import Path, PurePath
+
+import attrs
+
+
+@attrs.frozen
+class Mount:
+    """A line of the table. `root` is the directory of the file system that appears at `point`."""
+
+    device: str
+    point: PurePath
+    kind: str
+    options: frozenset[str]
+    root: PurePath
+
+
+def read_mounts() -> list[Mount]:
+    """Reads the table, without accessing any disk. Raises OSError."""
+    return parse_mounts(os.fsdecode(Path("/proc/self/mountinfo").read_bytes()))
+
+
+def parse_mounts(mountinfo: str) -> list[Mount]:
+    """Parses the content of /proc/self/mountinfo."""
+    mounts = []
+    for line in mountinfo.splitlines():
+        before, _, after = line.partition(" - ")
+        _, _, device, root, point, of_mount, *_ = before.split(" ")
+        kind, *_, of_file_system = after.split(" ")
+        options = frozenset(f"{of_mount},{of_file_system}".split(","))
+        mounts.append(Mount(device, _parse_path(point), kind, options, _parse_path(root)))
+    return mounts
+
+
+def find_mount(mounts: Sequence[Mount], resolved: PurePath) -> Mount | None:
+    """Returns the mount that holds a path. Of two mounts at one point, the later hides the earlier."""
+    above = [mount for mount in reversed(mounts) if resolved.is_relative_to(mount.point)]
+    return max(above, key=lambda mount: len(mount.point.parts), default=None)
+
+
+def _parse_path(field: str) -> PurePath:
+    return PurePath(re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field))

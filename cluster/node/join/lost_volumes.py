@@ -1,0 +1,190 @@
+"""Lets a node that has the cluster secret start without its state directory, or without all its drives (ADR 112).
+
+It has nothing else with which to authenticate, so it sends a MemberQuery over the join channel. A node that has lost
+only some of its drives starts as usual, and cluster.admin.new_volumes replaces them.
+"""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import run_together
+from cluster.drive_lifecycle.mount_depths import measure_depths
+from cluster.drive_lifecycle.recorded_paths import list_locations
+from cluster.drive_lifecycle.start_plan import Plan, inspect_directories
+from cluster.engine.local.format import DirectoryContent
+from cluster.layout.document import Layout
+from cluster.layout.encoding import decode_layout
+from cluster.node.join.address import peer_address
+from cluster.node.join.client import AGAIN_SECONDS, JoiningWaits
+from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
+from cluster.node.join.peer_identity import read_authority
+from cluster.node.join.succession import check_mounted, choose_predecessor
+from cluster.node.preparation import write_node_record
+from cluster.state.authority_files import write_next_authority
+from cluster.state.config import Config, expand_drives
+from cluster.state.directory import AUTHORITY_FILE, NodeRecord, StateDirectory
+from cluster.state.locations import only_directories
+from cluster.state.mirror import write_mirrored
+from cluster.transport.base import PeerDownError, StreamBrokenError
+from cluster.transport.dialling import split_address
+from cluster.transport.join_channel import MAX_REPLY_BYTES, open_unverified_channel
+from cluster.transport.tls.identity import Authority
+
+_ANSWER_SECONDS = 10.0  # a member may need five of them to find that a node is not running
+_NO_MEMBER = "no member with the same cluster secret answers"
+
+
+class StateFetched(msgspec.Struct, frozen=True):
+    """Event: the state directory had no certificate authority, and the node has fetched it from a peer."""
+
+    path: str
+
+
+@attrs.define
+class LostVolumes:
+    """The steps of a start that make up for lost volumes. All raise ConfigError if an operator has to act."""
+
+    _config: Config
+    _seeds: Sequence[str]
+    _secret: ClusterSecret
+    _state: StateDirectory
+    _runtime: Runtime
+    _reported: str = attrs.field(default="", init=False)
+
+    async def fetch_state(self, plan: Plan, layout: Layout) -> None:
+        """Waits until a peer has sent the certificate authority, if the state directory lacks it.
+
+        The authority decrypts the copy of the node's key on its drives, and with that key the node gets the master key
+        like any member. Its peers still check whether the drives are copies (I30).
+        """
+        state, offload = self._state, self._runtime.offload
+        peers = [entry.address for entry in layout.nodes if entry.node != plan.node]
+        while peers and not await offload(self._has_authority):
+            addresses = {*peers, *self._seeds}
+            replies = await self._ask_as(plan.cluster, plan.node, addresses, wants_authority=True)
+            if granted := [reply for reply in replies if reply.authorities]:
+                await offload(partial(self._store_authorities, plan, granted[0]))
+                self._runtime.emit(StateFetched(str(state.path)))
+                return
+            await self.pause(
+                f"the state directory {state.path} is lost, and {_NO_MEMBER}. If all nodes have lost theirs, "
+                f"run `storectl cluster restore FILE --state {state.path}` on one of them"
+            )
+
+    async def give_up_identity(self) -> None:
+        """Archives the state directory of a member whose drives were all exchanged, so that it joins as a new node.
+
+        It waits for a member that could admit it. Until then, the directory keeps the node from forming a new store.
+        """
+        offload = self._runtime.offload
+        if self._config.replace_volumes == "never" or not self._config.peer_listen:
+            return
+        peers = set(self._seeds) - {peer_address(self._config)}
+        while peers and (record := await offload(self._read_record_without_drives)):
+            replies = await self._ask_as(record.cluster, record.node, peers)
+            if able := [reply for reply in replies if not reply.lost_quorum]:
+                if await self._choose_predecessor(able[0]) is not None:
+                    await offload(self._state.archive_former_store)
+                return
+            problem = replies[0].lost_quorum if replies else _NO_MEMBER
+            await self.pause(
+                f"all drives are empty, and {problem}. If they are not mounted, mount them"
+            )
+
+    async def find_predecessor(self, me: NodeId, seeds: Iterable[str]) -> NodeId | None:
+        """Returns the member that this empty node replaces, if any. Raises PeerDownError if no seed answers."""
+        if self._config.replace_volumes == "never":
+            return None
+        answers = await self._ask(MemberQuery(name=self._config.node_name), seeds)
+        if not answers:
+            raise PeerDownError(_NO_MEMBER)
+        replies = _newest_first(answers)
+        if not replies or me in decode_layout(replies[0].layout).members:
+            return None  # the cluster is being formed or runs version 1.2, or has admitted this node already
+        return await self._choose_predecessor(replies[0])
+
+    async def pause(self, reason: str) -> None:
+        """Reports why the start waits, and sleeps until its next attempt."""
+        self.report(reason)
+        await trio.sleep(AGAIN_SECONDS)
+
+    def report(self, reason: str) -> None:
+        """Logs why the start waits, unless that is unchanged."""
+        if reason != self._reported:
+            self._reported = reason
+            self._runtime.emit(JoiningWaits(reason))
+
+    async def _choose_predecessor(self, reply: MemberReply) -> NodeId | None:
+        config, layout = self._config, decode_layout(reply.layout)
+        found = choose_predecessor(layout, reply.running, config.node_name, peer_address(config))
+        if found is None:
+            return None
+        if config.replace_volumes == "mounted":
+            paths = only_directories(expand_drives(config.drives))
+            check_mounted(found, paths, await self._runtime.offload(partial(measure_depths, paths)))
+        return found.node
+
+    async def _ask_as(
+        self,
+        cluster: ClusterId,
+        node: NodeId,
+        addresses: Iterable[str],
+        *,
+        wants_authority: bool = False,
+    ) -> list[MemberReply]:
+        """Returns the replies, newest first. Raises ConfigError if that one denies that this process is the node."""
+        query = MemberQuery(self._config.node_name, cluster, node, wants_authority)
+        replies = _newest_first(await self._ask(query, addresses))
+        if replies and replies[0].refusal:
+            raise ConfigError(replies[0].refusal)
+        return replies
+
+    async def _ask(self, query: MemberQuery, addresses: Iterable[str]) -> list[MemberReply | None]:
+        """Returns an item for each address that answers, which is None unless it is a member with the same secret."""
+        answers = []
+
+        async def ask(address: str) -> None:
+            message = self._secret.make_member_query(query, self._runtime.rng)
+            with suppress(PeerDownError, StreamBrokenError), trio.move_on_after(_ANSWER_SECONDS):
+                async with open_unverified_channel(*split_address(address)) as (channel, _, _):
+                    await channel.send(message)
+                    reply = await channel.receive(MAX_REPLY_BYTES)
+                    answers.append(self._secret.read_member_reply(message, reply))
+
+        await run_together(*(partial(ask, address) for address in addresses))
+        return answers
+
+    def _has_authority(self) -> bool:
+        authority = read_authority(self._state.path)
+        return authority is not None and authority.is_intact
+
+    def _store_authorities(self, plan: Plan, reply: MemberReply) -> None:
+        # With the node's key but without its record, the directory would look like that of an unfinished first start.
+        write_node_record(plan, self._state)
+        current, *following = (Authority(*pair) for pair in reply.authorities)
+        for authority in following:
+            write_next_authority(self._state.path, authority)
+        write_mirrored(self._state.path / AUTHORITY_FILE, current.certificate + current.key)
+
+    def _read_record_without_drives(self) -> NodeRecord | None:
+        """Returns the node record if all the drives in it are now empty directories. Blocking."""
+        record = self._state.read_record()
+        paths = list_locations(self._state, expand_drives(self._config.drives))
+        if record is None or not set(record.drives.values()) <= set(only_directories(paths)):
+            return None
+        contents = {found.content for found in inspect_directories(paths)}
+        return record if contents == {DirectoryContent.EMPTY} else None
+
+
+def _newest_first(answers: Iterable[MemberReply | None]) -> list[MemberReply]:
+    """Sorts by the epoch of the layout. Within one epoch, a refusal comes first."""
+    replies = [reply for reply in answers if reply is not None]
+    return sorted(replies, key=lambda reply: (-reply.epoch, not reply.refusal, -len(reply.running)))

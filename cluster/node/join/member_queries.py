@@ -1,0 +1,75 @@
+"""Answers the nodes that have lost volumes, and authenticate with the cluster secret alone (ADR 112).
+
+The answer needs no quorum, which may depend on the node that asks. A member that has missed a revocation gives away
+nothing that the revoked node does not have, because a rotation of the authority waits for all members.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.ids import NodeId
+from cluster.base.supervision import run_together
+from cluster.layout.names import name_of
+from cluster.layout.partitions import SYSTEM
+from cluster.node.core import Core
+from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
+from cluster.node.join.succession import describe_usurpation
+from cluster.transport.claims import AskNode
+from cluster.transport.tls.identity import Authority
+
+
+class StateSent(msgspec.Struct, frozen=True):
+    """Event: a node has lost its state directory, and was sent the certificate authority."""
+
+    node: str
+    advice: str = (
+        "if you did not expect this, change the cluster secret, and see `storectl cluster rotate`"
+    )
+
+
+async def answer_member_query(
+    message_untrusted: bytes,
+    secret: ClusterSecret,
+    core: Core,
+    ask: AskNode,
+    list_authorities: Callable[[], Sequence[Authority]],
+) -> bytes:
+    """Returns the encrypted MemberReply, or b"" for a wrong or revoked secret. `list_authorities` may block."""
+    query = secret.read_member_query(message_untrusted)
+    if query is None or query.cluster not in {b"", core.layout.cluster}:
+        return b""
+    running = await _find_running(query, core, ask)
+    layout = core.layout
+    if secret.id in layout.revoked_secrets:
+        return b""
+    refusal = "" if query.node is None else describe_usurpation(layout, running, query.node)
+    reply = MemberReply(
+        layout.epoch, core.agreement.encoded, running, core.describe_lost_quorum(SYSTEM), refusal
+    )
+    if query.wants_authority and query.node is not None and not refusal:
+        authorities = await core.runtime.offload(list_authorities)
+        reply = replace(
+            reply, authorities=tuple((held.certificate, held.key) for held in authorities)
+        )
+        core.runtime.emit(StateSent(name_of(layout, query.node)))
+    return secret.make_member_reply(message_untrusted, reply, core.runtime.rng)
+
+
+async def _find_running(query: MemberQuery, core: Core, ask: AskNode) -> tuple[NodeId, ...]:
+    """Connects to each candidate, because a node can return before the failure detector has noticed its end."""
+    running = []
+
+    async def probe(node: NodeId) -> None:
+        if node == core.me or await ask(node, core.addresses.address_of(node) or "", 0) is not None:
+            running.append(node)
+
+    named = (
+        entry.node
+        for entry in core.layout.nodes
+        if entry.name == query.name or entry.node == query.node
+    )
+    await run_together(*(partial(probe, node) for node in named if core.is_up(node)))
+    return tuple(sorted(running))

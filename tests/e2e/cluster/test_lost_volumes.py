@@ -1,0 +1,227 @@
+"""A node with the cluster secret that returns without volumes is filled again by itself (ADR 112)."""
+
+import secrets
+import shutil
+import tempfile
+from pathlib import Path
+
+import attrs
+import pytest
+
+from cli import exits
+from cli.client import send_request
+from cluster.admin.api.drives import AddDrive
+from cluster.admin.api.status import GetClusterStatus
+from tests.e2e.cluster.identical_nodes import identical_nodes, wait_for_one_cluster
+from tests.support.e2e.client import ask
+from tests.support.metrics.scraping import Scraper
+from tests.support.waiting import block_until
+
+pytestmark = pytest.mark.e2e
+BODY = secrets.token_bytes(300_000)
+DRIVES = "drive1", "drive2"
+VOLUMES = "state", *DRIVES
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    with identical_nodes(tmp_path, 3) as made:
+        start(*made)
+        assert (
+            ask(made[0], "PUT", "/bucket")[0] == ask(made[0], "PUT", "/bucket/key", BODY)[0] == 200
+        )
+        wait_whole(made[0])
+        yield made
+
+
+def start(*nodes):
+    for node in nodes:
+        node.start(wait=False)
+    wait_for_one_cluster(*nodes)
+
+
+def lose(node, *volumes):
+    node.kill()
+    for volume in volumes:
+        shutil.rmtree(node.root / volume)
+        (node.root / volume).mkdir()
+
+
+def evict(node, *volumes):
+    done = node.storectl("node", "maintenance", "on", "--timeout", "100")
+    assert done.returncode == 0, done.stderr
+    lose(node, *volumes)
+
+
+def wait_whole(node):
+    def is_whole():
+        status = send_request(node.state, GetClusterStatus())
+        return (len(status.nodes), len(status.drives), status.tolerates.read_nodes) == (3, 6, 1)
+
+    block_until(
+        is_whole, describe=lambda: node.storectl("cluster", "status").stdout + node.log.read_text()
+    )
+    assert ask(node, "GET", "/bucket/key") == (200, BODY)
+
+
+def wait_warned(node, text):
+    block_until(
+        lambda: text in str(send_request(node.state, GetClusterStatus()).warnings),
+        describe=node.status,
+    )
+
+
+@pytest.mark.parametrize(
+    "losses",
+    [
+        [VOLUMES, ("state", "drive2")],
+        pytest.param([DRIVES, VOLUMES, ("drive1",)], marks=pytest.mark.long),
+    ],
+    ids=str,
+)
+def test_nodes_lose_volumes_in_turn_as_soon_as_they_may_stop(nodes, losses):
+    for node, volumes in zip(nodes, losses, strict=False):
+        evict(node, *volumes)
+        start(node)
+    wait_whole(nodes[0])
+
+
+@pytest.mark.long
+def test_one_restored_backup_gives_all_nodes_their_state_without_a_quorum(
+    nodes, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("STORECTL_PASSPHRASE", secrets.token_hex(16))
+    first, backup = nodes[0], str(tmp_path / "backup")
+    assert first.storectl("cluster", "backup", backup).returncode == 0
+    for node in nodes:
+        lose(node, "state")
+    for node in nodes:
+        node.start(wait=False)
+        node.wait_logged("storectl cluster restore")
+    assert first.storectl("cluster", "restore", backup).returncode == 0
+    wait_for_one_cluster(*nodes)
+    wait_whole(nodes[2])
+
+
+@pytest.mark.long
+def test_nodes_without_a_quorum_form_no_second_store_and_wait_for_their_disks(nodes):
+    first, second, third = nodes
+    lose(first, *VOLUMES)
+    second.kill()
+    for name in DRIVES:
+        (second.root / name).rename(second.root / f"{name}.away")
+        (second.root / name).mkdir()
+    block_until(lambda: not third.status()["has_quorum"])
+    for node, reason in (first, "no node can join"), (second, "all drives are empty"):
+        node.start(wait=False)
+        node.wait_logged(reason)
+    for name in DRIVES:
+        (second.root / f"{name}.away").rename(second.root / name)
+    wait_for_one_cluster(*nodes)
+    wait_whole(first)
+
+
+@pytest.mark.long
+def test_the_directory_of_an_unmounted_disk_is_filled_only_on_request(nodes):
+    """A link leads to a directory deeper in the file system, as the path of an unmounted disk does."""
+    first, _, node = nodes
+
+    def unmount(name):
+        (node.root / name).rename(node.root / f"{name}.disk")
+        (node.root / name).symlink_to(tempfile.mkdtemp(dir=node.root / "below"))
+
+    (node.root / "below").mkdir()
+    node.kill()
+    unmount("drive1")
+    start(node)
+    wait_warned(first, "does not seem to be mounted")
+    node.kill()
+    for name in "drive2", "state":
+        unmount(name)
+        node.start(wait=False)
+        assert node.wait_stopped() == exits.CONFIG
+        assert "does not seem to be mounted" in node.log.read_text()
+    assert not [*node.drive(1).iterdir(), *node.drive(2).iterdir()]
+    assert len(first.status()["nodes"]) == 3
+    node.settings = {
+        **node.settings,
+        "STORECTL_NODE_REPLACE_VOLUMES": "empty",
+        "STORECTL_ADMIN_METRICS_PUBLIC": "true",
+    }
+    node.arguments += ("--admin-listen=127.0.0.1:0",)
+    first.storectl("heal", "pause")
+    start(node)
+    wait_warned(first, "takes its place")
+    Scraper(node).has("cluster_replaced_nodes", 1)
+    first.storectl("heal", "resume")
+    wait_whole(first)
+
+
+@pytest.mark.long
+def test_a_replacement_continues_after_a_crash(nodes):
+    first, _, node = nodes
+    usual = node.settings
+    lose(node, "drive1")
+    node.settings = {**usual, "STORECTL_NODE_REPLACE_VOLUMES": "never"}
+    start(node)
+    send_request(
+        node.state, AddDrive(directory=str(node.drive(1)))
+    )  # the first half of a replacement
+    node.kill()
+    node.settings = usual
+    start(node)
+    wait_whole(first)
+    lose(node, *VOLUMES)
+    for file in "state/node-key.pem", "state/node.pem", "drive1/format.json", "state/node.json":
+        node.start(wait=False)
+        block_until((node.root / file).exists, describe=node.log.read_text)
+        node.kill()
+    start(node)
+    wait_whole(first)
+
+
+@pytest.mark.long
+def test_a_restored_copy_is_not_taken_for_a_replacement(nodes, tmp_path):
+    first, _, node = nodes
+    node.stop()
+    copy = Path(shutil.copytree(node.root, tmp_path / "copy"))
+    start(node)
+    evict(node, *VOLUMES)
+    start(node)
+    wait_whole(first)
+    lose(node, *VOLUMES)
+    shutil.copytree(copy / "drive1", node.drive(1), dirs_exist_ok=True)
+    node.start(wait=False)
+    assert node.wait_stopped() == exits.CONFIG
+    assert "the node was removed" in node.log.read_text()
+    assert not [*node.drive(2).iterdir(), *node.state.glob("*.pem")]
+
+
+@pytest.mark.long
+def test_a_changed_root_key_pair_is_adopted_and_an_outdated_one_is_not(nodes):
+    first, second, third = nodes
+    old, new = (first.access_key, first.secret_key), ("admin", secrets.token_hex(20))
+
+    def is_valid(node, pair):
+        return (
+            ask(attrs.evolve(node, access_key=pair[0], secret_key=pair[1]), "HEAD", "/bucket")[0]
+            == 200
+        )
+
+    def restart(node, pair, *lost, valid):
+        lose(node, *lost)
+        node.access_key, node.secret_key = pair
+        start(node)
+        for other in nodes:
+            block_until(
+                lambda other=other: [pair for pair in (old, new) if is_valid(other, pair)] == valid
+            )
+
+    restart(third, new, "state", valid=[new])
+    restart(second, old, valid=[new])
+    restart(first, old, "state", valid=[new])
+    wait_warned(first, "is not in force")
+    restart(third, old, valid=[old])
+    restart(third, new, valid=[new])
+    assert first.storectl("key", "rotate", "--root", "--yes").returncode == 0
+    restart(second, new, valid=[])

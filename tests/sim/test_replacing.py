@@ -1,0 +1,140 @@
+"""An empty node takes the place of the member with its name, and nothing else is taken for a replacement (I40)."""
+
+from contextlib import suppress
+from functools import partial
+
+import pytest
+import trio
+
+from cluster.base.errors import ConfigError
+from cluster.drive_lifecycle import mount_depths
+from cluster.erasure.profile import Profile
+from cluster.healing.rebalance import absences
+from cluster.node.join import member_queries, succession
+from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery
+from cluster.node.stop_gate import StopGate
+from cluster.topology.changes import members
+from cluster.topology.changes.revocation import revoke_nodes
+from tests.sim.moving import STILL
+from tests.sim.replacing import SECRET, UNMOUNTED, ReplacingWorld
+from tests.sim.seeds import find_violation
+from tests.support.sim.checkers import ViolationError
+from tests.support.sim.cluster import CLUSTER
+from tests.support.sim.mutants import edited
+from tests.support.sim.run import simulate
+from tests.support.sim.shapes import Shape
+
+pytestmark = pytest.mark.sim
+
+
+class ThreePods(ReplacingWorld):
+    profiles, shapes, shares = (Profile(2, 1),), (Shape(),), (0.0,)
+
+
+async def in_quiet_world(story, rng, trace):
+    async with trio.open_nursery() as nursery:
+        world = ThreePods(rng, nursery, trace)
+        world.links = "calm"
+        await world.prepare_pods()
+        await story(world)
+        nursery.cancel_scope.cancel()
+
+
+async def expect_members(world, *nodes):
+    """The time is shorter than the delays for new drives and for absent ones together."""
+    await trio.sleep(20)
+    if world.newest_layout.members != list(nodes):
+        raise ViolationError(f"I40: the members are {world.newest_layout.members}, and not {nodes}")
+    await world.check_static_bucket(world.processes[nodes[-1]].store, STILL)
+
+
+async def return_empty_after_maintenance(world):
+    await expect_members(world, 2, 3, await world.replace_machine(1))
+
+
+async def replace_in_turn(world):
+    await expect_members(world, 3, await world.replace_machine(1), await world.replace_machine(2))
+
+
+async def lose_the_successor_too(world):
+    world.take_machine(1)
+    world.take_machine(await world.start_empty("pod1", "n1"))
+    await expect_members(world, 2, 3, await world.start_empty("pod1", "elsewhere"))
+
+
+async def start_without_the_disk(world):
+    world.processes[1].die()
+    with suppress(ConfigError):
+        await world.start_empty("pod1", "n1", mountinfo=UNMOUNTED)
+    await expect_members(world, 1, 2, 3)
+
+
+async def start_a_namesake(world):
+    namesake = await world.start_empty("pod2", "elsewhere")
+    world.processes[2].die()
+    await expect_members(world, 1, 2, 3, namesake)
+
+
+async def return_before_the_successor_is_ready(world):
+    world.processes[2].die()
+    successor = await world.start_empty("pod2", "elsewhere", drives=0)
+    world.start(2)
+    await world.settle()
+    world.add_drive(successor)
+    await expect_members(world, 1, 2, 3, successor)
+
+
+async def start_a_copy_without_its_state(world):
+    query = MemberQuery("pod2", CLUSTER, 2, wants_authority=True)
+    if (await world.query(query)).authorities:
+        raise ViolationError("I40: a copy was given the state of a running node")
+    world.processes[2].die()
+    assert (await world.query(query)).authorities
+
+
+async def return_after_a_revocation(world):
+    world.processes[3].die()
+    core = world.processes[1].core
+    await core.agreement.propose(
+        core.registers, partial(revoke_nodes, nodes=[3], down=set(), cluster_secret=SECRET.id)
+    )
+    if await world.query(MemberQuery("pod2")) is not None:
+        raise ViolationError("I40: the secret of a revoked node is accepted")
+    query, renewed = (
+        MemberQuery("pod3", CLUSTER, 3, wants_authority=True),
+        ClusterSecret("fedcba9876543210" * 2),
+    )
+    if (await world.query(query, renewed)).authorities:
+        raise ViolationError("I40: a revoked node was given its state")
+
+
+MUTANTS = {
+    "maintenance spares a replaced node": (
+        return_empty_after_maintenance, absences.find_overdue, "entry.node in replaced", "False",
+    ),
+    "the gate relies on readiness": (replace_in_turn, StopGate.find_shortfall, "if not shortfall:", "if True:"),
+    "a successor inherits nothing": (lose_the_successor_too, members.add_successor, ", entry.successor}", "}"),
+    "any mount point is a disk": (
+        start_without_the_disk, mount_depths._is_deeper, "new.below_root > old.below_root", "False",
+    ),
+    "a running member is replaced": (start_a_namesake, succession.choose_predecessor, "not in running", "not in ()"),
+    "a copy gets the state": (start_a_copy_without_its_state, succession.describe_usurpation, "in running", "in ()"),
+    "a revoked secret is accepted": (
+        return_after_a_revocation, member_queries.answer_member_query, "layout.revoked_secrets", "()",
+    ),
+    "a revoked node gets the state": (
+        return_after_a_revocation, succession.describe_usurpation, "node not in layout.members", "False",
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_each_safeguard_is_needed(name):
+    story, *edit = MUTANTS[name]
+    simulate(partial(in_quiet_world, story), seed=1)
+    with edited(*edit):
+        find_violation(partial(in_quiet_world, story), [1], "I40")
+
+
+def test_a_member_that_returns_in_time_keeps_its_place():
+    simulate(partial(in_quiet_world, return_before_the_successor_is_ready), seed=1)
