@@ -5,13 +5,11 @@ nodes and for the CPU, but not the time in which a request waits for its own cli
 """
 
 import math
-from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
+from collections.abc import Callable, Sequence
 
 import msgspec
 import trio
 
-_T = TypeVar("_T")
 AVERAGE_SECONDS = 1.0  # the time constant of the moving average
 _SAMPLE_SECONDS = 0.05  # the least interval between two measurements of the run queue
 
@@ -50,15 +48,14 @@ class ClientWaits:
         """Returns how many processes that are as busy as this one would cause the waits of the whole cluster."""
         return max(1.0, self.in_cluster() / max(1.0, self.average()))
 
-    async def measure(self, step: Awaitable[_T]) -> _T:
-        """Awaits a step of a request that does not depend on the speed of its client."""
+    def __enter__(self) -> None:
+        """Begins a step of a request that does not depend on the speed of its client."""
         self._update()
         self._waiting += 1
-        try:
-            return await step
-        finally:
-            self._update()
-            self._waiting -= 1
+
+    def __exit__(self, *_: object) -> None:
+        self._update()
+        self._waiting -= 1
 
     async def note_request(self) -> None:
         """Adds the time that a request has waited for the CPU before it began, which is one pass of the event loop.

@@ -7,15 +7,16 @@ served by self-clocked fair queueing (Golestani, 1994): small uploads overtake l
 
 import bisect
 import math
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from operator import attrgetter
+from typing import Self
 
 import attrs
 import trio
 
 from cluster.base.errors import OverloadedError
 from cluster.base.meters import GaugeMeter
+from cluster.base.path_sizes import SMALL_WORK
 
 MAX_WAITING = 1024
 # An upload that has not begun by then is refused, before its client gives up. The AWS SDKs wait for 60 seconds.
@@ -29,6 +30,7 @@ _BUSY_SHARE = 1 / 4
 _SLOW_SHARE = 1 / 8  # of a full charge; an upload that needs less is never made to wait again
 _WEIGH_SECONDS = 0.25
 _MAX_DISCOUNT = 128
+_SMALL_BYTES = 8 << 20  # the highest limit for small bodies
 # A long upload lets others run after this much, so that they need not wait for its end.
 _SLICE_BYTES, _SLICE_SECONDS = 16 << 20, 5.0
 
@@ -39,6 +41,7 @@ _WAITING = GaugeMeter("uploads_waiting", "Uploads that wait because the node is 
 class Ticket:
     """The state of one upload in its UploadQueue. Charges are in bytes."""
 
+    queue: "UploadQueue"
     size: int = 0  # its charge if the client is fast
     charge: int = 0  # 0 while it waits
     least: int = 0  # its lowest charge in this slice
@@ -50,6 +53,12 @@ class Ticket:
     _reading: float = 0.0  # of `_busy_seconds`
     _busy: float = 0.0  # this and the next are sums that decay over _WORK_SECONDS
     _elapsed: float = _WEIGH_SECONDS
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.queue.release(self)
 
     def follow(self, busy_seconds: Callable[[], float]) -> None:
         """Sets the source of the total time that the drives have spent on the upload."""
@@ -80,7 +89,7 @@ class _Waiter:
 
 
 class UploadQueue:
-    """The uploads of one process. Their charges are limited to at most `most` bytes."""
+    """A queue of uploads. Their charges are limited to at most `most` bytes."""
 
     def __init__(self, most: int) -> None:
         self._most = most
@@ -105,14 +114,9 @@ class UploadQueue:
             if self.waiting >= MAX_WAITING or waited >= _REFUSING_SECONDS:
                 raise self._refuse()
 
-    @contextmanager
-    def open_ticket(self) -> Iterator[Ticket]:
-        """Yields the ticket of a new upload, and makes room for others at the end of the block."""
-        ticket = Ticket()
-        try:
-            yield ticket
-        finally:
-            self.release(ticket)
+    def open_ticket(self) -> Ticket:
+        """Returns the ticket of a new upload. It makes room for others at the end of its `with` block."""
+        return Ticket(self)
 
     async def admit(self, ticket: Ticket, size: int) -> None:
         """Waits until an upload may begin, with `size` bytes at a time. Raises OverloadedError."""
@@ -135,7 +139,8 @@ class UploadQueue:
     async def resume(self, ticket: Ticket, size: int, *, is_last: bool) -> None:
         """Waits until an admitted upload may receive its next `size` bytes, which is 0 for a slow client.
 
-        It is never refused. The last bytes do not wait, because their client may have sent them, and expects an answer.
+        It is never refused. The last bytes do not go to the back of the queue, because their client may have sent them
+        and expects an answer. An upload whose client has only seemed slow waits for room ahead of all others.
         The caller must hold no buffer.
         """
         charge = min(ticket.size, max(size, ticket.weigh()))
@@ -145,15 +150,10 @@ class UploadQueue:
             self._discount = 1
         is_over = ticket.slice_bytes <= 0 or trio.current_time() >= ticket.slice_ends_at
         has_room = self._fits(charge - ticket.charge)
-        if charge > max(2 * ticket.least, _SLOW_SHARE * ticket.size) and not has_room:
-            # Its client has only seemed slow, so it waits ahead of all others.
+        is_fast = charge > _SLOW_SHARE * ticket.size
+        if is_fast and charge > 2 * ticket.least and not has_room:
             await self._wait(ticket, charge, self._virtual_time)
-        elif (
-            charge > _SLOW_SHARE * ticket.size
-            and is_over
-            and not is_last
-            and (self._queue or not has_room)
-        ):
+        elif is_fast and is_over and not is_last and (self._queue or not has_room):
             await self._wait(ticket, charge, self._virtual_time + charge)
         else:
             self._set_charge(ticket, charge)
@@ -226,3 +226,22 @@ class UploadQueue:
 
     def _refuse(self) -> OverloadedError:
         return OverloadedError(f"{self.waiting} uploads are waiting for this node")
+
+
+class Admission:
+    """The queues of a process whose buffers hold `most` bytes of uploads.
+
+    Bodies of up to 64 KiB have their own, so that a lock file or a manifest never waits behind bulk uploads.
+    """
+
+    def __init__(self, most: int) -> None:
+        self.large, self.small = UploadQueue(most), UploadQueue(_SMALL_BYTES)
+
+    @property
+    def waiting(self) -> int:
+        """The number of uploads in both queues."""
+        return self.large.waiting + self.small.waiting
+
+    def queue_for(self, size: int | None) -> UploadQueue:
+        """Returns the queue for a body of `size` bytes, which is None if unknown."""
+        return self.large if size is None or size > SMALL_WORK else self.small

@@ -14,7 +14,7 @@ from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
 from cluster.layout.version_1_0 import home_set
 from cluster.metadata.register_client import RegisterClient, RegisterRef
-from cluster.objects.admission import UploadQueue
+from cluster.objects.admission import Admission
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.full_drives import FullDrives
@@ -46,7 +46,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     buffers: BufferPool
     slow_uploads: BufferPool  # for incomplete stripes of slow uploads; as large as `buffers`
     read_times: ReadTimes
-    uploads: UploadQueue
+    uploads: Admission
     write_monitor: WriteMonitor
     full_drives: FullDrives
     records: RecordCache

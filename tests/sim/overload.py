@@ -37,13 +37,10 @@ class Load:
     machines: int = 3
     link_rate: float = 2e6
     disk_rate: float = 50e6
-    slow_link: float = (
-        1  # how many times slower the link of the last machine is, which then has no clients
-    )
+    # How many times slower the link of the last machine is, which then has no clients.
+    slow_link: float = 1
     slow_disk: float = 1  # likewise for one disk of that machine
-    slow_commits: bool = (
-        False  # that disk takes seconds for each commit, so it learns of writes late
-    )
+    slow_commits: bool = False  # that disk learns of writes only after seconds
     clients: int = 20
     size: int = MI
     seconds: float = 6
@@ -116,7 +113,7 @@ class _Run:
                 self.outcome.errors.append(error)
                 await trio.sleep(1)
             else:
-                self.outcome.shards[version.parts[0].staged.bit_count()] += 1
+                self.outcome.shards[sum(part.staged.bit_count() for part in version.parts)] += 1
                 self._rows.append(object_row(self._bucket.bucket_id, key))
 
     async def check_statuses(self, core, recent):

@@ -81,12 +81,9 @@ def test_the_shards_of_an_upload_that_too_few_drives_took_are_collected(fault, e
 
 
 @pytest.mark.parametrize("error", [OutcomeUnknownError("lost"), QuorumError(2, 1), TimeoutError()])
-async def test_a_refusal_does_not_make_an_earlier_commit_certain(error):
-    async def fail(raised):
-        raise raised
-
+def test_a_refusal_does_not_make_an_earlier_commit_certain(error):
     watch = CommitWatch()
     for raised in error, PreconditionError("exists", absent=False):
-        with pytest.raises(type(raised)):
-            await watch.run(partial(fail, raised))
+        with pytest.raises(type(raised)), watch:
+            raise raised
         assert watch.may_have_written

@@ -100,9 +100,10 @@ class BodyRecoder:
             copies = {old: replace(copy, intro=intro) for old, copy in copies.items()}
             parts = tuple(copies.get(part.data_id, part) for part in parts)
             mutation, bodies = self._make_mutation(version, parts, copies)
-            commit = partial(self._commit, version, mutation, bodies, begun, copies.values())
-            if not (await watch.run(commit)).wrote:
-                return None
+            with watch:
+                done = await self._commit(version, mutation, bodies, begun, copies.values())
+                if not watch.note(done).wrote:
+                    return None
         finally:
             for copy in () if watch.may_have_written else copies.values():
                 give_up_body(context, self._ref, copy)

@@ -145,8 +145,9 @@ class StoredObject:
             shards, self._shards = self._shards, None
             if len(pieces) == 1 and pieces[0].held_bytes <= SMALL_WORK:
                 ref = owners.get(pieces[0].part.data_id, self._ref)
-                load = _load_piece(self._context, ref, pieces[0], shards)
-                return ReadyBytes(*(await self._context.waits.measure(load)).buffers)
+                with self._context.waits:
+                    loaded = await _load_piece(self._context, ref, pieces[0], shards)
+                return ReadyBytes(*loaded.buffers)
             reader: Reader = await open_pieces(self._context, self._ref, pieces, owners, shards)
         except UnavailableError:
             if (other := await self._reopen(tried, stop, start)) is None:
@@ -237,7 +238,8 @@ async def open_pieces(
 ) -> "PartsReader":
     """Returns a PartsReader that has verified its first bytes. Raises UnavailableError or CorruptError."""
     reader = PartsReader(context, ref, pieces, shared, shards)
-    await context.waits.measure(reader.load_first())
+    with context.waits:
+        await reader.load_first()
     return reader
 
 
@@ -322,7 +324,8 @@ class PartsReader:
                 if not self._pieces:
                     return None
                 self._context.nursery.start_soon((await self._begin()).load)
-            await self._context.waits.measure(self._finish())
+            with self._context.waits:
+                await self._finish()
         self._given, self._unsent = self._unsent, []
         self._read_ahead()
         return self._given

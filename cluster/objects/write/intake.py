@@ -35,7 +35,7 @@ class Intake:
         self, context: StoreContext, ticket: Ticket, source: Source, head: bytes | bytearray
     ) -> None:
         self._buffers, self._slow_uploads = context.buffers, context.slow_uploads
-        self._uploads, self._ticket, self._source = context.uploads, ticket, source
+        self._uploads, self._ticket, self._source = ticket.queue, ticket, source
         self._has_begun = False
         self._rest = bytearray(head)  # received but not yet returned
         self._left = (source.size_hint or 0) - len(head)  # announced bytes that have yet to arrive

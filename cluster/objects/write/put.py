@@ -1,9 +1,11 @@
 """Stores a body, inline if it is small and as shards otherwise, and makes it visible with one compare-and-set."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from functools import partial
 
 import attrs
+import msgspec
 import trio
 import xxhash
 from msgspec.structs import replace
@@ -28,7 +30,7 @@ from cluster.objects.write.imported import (
 )
 from cluster.objects.write.moved_shards import revise_parts
 from cluster.objects.write.refused import CommitWatch, give_up_body
-from cluster.objects.write.sharded_put import is_queued, note_commit, store_shards
+from cluster.objects.write.sharded_put import note_commit, store_shards
 from cluster.register.counts import counted_bytes
 from cluster.register.keys import part_row
 from cluster.register.mutations import (
@@ -60,60 +62,160 @@ async def put_body(
     The client sends its body only once. If the bucket is fenced during the upload, only the commit is therefore
     retried, in the bucket's new versioning mode.
     """
-    if is_queued(request) and request.same_as is None:
-        context.uploads.check()
+    if request.same_as is None:
+        context.uploads.queue_for(request.source.size_hint).check()
     ref = context.key_ref(bucket, key)
     if upload_id is not None:
         ref = replace(ref, row=part_row(bucket.bucket_id, upload_id, number, key))
-    early = None
-    if bucket.is_cached and not request.is_repeatable:
-        early = await context.registers.validate(ref)
-        bucket = replace(bucket, is_cached=False)
-    receive = partial(_receive, context, bucket, ref, early, number=number, upload_id=upload_id)
-    if bucket.quota is None:
-        version, imported, bodies, begun, early = await receive(request)
-    else:
-        objects = 1 if upload_id is None else 0
-        async with context.quotas.meter(bucket, request.source, objects=objects) as source:
-            version, imported, bodies, begun, early = await receive(replace(request, source=source))
-    watch = CommitWatch()
+    with closing(_Put(context, key, ref, request, number, upload_id)) as put:
+        if bucket.is_cached and not request.is_repeatable:
+            put.early = await context.registers.validate(ref)
+            bucket = replace(bucket, is_cached=False)
 
-    async def commit(current: Bucket) -> Version:
-        nonlocal early
-        promises, early = early, None  # they are not valid for a retry after a fence
-        insertion = insertion_of(imported)
-        named = insertion is not None or (current.names_versions and upload_id is None)
-        mutation = PutVersion(version=version, named=named, insertion=insertion)
-        current_ref = RegisterRef(ref.row, ref.set_id, current.epoch)
-        propose = partial(
-            commit_version,
-            context.registers,
-            current_ref,
-            mutation,
-            expect=(*request.expect, BelowVersionLimit()) if named else request.expect,
-            bodies=bodies,
-            early=promises,
-            revise=partial(revise_parts, context, ref.row, mutation, begun)
-            if version.parts
-            else None,
-            announce=None if upload_id else context.announce(current, key, request.cause),
-        )
-        write = partial(watch.run, propose)
-        if upload_id is None:
-            done = await context.quotas.commit(current, key, mutation, write)
+        if bucket.quota is None:
+            received = await put.receive(bucket, request)
         else:
-            done = await _commit_part(context, current, key, version, write)
-        start_move(context, current_ref.validated(), done)
+            objects = 1 if upload_id is None else 0
+            async with context.quotas.meter(bucket, request.source, objects=objects) as source:
+                received = await put.receive(bucket, replace(request, source=source))
+
+        if received.version.parts:
+            return await put.commit_shards(bucket, received)
+        return await put.commit_inline(bucket, received)
+
+
+class _Received(msgspec.Struct, frozen=True):
+    """A body that is ready to be committed."""
+
+    version: Version
+    imported: Imported | None  # what the version keeps from another store
+    bodies: dict[BodyId, bytes]  # its inline data
+    layout: Layout  # under which its shards were placed
+
+
+@attrs.define
+class _Put:
+    """The steps of `put_body`."""
+
+    _context: StoreContext
+    _key: bytes
+    _ref: RegisterRef
+    _request: PutRequest
+    _number: int
+    _upload_id: UploadId | None
+    _watch: CommitWatch = attrs.field(factory=CommitWatch)
+    early: EarlyPrepare | None = None  # a PREPARE for the commit that is already on its way
+
+    async def receive(self, bucket: Bucket, request: PutRequest) -> _Received:
+        """Receives the body and stores its shards, if it needs any."""
+        context, head = self._context, bytearray(INLINE_LIMIT + 1)
+        is_copy = request.same_as is not None
+        size = 0 if is_copy else await _fill(request.source, memoryview(head))
+        bodies: dict[BodyId, bytes] = {}
+        body: BodyRef | None = None
+        parts: tuple[Part, ...] = ()
+        home = context.registers.members_for(self._ref)
+        home.require_free_space()
+        # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
+        is_inline = size <= INLINE_LIMIT and (not size or home.takes_bodies)
+        if self._upload_id is not None or not is_inline or is_copy:
+            part, summary = await self._store(bucket, request, head[:size])
+            size, parts = part.size, (part,)
+        else:
+            data = bytes(memoryview(head)[:size])
+            for digest in request.digests:
+                digest.update(data)
+            summary = request.summarize(size)
+            if data:
+                body_id = BodyId(context.draw_data_id())
+                bodies[body_id] = data
+                body = BodyRef(id=body_id, size=size, digest=xxhash.xxh3_128_digest(data))
+        version = Version(
+            version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
+            etag=summary.etag, attributes=summary.attributes, mtime_ms=context.runtime.wall_ms(),
+            body=body, parts=parts, upload_id=self._upload_id,
+        )  # fmt: skip
+        version = imported_as(version, summary.imported)
+        return _Received(version, summary.imported, bodies, context.layout())
+
+    async def _store(
+        self, bucket: Bucket, request: PutRequest, head: bytearray
+    ) -> tuple[Part, BodySummary]:
+        """See store_shards. In a bucket that deduplicates, the result is a reference to a shared body."""
+        context, ref, number = self._context, self._ref, self._number
+        if request.same_as is None and not (bucket.deduplicates and request.is_shareable):
+            return await store_shards(context, ref, request, head, number, on_closing=self._prepare)
+        self.close()  # its promises would be too old
+        if request.same_as is not None:
+            return await share_part(context, bucket, ref, request, number)
+        return await DeduplicatedBody(context, bucket, ref, number).store(request, head)
+
+    def _prepare(self) -> None:
+        """Collects the promises for the commit while the shards are being synced."""
+        self.early = _if_fresh(self.early) or self._context.registers.prepare(self._ref)
+
+    async def commit_shards(self, bucket: Bucket, received: _Received) -> Version:
+        """Commits a body that is on the drives, or gives it up if the commit is refused."""
+        context, (part,) = self._context, received.version.parts
+        try:
+            with context.waits:
+                return await context.buckets.retry_after_fence(
+                    bucket, partial(self._commit, received)
+                )
+        finally:
+            if self._watch.may_have_written:
+                note_commit(context, self._ref, part)
+            else:
+                give_up_body(context, self._ref, part)
+
+    async def commit_inline(self, bucket: Bucket, received: _Received) -> Version:
+        """Commits a body that travels with its record, and therefore waits for admission only now."""
+        context, queue = self._context, self._context.uploads.small
+        with context.waits, queue.open_ticket() as ticket:
+            await queue.admit(ticket, received.version.size)
+            self.early = _if_fresh(self.early)
+            version = await context.buckets.retry_after_fence(
+                bucket, partial(self._commit, received)
+            )
+            queue.note_served(ticket.size)
+            return version
+
+    async def _commit(self, received: _Received, bucket: Bucket) -> Version:
+        context, key, version = self._context, self._key, received.version
+        request, is_part = self._request, self._upload_id is not None
+        insertion = insertion_of(received.imported)
+        named = insertion is not None or (bucket.names_versions and not is_part)
+        mutation = PutVersion(version=version, named=named, insertion=insertion)
+        ref = RegisterRef(self._ref.row, self._ref.set_id, bucket.epoch)
+        revise = partial(revise_parts, context, ref.row, mutation, received.layout)
+
+        async def write() -> Committed:
+            early, self.early = self.early, None  # it is not valid for a retry after a fence
+            with self._watch as watch:
+                done = await commit_version(
+                    context.registers,
+                    ref,
+                    mutation,
+                    expect=(*request.expect, BelowVersionLimit()) if named else request.expect,
+                    bodies=received.bodies,
+                    early=early,
+                    revise=revise if version.parts else None,
+                    announce=None if is_part else context.announce(bucket, key, request.cause),
+                )
+                return watch.note(done)
+
+        if is_part:
+            done = await _commit_part(context, bucket, key, version, write)
+        else:
+            done = await context.quotas.commit(bucket, key, mutation, write)
+        start_move(context, ref.validated(), done)
         return committed_version(done, mutation)
 
-    try:
-        return await context.waits.measure(context.buckets.retry_after_fence(bucket, commit))
-    finally:
-        for part in version.parts:
-            if watch.may_have_written:
-                note_commit(context, ref, part)
-            else:
-                give_up_body(context, ref, part)
+    def close(self) -> None:
+        """Abandons the early PREPARE, unless a commit has used it."""
+        if self.early is not None:
+            self.early.close()
+            self.early = None
 
 
 async def _commit_part(
@@ -142,53 +244,6 @@ async def _commit_part(
         return done
 
 
-async def _receive(
-    context: StoreContext,
-    bucket: Bucket,
-    ref: RegisterRef,
-    early: EarlyPrepare | None,
-    request: PutRequest,
-    *,
-    number: int,
-    upload_id: UploadId | None,
-) -> tuple[Version, Imported | None, dict[BodyId, bytes], Layout, EarlyPrepare | None]:
-    """Receives a body and stores its shards, if it needs any.
-
-    Returns its version, what that keeps from another store, its inline data, the layout under which it was placed, and
-    the early PREPARE for the commit.
-    """
-    first = bytearray(INLINE_LIMIT + 1)
-    is_copy = request.same_as is not None
-    filled = 0 if is_copy else await _fill(request.source, memoryview(first))
-    bodies: dict[BodyId, bytes] = {}
-    body: BodyRef | None = None
-    parts: tuple[Part, ...] = ()
-    home = context.registers.members_for(ref)
-    home.require_free_space()
-    # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
-    is_inline = filled <= INLINE_LIMIT and (not filled or home.takes_bodies)
-    if upload_id is not None or not is_inline or is_copy:
-        staged = _StagedBody(context, ref, bucket, early)
-        part, summary = await staged.store(request, first[:filled], number)
-        size, parts, early = part.size, (part,), staged.early
-    else:
-        early = _if_fresh(early)
-        data = bytes(memoryview(first)[:filled])
-        for digest in request.digests:
-            digest.update(data)
-        summary, size = request.summarize(filled), filled
-        if data:
-            body_id = BodyId(context.draw_data_id())
-            bodies[body_id] = data
-            body = BodyRef(id=body_id, size=size, digest=xxhash.xxh3_128_digest(data))
-    version = Version(
-        version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
-        etag=summary.etag, attributes=summary.attributes, mtime_ms=context.runtime.wall_ms(),
-        body=body, parts=parts, upload_id=upload_id,
-    )  # fmt: skip
-    return imported_as(version, summary.imported), summary.imported, bodies, context.layout(), early
-
-
 async def _fill(source: Source, buffer: memoryview) -> int:
     """Reads until the buffer is full or the source ends, and returns the number of bytes."""
     filled = 0
@@ -198,41 +253,6 @@ async def _fill(source: Source, buffer: memoryview) -> int:
             break
         filled += got
     return filled
-
-
-@attrs.define
-class _StagedBody:
-    """A body that is stored as shards. PREPARE is sent to its register while the shards are being synced."""
-
-    _context: StoreContext
-    _ref: RegisterRef
-    _bucket: Bucket
-    early: EarlyPrepare | None = None
-
-    async def store(
-        self, request: PutRequest, head: bytearray, number: int
-    ) -> tuple[Part, BodySummary]:
-        """See store_shards. In a bucket that deduplicates, the result is a reference to a shared body."""
-        context, bucket = self._context, self._bucket
-        if request.same_as is not None or (bucket.deduplicates and request.is_shareable):
-            if self.early is not None:  # its promises would be too old
-                self.early.close()
-                self.early = None
-            if request.same_as is not None:
-                return await share_part(context, bucket, self._ref, request, number)
-            body = DeduplicatedBody(context, bucket, self._ref, number)
-            return await body.store(request, head)
-        try:
-            return await store_shards(
-                context, self._ref, request, head, number, on_closing=self._prepare
-            )
-        except BaseException:
-            if self.early is not None:
-                self.early.close()
-            raise
-
-    def _prepare(self) -> None:
-        self.early = _if_fresh(self.early) or self._context.registers.prepare(self._ref)
 
 
 def _if_fresh(early: EarlyPrepare | None) -> EarlyPrepare | None:

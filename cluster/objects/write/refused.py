@@ -4,8 +4,8 @@ Such a body counts towards no quota, and the drives by themselves would keep it 
 takes a day. That remains the case if the outcome of a commit is unknown, and on a drive that misses the message.
 """
 
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from typing import Self
 
 import attrs
 import trio
@@ -38,20 +38,23 @@ _REFUSALS = (
 
 @attrs.define
 class CommitWatch:
-    """Follows the commits of one body. `may_have_written` is False only while none of them can have any effect."""
+    """Follows the commits of one body, each of which runs in a `with` block."""
 
-    may_have_written: bool = False
+    may_have_written: bool = False  # False only while none of them can have any effect
+    _before: bool = False
 
-    async def run(self, commit: Callable[[], Awaitable[Committed]]) -> Committed:
-        """Runs a commit, and passes on its result or its error."""
-        before, self.may_have_written = self.may_have_written, True
-        try:
-            done = await commit()
-        except _REFUSALS:
-            self.may_have_written = before
-            raise
-        self.may_have_written = before or done.wrote
+    def __enter__(self) -> Self:
+        self._before, self.may_have_written = self.may_have_written, True
+        return self
+
+    def note(self, done: Committed) -> Committed:
+        """Records the result of the block's commit, and returns it."""
+        self.may_have_written = self._before or done.wrote
         return done
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if isinstance(error, _REFUSALS):
+            self.may_have_written = self._before
 
 
 def give_up_body(context: StoreContext, ref: RegisterRef, part: Part) -> None:

@@ -81,10 +81,9 @@ async def store_shards(
         on_closing: Called when all blocks are queued, but not yet durable.
         on_received: Called just before that, with the size and the summary. If it raises, the shards are dropped.
     """
-    with context.uploads.open_ticket() as ticket:
-        if is_queued(request):
-            chunk = context.layout().chunk
-            await context.uploads.admit(ticket, min(request.source.size_hint or chunk, chunk))
+    size, chunk = request.source.size_hint, context.layout().chunk
+    with context.uploads.queue_for(size).open_ticket() as ticket:
+        await ticket.queue.admit(ticket, chunk if size is None else min(size, chunk))
         upload = _Upload(context, ref, request, number, ticket, on_closing, on_received)
         notice, lacks_shards = context.stop_notices.begin_upload(), False
         try:
@@ -95,12 +94,6 @@ async def store_shards(
             return part, summary
         finally:
             context.stop_notices.end_upload(notice, trio.current_time(), lacks_shards=lacks_shards)
-
-
-def is_queued(request: PutRequest) -> bool:
-    """Returns whether a body is subject to admission control. A small one costs less than its place in the queue."""
-    size = request.source.size_hint
-    return size is None or size > SMALL_WORK
 
 
 def note_commit(context: StoreContext, ref: RegisterRef, part: Part) -> None:
@@ -155,9 +148,9 @@ async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySu
                 with body.staging:
                     body.staging.open((size or 0) // target.k + 1)
                     if first.is_last:
-                        await context.waits.measure(body.add(first.lease, first.filled))
+                        await body.add(first.lease, first.filled)
                         return await body.finish()
-                    intake.put_back(await context.waits.measure(body.store_first(first)))
+                    intake.put_back(await body.store_first(first))
                 break
             except (QuorumError, StorageFullError) as error:
                 target = choice.after_failure(body.staging.failed, error)
@@ -202,8 +195,8 @@ class _Body:
         self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
         self._digests: list[bytes] = []
         self._size = 0
-        self._ref, self._target, self._measure = ref, target, context.waits.measure
-        self.staging = Staging(context, choice, target, self._header)
+        self._ref, self._target = ref, target
+        self.staging = Staging(context, upload.ticket.queue, choice, target, self._header)
         upload.ticket.follow(self.staging.measure_busy)
 
     async def store_first(self, first: Received) -> bytes:
@@ -213,7 +206,8 @@ class _Body:
         request = self._upload.request
         is_short = 0 < (request.source.size_hint or 0) <= _MAX_RECODED_BYTES
         is_final = self._upload.is_read_back or request.needs_all_drives
-        await self.staging.confirm(can_recode=is_short and not is_final)
+        with self._context.waits:
+            await self.staging.confirm(can_recode=is_short and not is_final)
         return bytes(first.lease.buffer[whole : first.filled])
 
     async def add_rest(self, intake: Intake) -> None:
@@ -236,7 +230,8 @@ class _Body:
             block=header.block, staged=0, digest_root=digest_root(digests),
         )  # fmt: skip
         try:
-            staged = await self._measure(self.staging.close(digests))
+            with self._context.waits:
+                staged = await self.staging.close(digests)
         except (OverloadedError, QuorumError, StorageFullError):
             # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
             give_up_body(self._context, self._ref, part)
@@ -271,7 +266,7 @@ class _Body:
         async with receive:
             async for chunk in receive:
                 try:
-                    await self._measure(self.add(chunk.lease, chunk.filled))
+                    await self.add(chunk.lease, chunk.filled)
                 finally:
                     chunk.lease.release()
 
@@ -291,10 +286,11 @@ class _Body:
         async def store() -> None:
             await self.staging.write(work() if filled <= SMALL_WORK else await offload(work), lease)
 
-        if filled > MEDIUM_WORK:
-            await run_together(partial(offload, partial(_update, digests[:1], new)), store)
-        else:
-            await store()
+        with self._context.waits:
+            if filled > MEDIUM_WORK:
+                await run_together(partial(offload, partial(_update, digests[:1], new)), store)
+            else:
+                await store()
 
     def _encode(self, data: memoryview, parity_buffer: memoryview) -> list[list[Blob]]:
         """Returns the blocks for each position. Data blocks are views of `data`, except in a short last stripe.

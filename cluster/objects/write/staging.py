@@ -15,6 +15,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, Blob, DriveBusyError, DriveError, DriveFullError
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.quorum import Quorum, durable_shards
+from cluster.objects.admission import UploadQueue
 from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.slow_drives import BusyTime, find_laggards
@@ -40,10 +41,15 @@ class Staging:
     """
 
     def __init__(
-        self, context: StoreContext, choice: TargetChoice, target: Target, header: ShardHeader
+        self,
+        context: StoreContext,
+        queue: UploadQueue,
+        choice: TargetChoice,
+        target: Target,
+        header: ShardHeader,
     ) -> None:
         self._context, self._choice, self._target, self._header = context, choice, target, header
-        self._monitor = context.write_monitor
+        self._queue, self._monitor = queue, context.write_monitor
         self._needed = target.needed
         self._can_restart = True  # the caller still has all of the data
         self._size_hint = 0  # of a shard
@@ -229,7 +235,7 @@ class Staging:
                     if self._on_trial and (shard.is_durable or shard.written >= _TRIAL_CHUNKS):
                         self._end_trial(shard, has_kept_up=True)
                     if size and not self._active & ~self._written and self._is_hindmost(shard):
-                        self._context.uploads.note_served(size * header.k)
+                        self._queue.note_served(size * header.k)
                     self._note_change()
         except DriveFullError:
             self._note_full(shard.position)
