@@ -63,7 +63,12 @@ export function lostCopies({ tiers }) {
 /** Returns the health of the cluster as a `tone`, a short `label`, and one `sentence`. */
 export function verdict(status) {
   const faults = describeFaults(status);
-  return outageVerdict(status, faults) ?? serviceVerdict(status, faults);
+  const health = outageVerdict(status, faults) ?? serviceVerdict(status, faults);
+  if (status.uploads_waiting) {
+    const uploads = plural(status.uploads_waiting, "upload");
+    health.sentence += ` The store is at its capacity, with ${uploads} in the queue.`;
+  }
+  return health;
 }
 
 /**
@@ -208,10 +213,7 @@ function serviceVerdict(status, faults) {
       `all drives work, but some share a disk, so the store can lose only ${plural(disks, "disk")}`,
     );
   const margin = spare === 1 ? "any one of them" : `any ${formatCount(spare)} of them`;
-  const queue = status.uploads_waiting
-    ? `. It is at its capacity, with ${plural(status.uploads_waiting, "upload")} in the queue`
-    : "";
-  return judge("ok", "Healthy", `all drives work, and the store can lose ${margin}${queue}`);
+  return judge("ok", "Healthy", `all drives work, and the store can lose ${margin}`);
 }
 
 function judge(tone, label, clause) {
