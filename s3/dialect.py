@@ -3,10 +3,12 @@
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
-from cluster.objects.model import Bucket, Objects
+from cluster.objects.model import Bucket, Objects, Versioning
+from s3.errors import S3Error
 from s3.protocol.messages import RequestHead
 from s3.protocol.router import Route
 
+OBJECT_CREATIONS = frozenset({"PutObject", "CopyObject", "CreateMultipartUpload"})
 GetBucket = Callable[[str], Awaitable[Bucket]]  # raises NotFoundError or UnavailableError
 
 
@@ -32,7 +34,7 @@ class S3Dialect(Protocol):
     async def find_key(
         self, bucket: str, key: bytes, objects: Objects, get_bucket: GetBucket
     ) -> bytes:
-        """Returns the key that an entry of DeleteObjects means. Raises ClusterError."""
+        """Returns the key that a client means, for example by an entry of DeleteObjects. Raises ClusterError."""
         ...
 
     def repair_document(self, body: bytes) -> bytes:
@@ -42,3 +44,25 @@ class S3Dialect(Protocol):
     def allows_unsigned_override(self, header: str, value: str) -> bool:
         """Returns whether an unsigned request may choose this header of its response."""
         ...
+
+
+async def require_reachable_key(
+    dialect: S3Dialect, route: Route, objects: Objects, get_bucket: GetBucket
+) -> None:
+    """Refuses to add a version to a key by which the clients of the dialect mean another one (ADR 116).
+
+    Imports and delegated requests are not translated, and so can name such a key. Raises S3Error or ClusterError.
+    """
+    name, key = route.bucket or "", route.key or b""
+    is_deletion = route.operation == "DeleteObject"
+    if not (is_deletion or route.operation in OBJECT_CREATIONS):
+        return
+    if await dialect.find_key(name, key, objects, get_bucket) == key:
+        return
+    is_versioned = (await get_bucket(name)).versioning is not Versioning.UNVERSIONED
+    if not is_deletion or (is_versioned and "versionId" not in route.query):
+        raise S3Error(
+            "InvalidRequest",
+            "This bucket drops leading slashes, so its clients could not reach this key. To store such keys, run "
+            f"`storectl bucket slashes {name} keep`.",
+        )

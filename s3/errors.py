@@ -151,5 +151,15 @@ def invalid_argument(name: str, value: object, message: str | None = None) -> S3
     return S3Error("InvalidArgument", message, ArgumentName=name, ArgumentValue=value)
 
 
+def unknown_access_key(access_key: str) -> S3Error:
+    """Returns the InvalidAccessKeyId error. An application that relies on MinIO's default is told the way out."""
+    advice = (
+        "This store has no default password. Give the application one of its keys, or start `storectl server` with "
+        "the application's key pair in MINIO_ROOT_USER and MINIO_ROOT_PASSWORD."
+    )
+    message = advice if access_key == "minioadmin" else None
+    return S3Error("InvalidAccessKeyId", message, AWSAccessKeyId=access_key)
+
+
 def _shorten(text: str) -> str:
     return text if len(text) <= MAX_ECHO_CHARACTERS else f"{text[:MAX_ECHO_CHARACTERS]}..."

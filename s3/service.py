@@ -26,6 +26,7 @@ from s3.authorization.reauthorization import Identify, ReauthorizedBody, identif
 from s3.browsers.cross_origin import CorsHandler
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
+from s3.dialect import require_reachable_key
 from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
 from s3.http.health import HEALTH_PREFIX, Health, answer_health
@@ -298,15 +299,13 @@ class S3Service:
         trace.route, trace.headers, trace.identity = route, head.headers, identity
         if identity.access_key:
             limits.access_key.check(identity.parent_key or identity.access_key, trio.current_time())
-        if route.operation == NOT_IMPLEMENTED:
-            raise S3Error("NotImplemented" if identity.access_key else "AccessDenied")
+        operation = self._find_operation(route, identity)
         require_https(head)
         dialect = context.dialect
         if dialect and dialect.may_differ(head, route) and verified.scope != DELEGATED_SCOPE:
             get_bucket = partial(self._bucket_lookup.get, is_signed=bool(identity.access_key))
             head, route = await dialect.translate(head, route, context.objects, get_bucket)
             trace.route, trace.headers = route, head.headers
-        operation = self._operations[route.operation]
         refuse_unsupported(head, operation.accepts)
         target = operation.target_of(route)
         start_early = partial(self._start_early, head, body, route.bucket, trace.request_id)
@@ -330,6 +329,8 @@ class S3Service:
                 if route.bucket is not None and access.has_granted and not trace.is_counted:
                     limits.bucket.check(route.bucket, trio.current_time())
                     trace.is_counted = True
+                if dialect and route.key and route.key.startswith(b"/"):
+                    await require_reachable_key(dialect, route, context.objects, access.bucket)
                 return await handler()
             except ClusterError as error:
                 if access.must_conceal(error, target):
@@ -342,6 +343,11 @@ class S3Service:
             if cached is not None:
                 return await run_on_cached_bucket(cached, body, new_access, run)
         return await run(new_access(None), body)
+
+    def _find_operation(self, route: Route, identity: Identity) -> S3Operation[Any]:
+        if route.operation == NOT_IMPLEMENTED:
+            raise S3Error("NotImplemented" if identity.access_key else "AccessDenied")
+        return self._operations[route.operation]
 
     async def _start_early(
         self, head: RequestHead, body: RequestBody, bucket: str | None, request_id: str,

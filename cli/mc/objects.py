@@ -1,6 +1,5 @@
 """The commands of `mc` that list, copy and remove objects."""
 
-import mimetypes
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,6 +17,7 @@ from cli.mc.locations import (
     read_in_pieces,
 )
 from cli.mc.session import McError, for_each_target, say
+from ext.minio.content_types import content_type_of
 
 MC_OBJECTS = click.Group()
 _targets = click.argument("targets", nargs=-1, required=True)
@@ -190,9 +190,7 @@ def _require(location: McLocation) -> McEntry:
 
 
 def _guess_type(name: str) -> Mapping[str, str]:
-    kind, encoding = mimetypes.guess_type(f"/{name}", strict=False)
-    kind = "application/gzip" if encoding == "gzip" else None if encoding else kind
-    return {"content-type": kind or "application/octet-stream"}
+    return {"content-type": content_type_of(name)}
 
 
 def _fields(entry: McEntry) -> dict[str, object]:

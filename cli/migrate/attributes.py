@@ -46,6 +46,9 @@ def report_dropped(
         bucket.report("The ETag has an unusual form, so the copy has a new one.", key, version)
     if "x-amz-missing-meta" in headers:
         bucket.report("The source cannot send some of the metadata in headers.", key, version)
+    if any(name.startswith("x-minio-meta-") for name in headers):
+        reason = "Metadata named x-minio-meta-* is not copied. If you need it, store it as x-amz-meta-* in MinIO first."
+        bucket.report(reason, key, version, is_loss=False)
     if (storage_class := headers.get(_STORAGE_CLASS, STANDARD)) not in STORAGE_CLASSES:
         reason = f"The storage class {storage_class} does not exist here; the copy has {STANDARD}."
         bucket.report(reason, key, version, is_loss=False)

@@ -114,7 +114,7 @@ def migrate_command(
 
     SOURCE is the URL of the other server, and TARGET that of the S3 port of any node. Without BUCKET, all buckets are
     copied. Versions and delete markers keep their order, times, ETags, metadata, tags, retention and legal holds. They
-    get new ids, unless SOURCE is another storectl cluster. All data is verified before it becomes visible. SOURCE is
+    get new ids, unless SOURCE is MinIO or storectl. All data is verified before it becomes visible. SOURCE is
     only read.
 
     SOURCE can also be the directories of a stopped MinIO, such as /data or '/mnt/a{1...4},/mnt/b{1...4}'. Without

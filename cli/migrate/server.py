@@ -21,7 +21,7 @@ from ext.remotes.attributes import (
 )
 from ext.remotes.listing import KeyListing, ListedVersion, list_key
 from ext.remotes.steps import with_retries
-from s3.objects.imports import TAKES_IMPORTS
+from s3.objects.imports import SLASHES_HEADER, TAKES_IMPORTS
 from s3.objects.lock import Lock
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteResponse, RemoteS3
@@ -55,6 +55,21 @@ class ServerSource(MigrationSource):
 
     async def has_order_keys(self, bucket: str, /) -> bool:
         """Judges by whether the server takes imports."""
+        return TAKES_IMPORTS in await self._head_bucket(bucket)
+
+    async def keeps_slashes(self, bucket: str, /) -> bool:
+        """Judges by the setting of a storectl bucket, or else by whether there are such keys."""
+        if choice := (await self._head_bucket(bucket)).get(SLASHES_HEADER):
+            return choice == "keep"
+        try:
+            first = await KeyListing(self._server, bucket, "/", page_size=100).next()
+        except RemoteError as error:
+            if error.is_transient:
+                raise
+            return False  # it does not allow such a name
+        return first is not None and first.key.startswith("/")
+
+    async def _head_bucket(self, bucket: str) -> Mapping[str, str]:
         try:
             headers, _ = await with_retries(
                 partial(self._server.call, RemoteRequest("HEAD", bucket))
@@ -62,8 +77,8 @@ class ServerSource(MigrationSource):
         except RemoteError as error:
             if error.is_transient:
                 raise
-            return False
-        return TAKES_IMPORTS in headers
+            return {}
+        return headers
 
     async def setting(self, bucket: str, name: str) -> Element | None:
         """Takes a sub-resource that the server does not know for an absent one."""

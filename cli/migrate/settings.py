@@ -9,7 +9,7 @@ from cli.migrate.server import ServerSource
 from cli.migrate.source import MigrationSource
 from ext.minio.bucket_policies import translate_bucket_policy
 from ext.remotes.steps import with_retries
-from s3.objects.imports import takes_ids
+from s3.objects.imports import SLASHES_HEADER, takes_ids
 from s3.policies.conditions import PolicyError
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
@@ -56,8 +56,9 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
     lock = await run.source.setting(name, "object-lock")
     has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
     if not run.is_dry_run:
+        slashes = {SLASHES_HEADER: "keep"} if await run.source.keeps_slashes(name) else {}
         try:
-            await _call(run.target, RemoteRequest("PUT", name))
+            await _call(run.target, RemoteRequest("PUT", name, headers=slashes))
         except RemoteError as error:
             if error.code != "BucketAlreadyOwnedByYou":
                 raise

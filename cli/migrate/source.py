@@ -66,6 +66,10 @@ class MigrationSource(abc.ABC):
     async def has_order_keys(self, bucket: str, /) -> bool:
         """Returns whether the version ids are those of storectl."""
 
+    async def keeps_slashes(self, _bucket: str, /) -> bool:
+        """Returns whether the copy of a bucket must keep the leading slashes of keys, which MinIO never does."""
+        return False
+
     @abc.abstractmethod
     async def setting(self, bucket: str, name: str) -> Element | None:
         """Returns a sub-resource, or None if it is absent or empty. A policy is the text of the element."""

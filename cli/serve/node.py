@@ -132,7 +132,8 @@ class _Running:
         added = [operation for one in extensions.values() for operation in one.admin_operations]
         added.append(settings_operation(lambda: self._config))
         of_s3 = [operation for one in extensions.values() for operation in one.s3_operations]
-        added.append(diagnosis_operation(lambda: self._config, all_actions(of_s3)))
+        dialect = next((one.s3_dialect for one in extensions.values() if one.s3_dialect), None)
+        added.append(diagnosis_operation(lambda: self._config, all_actions(of_s3), dialect))
         self._operations = node_operations(added, self._find_s3_port, of_s3)
         self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))

@@ -11,6 +11,7 @@ import msgspec
 
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.state.secrets import ACCESS_KEY_PATTERN
 
 _MAGIC = b"SCAC"
 _VERSION = 1
@@ -29,8 +30,7 @@ PROVIDERS = b"access/providers"
 REGISTRIES = b"access/registry/"
 LDAP_GRANTS, LDAP_LINKS = b"access/ldap-grants", b"access/ldap-link/"
 _NAME = re.compile(r"[A-Za-z0-9._+=@-]{1,64}")
-# A comma or a space would end the access key in an Authorization header.
-_KEY_ID = re.compile(r"[!-+\--~]{3,128}")
+_KEY_ID = re.compile(ACCESS_KEY_PATTERN)
 
 R = TypeVar("R", bound="Record")
 

@@ -23,6 +23,8 @@ from cluster.state.mirror import read_mirrored
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _SECRET_ALPHABET = string.ascii_letters + string.digits
 SEALED_PREFIX = b'{"access_key": '  # how every document from `seal` begins
+# A comma or a space would end the access key in an Authorization header.
+ACCESS_KEY_PATTERN = r"[!-+\--~]{3,128}"
 _WELL_KNOWN = frozenset({"minioadmin", "admin", "password", "secret", "changeme", "storectl"})
 # These are in tutorials and published compose files. Released versions accept them, so they only cause a warning.
 _PUBLISHED = re.compile(
@@ -73,8 +75,10 @@ def read_root_key_pair(
         raise ConfigError(
             "give both STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY, or neither"
         )
-    if not re.fullmatch(r"[A-Za-z0-9._+=@-]{3,128}", access):
-        raise ConfigError("STORECTL_ROOT_ACCESS_KEY must be 3 to 128 letters, digits or ._+=@-")
+    if not re.fullmatch(ACCESS_KEY_PATTERN, access):
+        raise ConfigError(
+            "STORECTL_ROOT_ACCESS_KEY must be 3 to 128 ASCII characters, without spaces or commas"
+        )
     if len(secret) < 8:
         raise ConfigError("STORECTL_ROOT_SECRET_KEY must have at least 8 characters")
     pair = KeyPair(access_key=access, secret_key=secret)

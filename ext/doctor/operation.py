@@ -16,12 +16,13 @@ from cluster.admin.space_warnings import describe_unequal, list_narrow_sets
 from cluster.admin.state_disks import warn_of_state_fault
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.engine.local.mount_table import read_mounts
-from cluster.layout.levels import THIRD_LEVEL
+from cluster.layout.levels import FOURTH_LEVEL, THIRD_LEVEL
 from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import Node
 from cluster.state.config import Config, expand_drives
 from ext.audit.log import CheckAuditLog
+from ext.doctor.buckets import check_buckets
 from ext.doctor.disks import examine_disks
 from ext.doctor.machine import (
     check_certificates,
@@ -32,6 +33,7 @@ from ext.doctor.machine import (
 from ext.doctor.mounts import InspectedDrive, check_mounts
 from ext.doctor.policies import check_policies
 from ext.site import admin_actions
+from s3.dialect import S3Dialect
 
 _DISK_SECONDS = 2.0
 _SKEW_MS = 1000
@@ -47,15 +49,16 @@ _ALL_IS_WELL: dict[CheckName, str] = {
     "backup": "the current secrets of the cluster have been backed up",
     "audit": "no audit log fails or has lost records",
     "policies": "no policy is known to have a restriction without effect",
+    "buckets": "no bucket has ambiguous keys, or imported data that is never freed",
 }
 
 
 def diagnosis_operation(
-    find_config: Callable[[], Config], s3_actions: Sequence[str]
+    find_config: Callable[[], Config], s3_actions: Sequence[str], dialect: S3Dialect | None
 ) -> AdminOperation[GetDiagnosis]:
     """Returns the operation for a node whose settings in force `find_config` returns.
 
-    `s3_actions` are the IAM actions of its extensions.
+    `s3_actions` are the IAM actions of its extensions, and `dialect` is their dialect.
     """
 
     async def diagnose(context: AdminContext, request: GetDiagnosis) -> Diagnosis:
@@ -70,6 +73,12 @@ def diagnosis_operation(
             node,
             [*s3_actions, *admin_actions(context.operations)],
             is_upgrading=node.core.layout.feature_level < THIRD_LEVEL,
+        )
+        formed_level = node.core.layout.formed_level
+        findings += await check_buckets(
+            node.store,
+            has_dialect=dialect is not None and dialect.applies_to(formed_level),
+            has_old_imports=formed_level < FOURTH_LEVEL,
         )
         ordered = []
         for check in get_args(CheckName):

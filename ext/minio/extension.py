@@ -1,10 +1,13 @@
 """Assembles the extension."""
 
 import os
+from functools import partial
 
 import msgspec
 import trio
 
+from cluster.admin.api.buckets import SetBucketSlashes
+from cluster.admin.service import AdminOperation
 from cluster.base.errors import UnavailableError
 from cluster.base.supervision import Emit
 from cluster.node.running import Node
@@ -14,6 +17,7 @@ from ext.minio.cors import MinioCors
 from ext.minio.dialect.answers import MINIO_ANSWERS
 from ext.minio.dialect.policies import MINIO_BUCKET_POLICIES
 from ext.minio.dialect.requests import MinioDialect
+from ext.minio.dialect.slashes import set_bucket_slashes
 from ext.minio.events import MINIO_EVENTS
 from ext.minio.lifecycle import MINIO_PUT_LIFECYCLE
 from ext.minio.server import MINIO_HEALTH_PREFIX, MinioAdminServer, answer_minio_health
@@ -52,7 +56,9 @@ def setup_minio(settings: MinioSettings) -> Extension:
     origins = settings.cors_allow_origin
     if origins is None:
         origins = tuple((os.environ.get("MINIO_API_CORS_ALLOW_ORIGIN") or "*").split(","))
-    dialect = MinioDialect(is_requested=bool(settings.lenient))
+    dialect = (
+        None if settings.lenient is False else MinioDialect(is_requested=bool(settings.lenient))
+    )
     return Extension(
         s3_operations=[
             MINIO_LIST_BUCKETS,
@@ -60,7 +66,8 @@ def setup_minio(settings: MinioSettings) -> Extension:
             *MINIO_ANSWERS,
             *MINIO_BUCKET_POLICIES,
         ],
-        s3_dialect=None if settings.lenient is False else dialect,
+        s3_dialect=dialect,
+        admin_operations=[AdminOperation(SetBucketSlashes, partial(set_bucket_slashes, dialect))],
         default_cors=MinioCors([origin.strip() for origin in origins]),
         keeps_raw_metadata=True,
         contributions=[MINIO_EVENTS],

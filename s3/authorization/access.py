@@ -255,6 +255,12 @@ class RequestAccess:
         is_foreign = is_signed and ownership.owner_id != identity.owner_id
         if own.everything and not (is_foreign or own.statements or own.limits or of_bucket):
             return Decision.ALLOW
+        if self._context.dialect and need.key and need.key.startswith(b"/"):
+            # A policy for MinIO names keys without the slash, also if this bucket keeps it (ADR 116).
+            short = replace(need, key=need.key.lstrip(b"/"))
+            decision = self._decide(short, attributes, optimistic=optimistic, anywhere=anywhere)
+            if decision is Decision.EXPLICIT_DENY:
+                return decision
         facts = PermissionFacts(self._facts, need, owner, None if meta is None else meta.tags)
         question = Question(
             need.action, _resource(need, anywhere=anywhere), facts, optimistic, anywhere

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from s3.browsers.forms import MAX_FIELD_BYTES, Form, boundary_of
 from s3.browsers.post_policy import SizeRange, check_policy
-from s3.errors import S3Error, invalid_argument
+from s3.errors import S3Error, invalid_argument, unknown_access_key
 from s3.objects.tags import MAX_OBJECT_TAGS, parse_tagging
 from s3.protocol.messages import Headers, RequestBody, RequestHead, Response
 from s3.protocol.names import check_key
@@ -170,7 +170,7 @@ async def _verify(
     expected = sign(DUMMY_SECRET if known is None else known.secret)
     equal = hmac.compare_digest(expected, given.encode())
     if known is None:
-        raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
+        raise unknown_access_key(access_key)
     if not equal:
         raise S3Error(
             "SignatureDoesNotMatch", AWSAccessKeyId=access_key, StringToSign=policy, SignatureProvided=given

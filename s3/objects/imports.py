@@ -33,6 +33,8 @@ WITH_IDS = (
     "2"  # its value from feature level 4 on, where the header IMPORTED_VERSION has more forms
 )
 CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the request is unsigned
+# "keep" or "drop", there and in CreateBucket (ADR 116). A server that always keeps them ignores it.
+SLASHES_HEADER = "x-storectl-leading-slashes"
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 # AWS uses these actions for the same purposes.
 MAY_IMPORT, MAY_IMPORT_MARKER = "s3:ReplicateObject", "s3:ReplicateDelete"

@@ -12,7 +12,7 @@ from s3.encryption.digests import DigestCipher
 from s3.encryption.kms import CONTEXT, KEY_ID
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
-from s3.objects.imports import ChangeTimes, Origin
+from s3.objects.imports import IMPORTED_TIME, ChangeTimes, Origin
 from s3.objects.lock import Lock
 from s3.objects.tags import parse_tagging_header, tagging_header
 from s3.policies.acl import Acl
@@ -157,13 +157,13 @@ def from_headers(headers: Headers) -> ObjectMeta:
     storage_class = headers.get(b"x-amz-storage-class") or STANDARD
     if storage_class not in STORAGE_CLASSES:
         raise S3Error("InvalidStorageClass", StorageClassRequested=storage_class)
-    tags = headers.get(b"x-amz-tagging")
+    tags, is_imported = headers.get(b"x-amz-tagging"), IMPORTED_TIME.encode() in headers
     return ObjectMeta(
         content_type=headers.get(b"content-type") or DEFAULT_CONTENT_TYPE,
         headers=kept,
         user=_user_metadata(headers),
         storage_class="" if storage_class == STANDARD else storage_class,
-        tags=parse_tagging_header(tags) if tags else {},
+        tags=parse_tagging_header(tags, is_imported=is_imported) if tags else {},
     )
 
 

@@ -33,14 +33,14 @@ def parse_tag_set(parent: Element, limit: int) -> dict[str, str]:
     return check_tags(pairs, limit)
 
 
-def parse_tagging_header(text: str) -> dict[str, str]:
+def parse_tagging_header(text: str, *, is_imported: bool = False) -> dict[str, str]:
     """Parses x-amz-tagging, which encodes an object's tags like a query string. Raises S3Error."""
     pairs = []
     for item in text.split("&"):
         if item:
             key, _, value = item.partition("=")
             pairs.append((_decode(key), _decode(value)))
-    return check_tags(pairs, MAX_OBJECT_TAGS)
+    return check_tags(pairs, MAX_OBJECT_TAGS, is_imported=is_imported)
 
 
 def tagging_header(tags: Mapping[str, str]) -> str:
@@ -52,15 +52,21 @@ def _decode(part: str) -> str:
     return unquote_to_bytes(part.replace("+", " ")).decode("utf-8", "replace")
 
 
-def check_tags(pairs: Iterable[tuple[str, str]], limit: int) -> dict[str, str]:
-    """Checks tags against S3's limits, and returns them as a dictionary. Raises S3Error (InvalidTag)."""
+def check_tags(
+    pairs: Iterable[tuple[str, str]], limit: int, *, is_imported: bool = False
+) -> dict[str, str]:
+    """Checks tags against S3's limits, and returns them as a dictionary. Raises S3Error (InvalidTag).
+
+    Only an imported version may have tags with the reserved prefix aws:, which MinIO allows.
+    """
     tags: dict[str, str] = {}
     for key, value in pairs:
         if key in tags:
             raise S3Error(
                 "InvalidTag", "Cannot provide multiple Tags with the same key", TagKey=key
             )
-        if not key or not _is_allowed(key, _MAX_KEY) or key.lower().startswith("aws:"):
+        is_reserved = key.lower().startswith("aws:") and not is_imported
+        if not key or not _is_allowed(key, _MAX_KEY) or is_reserved:
             raise S3Error("InvalidTag", "The TagKey you have provided is invalid", TagKey=key)
         if not _is_allowed(value, _MAX_VALUE):
             raise S3Error(

@@ -211,7 +211,8 @@ def _with_configuration(settings: BucketSettings, body: bytes, region: str) -> B
 
 
 def _has_settings(bucket: Bucket, wanted: BucketSettings) -> bool:
-    """Returns whether a bucket has every setting in which `wanted` differs from the default."""
+    """Returns whether a bucket has every setting of S3 in which `wanted` differs from the default."""
+    wanted = replace(wanted, extensions={})
     fields = zip(
         astuple(wanted), astuple(BucketSettings()), astuple(settings_of(bucket)), strict=True
     )

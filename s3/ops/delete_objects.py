@@ -109,10 +109,11 @@ async def _authorize(context: Context, request: S3Request, entry: _Entry) -> _De
         expect = tuple(_CONDITIONS[name](text, name) for name, text in entry.conditions.items())
     except S3Error as error:
         return error
-    if context.dialect is not None and not request.is_delegated:
-        key = await context.dialect.find_key(
+    if context.dialect is not None:  # It must also see a delegated deletion before its effect.
+        meant = await context.dialect.find_key(
             request.bucket, key, context.objects, request.access.bucket
         )
+        key = key if request.is_delegated else meant
     action = "s3:DeleteObject" if version_id is None else "s3:DeleteObjectVersion"
     needs = deletion_needs(Need(action, request.bucket, key, version_id), expect)
     for need in needs:

@@ -40,7 +40,7 @@ async def parse_replica_attributes(_context: Context, request: S3Request) -> Put
     """Parses PutReplicaAttributes. Raises S3Error."""
     headers = request.headers
     sent = ObjectMeta(
-        tags=parse_tagging_header(headers.get(b"x-amz-tagging") or ""),
+        tags=parse_tagging_header(headers.get(b"x-amz-tagging") or "", is_imported=True),
         lock=lock_of_headers(headers, _EARLIEST),
         changed=change_times_of_headers(headers),
     )

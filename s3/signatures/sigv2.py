@@ -12,7 +12,7 @@ from datetime import datetime
 
 import msgspec
 
-from s3.errors import S3Error
+from s3.errors import S3Error, unknown_access_key
 from s3.protocol.messages import RequestHead
 from s3.signatures.sigv4 import (
     CLOUDFRONT_ID,
@@ -111,7 +111,7 @@ def verify_v2(
     expected = sign(DUMMY_SECRET if secret is None else secret, to_sign)
     equal = hmac.compare_digest(expected, signed.signature.encode("utf-8", "surrogateescape"))
     if secret is None:
-        raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=signed.access_key)
+        raise unknown_access_key(signed.access_key)
     if not equal:
         raise S3Error(
             "SignatureDoesNotMatch", AWSAccessKeyId=signed.access_key, StringToSign=to_sign,

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.cache import MIB, memoize
-from s3.errors import S3Error
+from s3.errors import S3Error, unknown_access_key
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.canonical import (
     canonical_query,
@@ -281,7 +281,7 @@ def verify(
         for canonical in canonical_variants(head, signed)
     )
     if secret is None:
-        raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=signed.scope.access_key)
+        raise unknown_access_key(signed.scope.access_key)
     if not equal:
         canonical = canonical_request(without_foreign_values(head), signed)
         to_sign = _string_to_sign(canonical, signed)

@@ -175,6 +175,7 @@ CASES: dict[str, list] = {
     ],
     "copy with a directive in lower case": _copy("BUCKET/k", metadata_directive="replace"),
     "copy with an empty condition": _copy("BUCKET/k", copy_source_if_match=""),
+    "copy of a space as a plus": ["PUT /a%20b", *_copy("BUCKET/a+b")],
     "copy of a plus": ["PUT /a%2Bb", *_copy("BUCKET/a+b")],
     "copy of a space": ["PUT /a%20b", *_copy("BUCKET/a b")],
     "deletion of a slash": _delete(_xml("Object/Key", "/k")),

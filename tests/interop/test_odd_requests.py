@@ -2,8 +2,10 @@
 
 import pytest
 
+from ext.minio.content_types import MINIO_CONTENT_TYPES
 from tests.interop.odd_requests import CASES
 from tests.interop.raw_requests import RawSession, Sent
+from tests.support.e2e.client import client_of
 from tests.support.e2e.node import running_node
 from tests.support.minio.server import running_minio
 
@@ -63,3 +65,20 @@ def test_the_answers_are_those_of_minio_and_never_give_more_access(servers, numb
             break  # No application that works on MinIO sends this.
         differences.append((step, theirs, ours))
     assert bool(differences) == any(name in names for names in DIFFERENCES.values()), differences
+
+
+def test_a_form_without_a_type_gets_the_one_that_minio_chooses(servers):
+    endings = "", ".PNG", ".html", ".pdf", ".webp", ".unknown", *MINIO_CONTENT_TYPES
+    forms = [{"key": f"n{ending}"} for ending in endings]
+    forms.append({"key": "own.png", "Content-Type": "text/x-own"})
+
+    def stored_types(server):
+        session = RawSession(server, "forms")
+        session.send("PUT")
+        with client_of(server) as client:
+            for form in forms:
+                assert session.send(Sent("POST", form=form)).status == 204
+                yield client.ask("HEAD", f"/forms/{form['key']}")[1]["content-type"]
+
+    theirs, ours = (list(stored_types(server)) for server in servers)
+    assert ours == theirs

@@ -113,6 +113,19 @@ def bucket_dedup(*, name: str, switch: str, state: Path | None) -> None:
     paragraph(f"deduplication is {switch} for new data in bucket {name}")
 
 
+@bucket.command("slashes")
+@click.argument("name")
+@click.argument("choice", type=click.Choice(["keep", "drop"]))
+@STATE
+def bucket_slashes(*, name: str, choice: str, state: Path | None) -> None:
+    """Choose whether the key /a keeps its slash, as in AWS, or means a, as on MinIO.
+
+    This needs the extension minio, with which new buckets drop leading slashes. Stored keys are not renamed.
+    """
+    call_node(state, api.SetBucketSlashes(name, keep=choice == "keep"))
+    paragraph(f"bucket {name} {choice}s leading slashes")
+
+
 @click.group()
 def account() -> None:
     """Manage accounts, which isolate buckets and users. The account root always exists."""

@@ -1,6 +1,5 @@
 """Finds the objects of the file-system mode, which MinIO used for a single drive until 2022."""
 
-import mimetypes
 import os
 from contextlib import suppress
 
@@ -17,6 +16,7 @@ from cli.migrate.volume.files import (
 )
 from cli.migrate.volume.gaps import GapError, as_gap
 from cli.migrate.volume.versions import VolumeVersion, describe_stored
+from ext.minio.content_types import content_type_of
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 
 
@@ -67,7 +67,7 @@ class FileVolume(Volume):
         with file:
             status = os.fstat(file.fileno())
         sidecar = _SIDECAR.decode(self.read_own(f"buckets/{path}/fs.json") or b"{}")
-        guessed = {"content-type": mimetypes.guess_type(path)[0] or "application/octet-stream"}
+        guessed = {"content-type": content_type_of(path)}
         metadata = {name.lower(): text.encode() for name, text in (sidecar.meta or guessed).items()}
         sizes = [part.size for part in sidecar.parts or ()]
         if sum(sizes) != status.st_size or min(sizes, default=-1) < 0:

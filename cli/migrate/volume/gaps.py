@@ -6,14 +6,20 @@ from contextlib import contextmanager
 import msgspec
 
 THROUGH_MINIO = "To copy it, start MinIO on the volume, and run `storectl migrate` with its URL."
-GAP_ENCRYPTED = f"MinIO has encrypted this version. {THROUGH_MINIO}"
+GAP_ENCRYPTED = (
+    "MinIO has encrypted this version, and storectl does not decrypt it, even with MINIO_KMS_SECRET_KEY. To copy it, "
+    "start MinIO on the volume with its key, and run `storectl migrate` with its URL."
+)
 GAP_CUSTOMER_KEY = (
     "This version is encrypted with a client's key (SSE-C). Start MinIO on the volume, and copy it with a program "
     "that has the key."
 )
 GAP_COMPRESSED = f"MinIO has compressed this version. {THROUGH_MINIO}"
 GAP_TIERED = f"MinIO has moved the data of this version to a remote tier. {THROUGH_MINIO}"
-GAP_FORMAT = f"This is stored in a version of MinIO's format that is unknown here. {THROUGH_MINIO}"
+GAP_FORMAT = (
+    "This is stored in a version of MinIO's format that is unknown here, such as one from before November 2021. "
+    f"{THROUGH_MINIO}"
+)
 GAP_TOO_LARGE = (
     f"This key has too many versions or too much metadata to be read here. {THROUGH_MINIO}"
 )

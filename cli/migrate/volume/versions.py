@@ -54,6 +54,7 @@ def describe_stored(
     headers = VersionAttributes(texts, {}, Lock()).metadata | {"content-length": str(size)}
     if storage_class := texts.get("x-amz-storage-class"):
         headers["x-amz-storage-class"] = storage_class
+    headers |= {name: text for name, text in texts.items() if name.startswith("x-minio-meta-")}
     headers |= _checksum(metadata.get(f"{_INTERNAL}crc", b""), etag)
     with gaps.as_gap():
         tags = dict(parse_qsl(metadata.get("x-amz-tagging", b"").decode(), keep_blank_values=True))

@@ -109,6 +109,14 @@ class SetBucketDedup(AdminRequest[None], frozen=True):
     enabled: bool
 
 
+class SetBucketSlashes(AdminRequest[None], frozen=True):
+    """Sets whether a bucket keeps the slashes at the beginning of keys. The extension minio serves it."""
+
+    route = "POST /bucket/slashes"
+    bucket: Name
+    keep: bool
+
+
 class SetAccountQuota(AdminRequest[None], frozen=True):
     """Limits the total size of the buckets of an account."""
 

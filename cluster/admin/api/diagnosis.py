@@ -5,7 +5,8 @@ from typing import Literal, TypeAlias
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
 CheckName: TypeAlias = Literal[
-    "nodes", "health", "clocks", "limits", "mounts", "certificates", "drives", "backup", "audit", "policies", "hardware"
+    "nodes", "health", "clocks", "limits", "mounts", "certificates", "drives", "backup", "audit", "policies", "hardware",
+    "buckets",
 ]  # fmt: skip
 
 
@@ -40,7 +41,7 @@ class Diagnosis(AdminResponse, frozen=True):
 
 
 class GetDiagnosis(AdminRequest[Diagnosis], frozen=True):
-    """Checks the clocks, limits, mounts, certificates, drives, backup and audit log of all nodes, and the policies."""
+    """Checks the machines, certificates, drives, backup and audit log of all nodes, the policies and the buckets."""
 
     route = "GET /diagnosis"
     works_without_quorum = True

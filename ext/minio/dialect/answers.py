@@ -5,14 +5,17 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import attrs
+from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
+from ext.minio.dialect.slashes import LEADING_SLASHES, LeadingSlashes
 from s3.buckets.settings import settings_of
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
+from s3.objects.imports import SLASHES_HEADER
 from s3.operations import S3_OPERATIONS, S3Operation
 from s3.ops.bucket_policy import get_bucket_policy_status
 from s3.ops.bucket_settings import get_bucket_encryption
-from s3.ops.buckets import CreateBucket, create_bucket
+from s3.ops.buckets import CreateBucket, create_bucket, head_bucket
 from s3.ops.complete_upload import CompleteMultipartUpload, complete_multipart_upload
 from s3.ops.copying import CopyObject, copy_object
 from s3.ops.multipart import abort_multipart_upload
@@ -51,8 +54,20 @@ def is_from_storectl(request: S3Request) -> bool:
 
 
 async def _create_bucket(context: Context, request: S3Request, parsed: CreateBucket) -> Response:
-    """Jobs fill a bucket only if they could create it."""
+    """Sets what leading slashes mean. A repetition fails, because jobs fill a bucket only if they could create it."""
+    choice = request.headers.get(SLASHES_HEADER.encode()) or "drop"
+    if choice not in {"keep", "drop"}:
+        raise invalid_argument(SLASHES_HEADER, choice, 'The value must be "keep" or "drop".')
+    with_slashes = LEADING_SLASHES.set_to(LeadingSlashes(are_kept=choice == "keep"))
+    parsed = replace(parsed, settings=with_slashes(parsed.settings))
     return await create_bucket(context, request, parsed, may_repeat=is_from_storectl(request))
+
+
+async def _head_bucket(context: Context, request: S3Request) -> Response:
+    response = await head_bucket(context, request)
+    if (slashes := LEADING_SLASHES.of(await find_bucket(request))) is not None:
+        response.headers.append((SLASHES_HEADER.encode(), b"keep" if slashes.are_kept else b"drop"))
+    return response
 
 
 async def _complete_upload(
@@ -125,5 +140,6 @@ MINIO_ANSWERS = (
     with_dialect_handler("GetBucketEncryption", _get_encryption),
     with_dialect_handler("GetBucketPolicyStatus", _get_policy_status),
     with_dialect_handler("GetObjectAttributes", _get_attributes),
+    with_dialect_handler("HeadBucket", _head_bucket),
     with_dialect_handler("PutBucketTagging", _put_tagging),
 )

@@ -9,19 +9,13 @@ from cluster.base.errors import NotFoundError
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.objects.model import Bucket, Objects
 from ext.minio.dialect.documents import repair_minio_document
-from ext.minio.dialect.keys import (
-    choose_existing_key,
-    choose_new_key,
-    choose_upload_key,
-    is_stored_key,
-)
-from ext.minio.dialect.spellings import OBJECT_CREATIONS, has_odd_spelling, respell_request
+from ext.minio.dialect.slashes import keeps_slashes
+from ext.minio.dialect.spellings import has_odd_spelling, respell_request
 from s3.browsers.inert import PREVIEW_TYPES
-from s3.dialect import GetBucket
+from s3.dialect import OBJECT_CREATIONS, GetBucket
 from s3.errors import S3Error
 from s3.objects.imports import origin_of_headers
 from s3.ops.copying import parse_source
-from s3.ops.multipart import parse_upload_id
 from s3.protocol.messages import RequestHead
 from s3.protocol.router import Route
 
@@ -64,7 +58,7 @@ class MinioDialect:
                 route = replace(route, key=await _choose_key(objects, bucket, head, route))
         if source := head.headers.get(_SOURCE):
             with suppress(NotFoundError, S3Error):
-                source = await self._find_source(source, objects, get_bucket)
+                source = await _find_source(source, objects, get_bucket)
                 head = replace(head, headers=head.headers.replacing(_SOURCE, source.encode()))
         return head, route
 
@@ -74,7 +68,7 @@ class MinioDialect:
         """See S3Dialect."""
         if not key.startswith(b"/"):
             return key
-        return await choose_existing_key(objects, await get_bucket(bucket), key)
+        return await _meant_key(objects, await get_bucket(bucket), key, is_read=False)
 
     def repair_document(self, body: bytes) -> bytes:
         """See S3Dialect."""
@@ -86,25 +80,26 @@ class MinioDialect:
             return True
         return "," not in value and value.partition(";")[0].strip().lower() in _PASSIVE_TYPES
 
-    async def _find_source(self, header: str, objects: Objects, get_bucket: GetBucket) -> str:
-        """A plus in the source is a plus for MinIO. If there is no such key, it is a space, as for AWS."""
-        source = parse_source(header.replace("+", "%2B"))
-        key = await self.find_key(source.bucket, source.key, objects, get_bucket)
-        if "+" in header and not await is_stored_key(objects, await get_bucket(source.bucket), key):
-            return await self._find_source(header.replace("+", "%20"), objects, get_bucket)
-        if key == source.key:
-            return header.replace("+", "%2B")
-        _, separator, version = header.partition("?")
-        return f"{source.bucket}/{quote(key)}{separator}{version}"
+
+async def _find_source(header: str, objects: Objects, get_bucket: GetBucket) -> str:
+    """A plus in the source is a plus for MinIO, and a space for AWS."""
+    source = parse_source(header.replace("+", "%2B"))
+    if not source.key.startswith(b"/"):
+        return header.replace("+", "%2B")
+    key = await _meant_key(objects, await get_bucket(source.bucket), source.key, is_read=True)
+    _, separator, version = header.partition("?")
+    return f"{source.bucket}/{quote(key)}{separator}{version}"
 
 
 async def _choose_key(objects: Objects, bucket: Bucket, head: RequestHead, route: Route) -> bytes:
     assert route.key is not None
     if route.operation in _IMPORTS and origin_of_headers(head.headers) is not None:
-        return route.key  # A migration or a replication must not merge two keys.
-    if route.operation in OBJECT_CREATIONS:
-        return await choose_new_key(objects, bucket, route.key)
-    if text := route.query.get("uploadId"):
-        with suppress(S3Error):
-            return await choose_upload_key(objects, bucket, route.key, parse_upload_id(text))
-    return await choose_existing_key(objects, bucket, route.key)
+        return route.key  # A migration must not merge two keys; see require_reachable_key.
+    is_nameless = route.operation in OBJECT_CREATIONS and not route.key.strip(b"/")
+    if is_nameless and not await keeps_slashes(objects, bucket):
+        raise S3Error("InvalidArgument", "A key must not consist only of slashes.")
+    return await _meant_key(objects, bucket, route.key, is_read=head.method in {"GET", "HEAD"})
+
+
+async def _meant_key(objects: Objects, bucket: Bucket, key: bytes, *, is_read: bool) -> bytes:
+    return key if await keeps_slashes(objects, bucket, is_read=is_read) else key.lstrip(b"/") or key

@@ -6,6 +6,8 @@ from urllib.parse import urlencode
 
 from msgspec.structs import replace
 
+from ext.minio.content_types import content_type_of
+from s3.dialect import OBJECT_CREATIONS
 from s3.objects.metadata import BUCKET_KEY, ENCRYPTION
 from s3.policies.acl import CANNED
 from s3.protocol.messages import Headers, RequestHead
@@ -13,14 +15,13 @@ from s3.protocol.router import QueryString, Route
 from s3.protocol.unsupported import BODY_CHECKSUMS, ETAG_CONDITIONS, GRANTS
 from s3.request import EXPECTED_OWNER, EXPECTED_SOURCE_OWNER
 
-_ACL = b"x-amz-acl"
+_ACL, _TYPE = b"x-amz-acl", b"content-type"
 # Clients send these without a value for an option that is not set.
 _OPTIONAL_HEADERS = frozenset({
     *map(str.encode, BODY_CHECKSUMS | ETAG_CONDITIONS | GRANTS), BUCKET_KEY, EXPECTED_OWNER, EXPECTED_SOURCE_OWNER,
     b"x-amz-bucket-object-lock-enabled", b"x-amz-copy-source-if-match",
 })  # fmt: skip
 _WITHIN_UPLOAD = frozenset({"UploadPart", "UploadPartCopy", "CompleteMultipartUpload"})
-OBJECT_CREATIONS = frozenset({"PutObject", "CopyObject", "CreateMultipartUpload"})
 # Each function returns the value of a parameter in AWS's form, or None to leave it out.
 _PARAMETERS: Mapping[str, Callable[[str], str | None]] = {
     "encoding-type": str.lower,
@@ -41,7 +42,7 @@ def has_odd_spelling(head: RequestHead, route: Route) -> bool:
         for header, value in head.headers.items:
             if not value or header == _ACL or value == b"aes256":
                 return True
-    return _lacks_length(head)
+    return _lacks_length(head) or _is_form_without_type(head, route)
 
 
 def respell_request(head: RequestHead, route: Route) -> tuple[RequestHead, Route]:
@@ -54,6 +55,9 @@ def respell_request(head: RequestHead, route: Route) -> tuple[RequestHead, Route
     ]
     if _lacks_length(head):
         items.append((b"content-length", b"0"))
+    if _is_form_without_type(head, route):
+        items = [item for item in items if item[0] != _TYPE]
+        items.append((_TYPE, content_type_of((route.key or b"").decode()).encode()))
     converted = ((name, _PARAMETERS.get(name, str)(text)) for name, text in route.query.pairs)
     pairs = [(name, text) for name, text in converted if text is not None]
     query = urlencode(pairs, errors="surrogateescape").encode()
@@ -68,6 +72,10 @@ def _asks_nothing(name: bytes, value: str, operation: str) -> bool:
         creates = operation in OBJECT_CREATIONS or operation == "CreateBucket"
         return operation in _WITHIN_UPLOAD or (creates and value not in CANNED)
     return not value and name in _OPTIONAL_HEADERS
+
+
+def _is_form_without_type(head: RequestHead, route: Route) -> bool:
+    return head.method == "POST" and route.operation == "PutObject" and not head.headers.get(_TYPE)
 
 
 def _lacks_length(head: RequestHead) -> bool:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 CALLBACK_PATH = (
     "/oauth_callback"  # the redirect URI that is registered at a provider for MinIO's console
 )
+_PAGES = ("/minio", "/minio/{rest:path}", "/login", "/browser", "/browser/{rest:path}")
 _HOST = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\])(:[0-9]+)?", re.ASCII)
 
 
@@ -29,7 +30,7 @@ def console_extension(*, url: str, port: int, provider: str) -> Extension:
     """
     return Extension(
         s3_front_page=partial(_redirect_browser, url, port) if url or port else None,
-        routes=partial(_callback_routes, provider) if provider else None,
+        routes=partial(_console_routes, provider),
     )
 
 
@@ -43,12 +44,18 @@ def _redirect_browser(url: str, port: int, head: RequestHead) -> Response | None
     return Response(status=307, headers=[(b"Location", location.encode())])
 
 
-def _callback_routes(provider: str, _: AdminSite) -> Sequence["BaseRoute"]:
+def _console_routes(provider: str, _: AdminSite) -> Sequence["BaseRoute"]:
     from starlette.requests import Request  # noqa: PLC0415 - see Extension.routes
-    from starlette.responses import RedirectResponse  # noqa: PLC0415
+    from starlette.responses import HTMLResponse, RedirectResponse  # noqa: PLC0415
     from starlette.routing import Route  # noqa: PLC0415
 
     async def forward(request: Request) -> RedirectResponse:
         return RedirectResponse(f".{API_PREFIX}/oidc/{provider}/callback?{request.url.query}", 303)
 
-    return [Route(CALLBACK_PATH, forward)]
+    async def lead_to_start(request: Request) -> HTMLResponse:
+        """Answers with status 200, because health checks ask for these pages, and may not follow a redirect."""
+        start = "../" * (request.url.path.count("/") - 1) or "./"
+        return HTMLResponse(f'<!doctype html><meta http-equiv="refresh" content="0; url={start}">')
+
+    pages = [Route(path, lead_to_start) for path in _PAGES]
+    return [*pages, Route(CALLBACK_PATH, forward)] if provider else pages

@@ -21,8 +21,10 @@ class MinioRootMissing(msgspec.Struct, frozen=True):
     """Event: no root key pair is given, where MinIO would use its default."""
 
     advice: str = (
-        f"{_DEFAULT} is not accepted. The root keys are in root-credentials.json in the state directory. To choose "
-        f"them, set {ROOT_NAMES[0]} and {ROOT_NAMES[1]}, or, for development only, {ALLOW_WELL_KNOWN}"
+        f"there is no default password, so applications that sign with {_DEFAULT} get status 403. Set {ROOT_NAMES[0]} "
+        f"and {ROOT_NAMES[1]} to the key pair that they use, and start again; no data is lost. For development only, "
+        f"{ALLOW_WELL_KNOWN} accepts {_DEFAULT}. Generated root keys are in root-credentials.json in the state "
+        "directory"
     )
 
 

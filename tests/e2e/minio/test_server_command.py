@@ -19,6 +19,8 @@ from tests.support.e2e.forking import run_forked
 from tests.support.e2e.node import NO_RESERVE
 from tests.support.e2e.short_start import running_in
 from tests.support.identity.provider import running_provider
+from tests.support.migrate.stores import migrate
+from tests.support.minio.importing import ImportingServer
 from tests.support.minio.server_settings import ANY_PORTS, ROOT
 from tests.support.notifications.receivers import Receiver, rules_xml
 from tests.support.waiting import block_until
@@ -69,6 +71,7 @@ def test_the_variables_provide_buckets_and_a_webhook_and_a_restart_undoes_nothin
             assert httpx2.get(node.endpoint).status_code == 403
             browser = httpx2.get(node.endpoint, headers={"accept": "text/html"})
             assert browser.headers["location"] == node.admin_url
+            assert httpx2.get(f"{node.admin_url}/minio/index.html").status_code == 200
             assert s3.ask("DELETE", "/site", query="policy")[0] == 204
         assert "MinioSettingUnused name=MINIO_COMPRESSION_ENABLE" in node.output()
         assert node.output().count("MinioSettingUnused") == 1
@@ -218,8 +221,11 @@ def test_a_well_known_secret_that_is_not_given_works_only_while_the_setting_allo
     data, defaults = tmp_path / "data", dict.fromkeys(ROOT, "minioadmin")
     line = ("server", str(data), *ANY_PORTS)
     with running_in(data, line, {}) as node, connect(node, defaults) as s3:
-        assert s3.ask("GET", "/")[0] == 403
+        status, _, body = s3.ask("GET", "/")
+        assert (status, b"MINIO_ROOT_PASSWORD" in body) == (403, True)
     assert "MinioRootMissing" in node.output()
+    with running_in(data, line, defaults) as node, connect(node, defaults) as s3:
+        assert s3.ask("GET", "/")[0] == 200
     with running_in(data, line, ALLOW) as node, connect(node, defaults) as s3:
         assert s3.ask("GET", "/")[0] == 200
     assert "RootSecretWellKnown" in node.output()
@@ -302,3 +308,20 @@ def test_a_provider_and_its_secret_are_removed_with_their_variables(tmp_path):
         ):
             with running_in(data, line, ROOT | variables) as node:
                 assert names_in(node, "oidc", "has_client_secret") == has_secret
+
+
+def test_the_operator_decides_on_leading_slashes_and_a_migration_carries_that_over(tmp_path):
+    for name in "old", "new":
+        (tmp_path / name / "data").mkdir(parents=True)
+    old = ImportingServer([tmp_path / "old/data"], access_key="root/with+slash")
+    new = ImportingServer([tmp_path / "new/data"])
+    with old.serving(), new.serving():
+        for bucket in "keeps", "drops":
+            assert old.ask("PUT", f"/{bucket}")[0] == 200
+        old.storectl("bucket", "slashes", "keeps", "keep").check_returncode()
+        for path in "/keeps/a", "/keeps//a", "/drops/a":
+            assert old.ask("PUT", path, path.encode())[0] == 200
+        assert "reach" in old.storectl("bucket", "slashes", "keeps", "drop").stderr
+        migrate(old, new)
+        bodies = [new.ask("GET", path)[1] for path in ("/keeps/a", "/keeps//a", "/drops//a")]
+        assert bodies == [b"/keeps/a", b"/keeps//a", b"/drops/a"]

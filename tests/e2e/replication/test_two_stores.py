@@ -9,6 +9,7 @@ import time
 from functools import partial
 from itertools import count
 from types import SimpleNamespace
+from uuid import UUID
 
 import attrs
 import pytest
@@ -22,6 +23,8 @@ from cluster.admin.api.buckets import CreateAccount, ListBucketUsage, RemoveAcco
 from cluster.admin.api.faults import InjectClockError
 from cluster.admin.api.remotes import ListRemotes
 from cluster.admin.api.replication import ResyncReplication
+from s3.objects.imports import IMPORTED_TIME, IMPORTED_VERSION
+from tests.support.e2e.client import client_of
 from tests.support.e2e.node import running_node
 from tests.support.migrate.stores import LATER, ODD_KEYS, connect, put_parts
 from tests.support.replication.sites import (
@@ -129,6 +132,20 @@ def test_everything_about_a_version_arrives(pair, is_plain):
     pair.assert_equal()
     here.copy_object(Bucket=name, Key="copy", CopySource=f"{name}/described")
     pair.assert_equal()
+
+
+def test_the_replicas_of_imported_versions_have_their_uuids(pair):
+    pair.set_rules()
+    version, marker = str(UUID(int=2)), str(UUID(int=1))
+    with client_of(pair.east) as client:
+        for method, version_id in ("PUT", version), ("DELETE", marker):
+            headers = {IMPORTED_TIME: "2024-01-01T00:00:00Z", IMPORTED_VERSION: version_id}
+            client.ask(method, f"/{pair.name}/k", headers=headers)
+    pair.assert_equal()
+    named = {"Bucket": pair.name, "Key": "k", "VersionId": version}
+    pair.here.put_object_tagging(**named, Tagging=tagging(new="tag"))
+    pair.assert_equal()
+    assert pair.there.get_object_tagging(**named)["TagSet"] == tagging(new="tag")["TagSet"]
 
 
 @BOTH_KINDS

@@ -4,12 +4,15 @@ import json
 
 import pytest
 
+from ext.doctor.buckets import check_buckets
+from ext.minio.content_types import content_type_of
 from ext.minio.extension import MinioSettings, setup_minio
-from s3.objects.imports import IMPORTED_TIME
+from s3.objects.imports import IMPORTED_TIME, SLASHES_HEADER
 from s3.policies.language import ARN, NO_GRANTS, grants_of
 from tests.support.s3.client import Client
 from tests.support.s3.sample_requests import Sample, Store
 
+AS_IMPORT = {IMPORTED_TIME: "2010-01-01T00:00:00Z"}
 OF_STORECTL = {"user-agent": "storectl"}
 
 
@@ -48,12 +51,14 @@ def for_everybody(*rules):
         (["/a"], "PUT", ["/a"]),
         (["/a", "a"], "DELETE", ["a"]),
         (["/b"], "PUT", ["/a", "/b"]),
-        (["/b", "a"], "PUT", ["/b", "a"]),
+        (["/b", "a"], "PUT", ["/a", "/b", "a"]),
+        (["/b", "a"], "DELETE", ["/b", "a"]),
     ],
 )
-async def test_a_leading_slash_is_dropped_unless_the_bucket_has_such_keys(before, method, after):
+async def test_an_older_bucket_keeps_slashes_for_good_if_it_had_such_keys(before, method, after):
     store = await new_store(*before)
-    await send(store, method, "/a")
+    for _ in range(2):
+        await send(store, method, "/a")
     assert await keys_of(store) == after
 
 
@@ -76,27 +81,50 @@ async def test_an_upload_from_before_the_extension_keeps_its_key():
     assert (await send(store, "PUT", "/a", uploadId=upload, partNumber="1")).status == 200
 
 
-@pytest.mark.parametrize(
-    ("lenient", "headers"), [(False, {}), (True, {IMPORTED_TIME: "2010-01-01T00:00:00Z"})]
-)
-async def test_an_import_and_the_setting_keep_the_slash(lenient, headers):
-    store = await new_store("a", lenient=lenient)
-    await send(store, "PUT", "/a", headers=headers)
+async def test_without_the_dialect_the_slash_stays():
+    store = await new_store("a", lenient=False)
+    await send(store, "PUT", "/a")
     assert await keys_of(store) == ["/a", "a"]
 
 
+@pytest.mark.parametrize(("method", "query"), [("PUT", {}), ("POST", {"uploads": ""})])
+async def test_an_import_neither_merges_keys_nor_changes_what_a_slash_means(method, query):
+    store = await new_store("a")
+    refused = await send(store, method, "/a", headers=AS_IMPORT, **query)
+    assert (refused.status, b"bucket slashes app keep" in refused.body) == (400, True)
+    assert (await send(store, "GET", "/a")).body == b"a"
+
+
+@pytest.mark.parametrize(("choice", "keys"), [("", ["/a", "b"]), ("keep", ["/a", "/b"])])
+async def test_the_content_of_a_new_bucket_does_not_change_its_setting(choice, keys):
+    store = Store(extension=setup_minio(MinioSettings()))
+    await send(store, "PUT", headers={SLASHES_HEADER: choice} if choice else {})
+    await Client(store.objects).put("/app//a")  # as a node without the dialect would
+    await send(store, "PUT", "/b")
+    assert await keys_of(store) == keys
+    findings = await check_buckets(store.objects, has_dialect=True, has_old_imports=False)
+    assert ["cannot reach" in finding.message for finding in findings] == ([] if choice else [True])
+
+
+async def test_a_plus_in_the_source_of_a_copy_never_reaches_another_key():
+    store = await new_store("a b")
+    assert (await send(store, "PUT", "c", headers={"x-amz-copy-source": "app/a+b"})).status == 404
+
+
+@pytest.mark.parametrize("stored", [["secret+"], ["/secret+", "secret+"]])
 @pytest.mark.parametrize("key", ["/secret+", "//secret+", "%2Fsecret+"])
-async def test_policies_are_evaluated_on_the_effective_key(key):
-    store = await new_store("secret+")
+async def test_policies_are_evaluated_on_the_effective_key(key, stored):
+    store = await new_store(*stored)
     rules = [rule("Allow", "*Object"), rule("Deny", "*Object", "app/secret+")]
     store.grant(grants_of((json.dumps({"Statement": rules}),)))
     for method in ("GET", "PUT", "DELETE"):
         assert (await send(store, method, key)).status == 403
+    assert (await send(store, "PUT", key, headers=AS_IMPORT)).status == 403
     assert (
         await send(store, "PUT", "b", headers={"x-amz-copy-source": f"app/{key}"})
     ).status == 403
     await send(store, "POST", body=f"<Delete><Object><Key>{key}</Key></Object></Delete>", delete="")
-    assert await keys_of(store) == ["secret+"]
+    assert await keys_of(store) == stored
 
 
 async def test_only_a_caller_who_could_read_a_key_learns_that_it_is_missing():
@@ -164,3 +192,14 @@ async def test_a_deny_that_binds_signed_requests_still_does_after_the_bucket_is_
         text = for_everybody(rule("Allow", "GetObject"), kept)
         assert (await send(store, "PUT", body=text, policy="")).status == 204
         assert (await send(store, "DELETE", "a")).status == 403
+
+
+@pytest.mark.parametrize(
+    ("key", "kind"),
+    [
+        ("a.b/c.PNG", "image/png"), (".webp", "image/webp"), ("a.tar.gz", "application/gzip"),
+        ("png", "application/octet-stream"), ("a.png/b", "application/octet-stream"),
+    ],
+)  # fmt: skip
+def test_the_last_ending_of_a_key_gives_its_type(key, kind):
+    assert content_type_of(key) == kind

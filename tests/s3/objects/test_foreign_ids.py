@@ -9,9 +9,11 @@ import pytest
 from cluster.layout.levels import FOURTH_LEVEL
 from cluster.objects.spill.aliases import read_aliases
 from cluster.objects.spill.registers import finish_move
+from ext.doctor.buckets import check_buckets
 from s3.policies.language import Grants, parse_policy
 from tests.s3.objects.imported_writes import THEN, WRITES, put
 from tests.support.objects.local_store import open_store
+from tests.support.s3 import lifecycle_rules
 from tests.support.s3.client import Client, md5_header
 
 IDS = [str(UUID(int=pow(7, 99 + number, 1 << 128))) for number in range(30)]  # oldest first
@@ -133,3 +135,21 @@ async def test_the_new_forms_wait_for_their_feature_level(client):
         for header in "null", f"{IDS[0]}:{ORDER}":
             refused = await client.refused(method, "/bkt/k", query, headers=keeping(header))
             assert "cluster upgrade" in refused.message
+
+
+async def test_the_doctor_names_a_suspended_bucket_whose_imports_got_new_ids(client):
+    async def warnings():
+        findings = await check_buckets(client.objects, has_dialect=False, has_old_imports=True)
+        return [finding.message.partition(":")[0] for finding in findings]
+
+    for version_id in IDS[0], "null", ORDER:
+        await put(client, keeping(version_id))
+    assert await warnings() == []
+    await client("PUT", "/bkt", "versioning", body=SUSPENDED.replace(b"Suspended", b"Enabled"))
+    await put(client, THEN)  # as version 1.2 did
+    assert await warnings() == []
+    await client("PUT", "/bkt", "versioning", body=SUSPENDED)
+    assert await warnings() == ["bucket bkt"]
+    expiry = lifecycle_rules.document(lifecycle_rules.rule(lifecycle_rules.OLD.format("")))
+    await client("PUT", "/bkt", "lifecycle", body=expiry)
+    assert await warnings() == []

@@ -104,3 +104,9 @@ async def test_an_imported_marker_never_deletes_data(client):
     assert (await client.refused("DELETE", "/plain/k", headers=THEN)).code == "InvalidRequest"
     await client("PUT", "/plain", "versioning", body=configuration("Suspended"))
     assert (await client.refused("DELETE", "/plain/k", headers=THEN)).code == "InvalidRequest"
+
+
+@WRITES
+async def test_an_import_keeps_a_tag_with_the_reserved_prefix(client, write):
+    await write(client, THEN | {"x-amz-tagging": "aws:a=b"})
+    assert (await client("GET", "/bkt/k", "tagging")).texts("*/*/Key") == ["aws:a"]

@@ -7,8 +7,10 @@ import contextlib
 import hashlib
 import json
 import random
+from contextlib import closing
 from pathlib import Path
 from typing import Any
+from uuid import UUID
 
 import msgspec
 
@@ -19,6 +21,8 @@ from cluster.drive_lifecycle.fault_marks import MARKS_FILE
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
 from cluster.state.durable_files import write_private
 from ext.notifications.api import AddTarget, ListTargets, TargetSettings
+from s3.objects.imports import IMPORTED_TIME, IMPORTED_VERSION
+from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
@@ -81,6 +85,7 @@ def make_sample_store(root: Path) -> list[Path]:
         with connect_s3(node) as s3:
             _add_objects(node, s3)
             _add_versions(s3)
+            _add_foreign_ids(node)
             _change_store(node)
             for number in range(4):  # the rotation of the shards depends on the key
                 s3.put_object(Bucket="plain", Key=f"rotated/{number}", Body=pattern(400_000))
@@ -208,6 +213,13 @@ def _add_versions(s3) -> None:
     }
     s3.put_object(Bucket="locked", Key="retained", Body=pattern(200), **retention)
     s3.put_object(Bucket="locked", Key="held", Body=pattern(201), ObjectLockLegalHoldStatus="ON")
+
+
+def _add_foreign_ids(node: NodeProcess) -> None:
+    with closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
+        for size in range(1, 20):  # the spilled ones get aliases
+            headers = {IMPORTED_TIME: "2024-01-01T00:00:00Z", IMPORTED_VERSION: str(UUID(int=size))}
+            assert client.ask("PUT", "/versions/imported", pattern(size), headers=headers)[0] == 200
 
 
 def _change_store(node: NodeProcess) -> None:
