@@ -23,10 +23,7 @@ AS_DOCKER = {"read_only": frozenset(), "user": 0, "has_capabilities": True}
 
 
 def observe(url, root):
-    """Returns the content and the ETag of each version for each user who can read it, and else the status.
-
-    An import gives the versions new ids, so they are identified by their order.
-    """
+    """Returns the content and the ETag of each version for each user who can read it, and else the status."""
     versions, seen = [("/data/a", "")], {}
     for bucket in ("site", "data", "archive"):
         listing = ET.fromstring(get(url, root, f"/{bucket}", "versions")[2])
@@ -35,9 +32,9 @@ def observe(url, root):
             versions.append((f"/{bucket}/{key}", f"versionId={version}"))
     assert len(versions) == 5
     for keys in (root, *((user, f"{user}-secret") for user in USERS)):
-        for number, (path, query) in enumerate(versions):
+        for path, query in versions:
             status, headers, body = get(url, keys, path, query)
-            seen[keys[0], path, number] = (headers["etag"], hash(body)) if status == 200 else status
+            seen[keys[0], path, query] = (headers["etag"], hash(body)) if status == 200 else status
     return seen
 
 
