@@ -38,6 +38,7 @@ from cluster.register.records import KeyState, Move, Spilled, Version
 
 MOST_VERSIONS = 16  # a record with more versions spills the older ones
 KEPT_VERSIONS = 8  # named versions that remain in the record after a spill
+MOST_LEAVING = 256  # in one move; only an import or many failed moves make a record that long
 MOST_BODY_BYTES = 1 << 20  # a record with more bytes in body rows spills early
 DONE_KEPT = 16  # completed uploads that a record remembers
 _NO_ROW = RowKey(b"")
@@ -147,13 +148,14 @@ def _body_bytes(versions: Sequence[Version]) -> int:
 def leaving_versions(state: KeyState) -> tuple[Version, ...]:
     """Returns the versions that the current outward move takes from the record.
 
-    If late versions have overfilled a register, that is its older half. The next move takes the others.
+    If late versions have overfilled a register, that is its older half, and it is never more than the oldest
+    MOST_LEAVING. The others are then late, so the next move takes them.
     """
     spilled = state.spilled
     assert spilled is not None
     leaving = tuple(v for v in state.versions if v.version_id and v.version_id < spilled.edge)
     is_split = spilled.below == spilled.edge and not _fit_one_register(leaving)
-    return leaving[len(leaving) // 2 :] if is_split else leaving
+    return leaving[len(leaving) // 2 if is_split else 0 :][-MOST_LEAVING:]
 
 
 def find_by_order(state: KeyState, order: bytes) -> Version | None:

@@ -372,12 +372,13 @@ async def cluster_scenario(rng, trace, *, step_count=14):
 @contextmanager
 def short_records(rng):
     """Temporarily limits records to between one and three versions."""
-    usual = spill.MOST_VERSIONS, spill.KEPT_VERSIONS
+    usual = spill.MOST_VERSIONS, spill.KEPT_VERSIONS, spill.MOST_LEAVING
     spill.MOST_VERSIONS, spill.KEPT_VERSIONS = rng.choice([(1, 1), (2, 1), (3, 2)])
+    spill.MOST_LEAVING = spill.MOST_VERSIONS + 1
     try:
         yield
     finally:
-        spill.MOST_VERSIONS, spill.KEPT_VERSIONS = usual
+        spill.MOST_VERSIONS, spill.KEPT_VERSIONS, spill.MOST_LEAVING = usual
 
 
 async def spill_scenario(rng, trace):

@@ -43,7 +43,7 @@ from cluster.register.tiering import SetTiered
 from cluster.register.version_ids import ORDER_BYTES, foreign_id_of, is_unresolved
 
 _MAX_TRIES = 16  # retries are needed if other requests move versions of the same key
-_MAX_STEPS = 32  # of a move, in which a register with thousands of versions may be split
+_MAX_STEPS = 512  # of a move, in which a record of the largest size may be split
 
 
 async def find_register(

@@ -207,6 +207,21 @@ def test_long_part_lists_leave_a_record_soon():
     assert [version.version_ballot.hlc for version in spill.leaving_versions(state)] == [1001, 1000]
 
 
+def test_a_very_long_record_spills_into_registers_of_bounded_size():
+    ids = [number.to_bytes(16) for number in range(1000, 0, -1)]
+    versions = tuple(replace(template("v"), version_id=version_id) for version_id in ids)
+    state, moved = spill.spill_when_long(KeyState(versions), BALLOT_ZERO), ()
+    while state.spilled.move is Move.OUT:
+        leaving, edge = spill.leaving_versions(state), state.spilled.edge
+        assert len(leaving) <= spill.MOST_LEAVING
+        drops = frozenset(version.order for version in leaving)
+        step = MoveVersions(
+            since=BALLOT_ZERO, spilled=Spilled(edge, edge, BALLOT_ZERO), drops=drops
+        )
+        state, moved = apply_mutation(step, state, BALLOT_ZERO), leaving + moved
+    assert (len(state.versions), state.versions + moved) == (spill.KEPT_VERSIONS, versions)
+
+
 def test_an_upload_whose_version_may_have_moved_keeps_its_parts():
     def done(number):
         ballot = Ballot(number, 0, 1)
