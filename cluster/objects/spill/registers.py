@@ -36,6 +36,7 @@ from cluster.register.spill import (
     FillSpill,
     MoveVersions,
     find_by_foreign_id,
+    find_by_order,
     is_spilled,
     leaving_versions,
 )
@@ -49,7 +50,7 @@ _MAX_STEPS = 512  # of a move, in which a record of the largest size may be spli
 async def find_register(
     registers: RegisterClient, ref: RegisterRef, state: KeyState, version_id: bytes | None
 ) -> tuple[RegisterRef, KeyState]:
-    """Returns the register that holds a version, and its state. Raises UnavailableError.
+    """Returns the register that holds the version with this id or order key, and its state. Raises UnavailableError.
 
     `ref` is the key's own register, and `state` is what was read from it. If no register holds the version, the key's
     own register is returned. Its returned state may be newer than `state`, and the version may have moved back into it.
@@ -63,7 +64,7 @@ async def find_register(
         if (
             found is not None
             and spill_ballot(found[0].row) < state.spilled.changed
-            and find_version(found[1], version_id) is not None
+            and find_by_order(found[1], version_id[:ORDER_BYTES]) is not None
         ):
             return found
         again = (await registers.read(ref)).state

@@ -81,6 +81,18 @@ async def test_every_operation_takes_and_shows_the_id(history):
         assert page == IDS[:at][::-1]
 
 
+async def test_replication_finds_a_spilled_version_by_its_order_key_but_a_client_does_not(history):
+    page = await history("GET", "/bkt", f"versions&max-keys={len(IDS) - 2}")
+    order = page.text("NextVersionIdMarker")
+    merged = await history(
+        "PUT", "/bkt/k", "storectl-replica", headers={"x-amz-storectl-version": order}
+    )
+    assert merged.headers["x-amz-version-id"] == IDS[2]
+    assert (await history.refused("GET", "/bkt/k", f"versionId={order}")).code == "NoSuchVersion"
+    await history("DELETE", "/bkt/k", f"versionId={order}")
+    assert await listed(history) == IDS[::-1]
+
+
 async def test_a_second_import_of_an_id_never_hides_the_first(history):
     for version_id in IDS[0], IDS[-1]:
         for header in version_id, f"{version_id}:{ORDER}", f"{version_id}:7f{ORDER[2:]}":
