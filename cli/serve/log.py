@@ -56,7 +56,8 @@ _WARNINGS = frozenset({
     "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted", "DiskErrorCounted", "DriveFarSlower",
     "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged", "MinioImportFinding", "RegistrationLate",
 })  # fmt: skip
-_GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
+# With a reason, these are warnings.
+_GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "EvictionsChanged", "PeerChanged"})
 
 
 class Log:

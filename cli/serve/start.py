@@ -92,6 +92,10 @@ def start_node(
         extensions = load_extensions(
             config.enabled_extensions, config.extension_settings, config.disabled_extensions
         ) | dict(launch.extensions)
+        if config.stateful_set or config.fixed_zone is None:
+            from ext.kubernetes.extension import setup_kubernetes  # noqa: PLC0415 - other nodes need not load it
+
+            extensions["kubernetes"], options = setup_kubernetes(config, options)
         _read_root_variables(config, has_minio="minio" in extensions)
         _log_events(config, *launch.events)
         shared = SharedState(choose_workers(config))

@@ -79,6 +79,7 @@ class Node:
         self.recent_writes = RecentWrites(core)
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
+        self.readiness_veto = ""  # why an extension wants the node to serve without being ready
         self.entry_recorded = trio.Event()  # the layout has this start's address and version
         self.is_registering = False  # see Activation.wait_registered
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
@@ -266,4 +267,5 @@ class Node:
                 False,
                 "in maintenance: requests are served, and new ones should go to other nodes",
             )
+        lost = lost or self.readiness_veto
         return not lost, lost or "ready"

@@ -43,6 +43,6 @@ def list_services(
         }
     else:
         services["own entry"] = partial(
-            keep_own_entry, core, recorded, name=config.node_name, zone=config.zone, mounts={}
+            keep_own_entry, core, recorded, name=config.node_name, zone=config.fixed_zone, mounts={}
         )
     return services

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
+import attrs
 import msgspec
 import trio
 
@@ -86,7 +87,8 @@ async def open_node(
     await scrub.scrub()
     given = read_root_key_pair(environment, allow_well_known=config.allow_well_known_keys)
     files = FileOps()
-    admission = await enter_cluster(config, options, paths, state, runtime)
+    zone = config.zone if options.find_zone is None else await options.find_zone()
+    admission = await enter_cluster(attrs.evolve(config, zone=zone), options, paths, state, runtime)
     names = admission.names if admission is not None else None
     plan = await runtime.offload(
         partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)

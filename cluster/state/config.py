@@ -383,6 +383,16 @@ class Config:
         "",
         "A file for `storectl apply`, which the node applies when it starts, and at SIGHUP.",
     )
+    stateful_set: str = _setting(
+        "kubernetes.stateful_set",
+        "",
+        "The StatefulSet of the Helm chart, whose pods the node labels as evictable while the store can spare them.",
+    )
+    zone_label: str = _setting(
+        "kubernetes.zone_label",
+        "",
+        "The label of the pod's machine that names the node's zone, unless node.zone is set.",
+    )
     audit_file: str = _setting(
         "audit.file", "", "A file that gets a line of JSON for every request and admin operation."
     )
@@ -453,6 +463,11 @@ class Config:
     def grpc_address(self) -> tuple[str, int] | None:
         """The host and port of `grpc_listen`, or None if the node does not serve gRPC."""
         return _split_address("grpc.listen", self.grpc_listen) if self.grpc_listen else None
+
+    @property
+    def fixed_zone(self) -> str | None:
+        """The node's zone, or None if it comes from a label of its machine."""
+        return None if self.zone_label and not self.zone else self.zone
 
     @property
     def enabled_extensions(self) -> tuple[str, ...]:

@@ -18,10 +18,13 @@ def drives_on(layout: Layout, nodes: Collection[NodeId]) -> set[DriveId]:
 
 
 def partitions_with(layout: Layout, drives: AbstractSet[DriveId]) -> list[PartitionId]:
-    """Returns the partitions in which one of these drives holds a position, or a part of one that is moving."""
+    """Returns the partitions in which one of these drives holds a position, or a part of one that is moving.
+
+    Of the partitions that have the same positions, only the first is returned.
+    """
     return [
         one.id
-        for one in layout.partitions
+        for one in layout.representatives
         if any(
             ref and ref.drive in drives
             for p in one.positions

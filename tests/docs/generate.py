@@ -9,7 +9,8 @@ import attrs
 import click
 
 import cli.serve.minio_start  # noqa: F401 - registers the meters of the node
-import ext.grpc.meters  # noqa: F401 - an extra, which not every node loads
+import ext.grpc.meters
+import ext.kubernetes.guard  # noqa: F401 - only pods load it
 from cli.main import main
 from cluster.base.meters import METERS
 from cluster.state.config import Config, accepted_values

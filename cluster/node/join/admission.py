@@ -3,7 +3,7 @@
 The Admission stays in the state directory until the drives are formatted, so that an interrupted start can resume.
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 
 import attrs
@@ -94,6 +94,9 @@ class StartOptions:
     take_over_from: str = ""  # the value of --take-over-from
     adopts_root: bool = False  # whether a single node stores a root key pair that has changed
     key_server: KeyServer | None = None
+    find_zone: Callable[[], Awaitable[str]] | None = (
+        None  # of a new member, in place of the setting
+    )
 
     @property
     def seeds(self) -> tuple[str, ...]:

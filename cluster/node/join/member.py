@@ -194,7 +194,7 @@ class ClusterMember:
             name=self._config.node_name,
             address=self._core.addresses.own,
             machine=self._config.machine,
-            zone=self._config.zone,
+            zone=self._config.fixed_zone,
             mounts={} if self._secret is None else await self._measure_mounts(plan),
             fingerprint=key_fingerprint(self.identity.credentials.certificate),
             authority=fingerprint(self.identity.authority.certificate),

@@ -17,17 +17,18 @@ _RECORD_SECONDS = 3.0
 
 
 async def keep_own_entry(
-    core: Core, recorded: trio.Event, *, zone: str, mounts: MountDepths, **fields: object
+    core: Core, recorded: trio.Event, *, zone: str | None, mounts: MountDepths, **fields: object
 ) -> None:
     """Changes the layout whenever this node's NodeEntry differs from these fields or its version, until cancelled.
 
-    Sets `recorded` when the entry is first up to date.
+    Sets `recorded` when the entry is first up to date. A `zone` of None leaves the zone as it is.
     """
     fields |= {"version": __version__, "supported_level": SUPPORTED_LEVEL}
+    placement = {} if zone is None else {"zone": zone}
     pause = _FIRST_RETRY_SECONDS
     while True:
         if await _update(
-            core, fields | _level_2_fields(core, zone=zone) | _level_4_fields(core, mounts)
+            core, fields | _level_2_fields(core, **placement) | _level_4_fields(core, mounts)
         ):
             recorded.set()
             pause = _POLL_SECONDS

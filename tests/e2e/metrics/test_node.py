@@ -115,6 +115,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
         node.kill()
     assert len(METERS) >= 66
     elsewhere = FEED_FAMILIES | GRPC_FAMILIES | LDAP_FAMILIES | MOVE_FAMILIES | ZONE_FAMILIES
+    elsewhere |= {"kubernetes_evictions_refused"}  # see tests/kubernetes/test_evictions.py
     elsewhere |= {"uploads_waiting"}  # in test_admission.py
     elsewhere |= {"minio_import_keys"}  # see tests/e2e/minio/test_import_at_start.py
     assert (
