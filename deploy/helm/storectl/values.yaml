@@ -1,5 +1,11 @@
 # docs/how-to/kubernetes.md explains these values. values.schema.json refuses all others.
 
+# For the `condition` of a chart that has this one as a dependency.
+enabled: true
+# The names of all objects begin with fullnameOverride, or else with RELEASE-storectl or RELEASE-nameOverride.
+nameOverride: ""
+fullnameOverride: ""
+
 image:
   # Build deploy/Containerfile, and push it to your registry.
   repository: storectl
@@ -15,7 +21,8 @@ replicas: 3
 # `storectl layout code` changes it later.
 erasure: ""
 
-# The volumes of each node. Kubernetes does not allow these values to change after the installation.
+# The volumes of each node. Kubernetes does not allow these values to change after the installation. If the cluster
+# has no default storage class, name both classes.
 drives:
   count: 2
   size: 100Gi
@@ -24,12 +31,19 @@ state:
   size: 1Gi
   storageClass: ""
 
+persistence:
+  # With `replicas: 1`, a claim that takes the place of `drives` and `state`. The node then runs as `minio server` would,
+  # and imports MinIO's data if the claim has any.
+  existingClaim: ""
+  subPath: ""
+
 # Existing Secrets. Both may be the same one.
 secrets:
   # It has the key cluster-secret, with at least 32 random characters.
   cluster: storectl
-  # It has the keys root-access-key and root-secret-key.
+  # It has the root key pair, under the keys that rootKeys names.
   root: storectl
+  rootKeys: {accessKey: root-access-key, secretKey: root-secret-key}
   # A Secret of the type kubernetes.io/tls. It turns HTTPS on for S3 and for the admin listener.
   tls: ""
 
@@ -41,6 +55,33 @@ settings: {}
 
 # Further sources of environment variables, such as a Secret for the {env: NAME} entries of the declaration.
 envFrom: []
+
+# Further arguments of the node, in which $(POD_NAME) is expanded.
+extraArgs: []
+# Further parts of the pod, as Kubernetes spells them.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+extraContainers: []
+initContainers: []
+
+# The numbers of the pods that wait instead of starting their node, so that offline commands can run in them.
+idle: []
+
+podDisruptionBudget:
+  # Whether evictions are refused while the store cannot spare the pod. Without that, draining can lose all data.
+  enabled: true
+
+zones:
+  # Whether each node takes its zone from this label of its machine. That needs a ClusterRole, unless there is one pod.
+  enabled: true
+  label: topology.kubernetes.io/zone
+
+serviceAccount:
+  create: true
+  # The default is the name of the StatefulSet, or `default` if the chart creates none.
+  name: ""
+  annotations: {}
 
 stop:
   # How long a pod waits for the moment at which it can stop without failing a request. After that, it stops anyway.
@@ -54,6 +95,8 @@ minReadySeconds: 10
 service:
   type: ClusterIP
   port: 9000
+  # For the types NodePort and LoadBalancer. With 0, Kubernetes chooses it.
+  nodePort: 0
   annotations: {}
 
 ingress:
@@ -87,8 +130,13 @@ resources:
   requests: {cpu: "1", memory: 1Gi}
 nodeSelector: {}
 tolerations: []
+# It is added to antiAffinity.
+affinity: {}
+# A constraint without a labelSelector gets that of the pods.
+topologySpreadConstraints: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
 
 podSecurityContext:
   runAsNonRoot: true
@@ -98,5 +146,7 @@ podSecurityContext:
   # Otherwise the kubelet would change the group of every shard file at each start.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+# Changes to the defaults, which are a read-only root file system, and no capabilities or new privileges.
+containerSecurityContext: {}
 
 clusterDomain: cluster.local

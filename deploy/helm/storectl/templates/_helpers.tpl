@@ -1,6 +1,69 @@
 {{/* The name of the StatefulSet. Kubernetes appends a hash of 11 characters to it in a label of at most 63. */}}
 {{- define "storectl.name" -}}
-{{- contains "storectl" .Release.Name | ternary .Release.Name (printf "%s-storectl" .Release.Name) | trunc 52 | trimSuffix "-" -}}
+{{- $short := .Values.nameOverride | default "storectl" -}}
+{{- $full := contains $short .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $short) -}}
+{{- .Values.fullnameOverride | default $full | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{/*
+After `helm upgrade --reuse-values`, the values that version 1.2 did not have are absent. So the templates read them as
+(.Values.table).key, and repeat their defaults. This one is empty if a switch that is on by default has been turned off.
+*/}}
+{{- define "storectl.isOn" -}}
+{{- if ne (toString (first .)) "false" }}true{{ end -}}
+{{- end }}
+
+{{/* Not empty if the nodes decide which pods may be evicted. A single node on MinIO's claim never may. */}}
+{{- define "storectl.hasGuard" -}}
+{{- if not (.Values.persistence).existingClaim }}{{ include "storectl.isOn" (list (.Values.podDisruptionBudget).enabled) }}{{ end -}}
+{{- end }}
+
+{{/* The label of the machines from which the nodes take their zones, if they do. */}}
+{{- define "storectl.zoneLabel" -}}
+{{- if and (include "storectl.isOn" (list (.Values.zones).enabled)) (gt (int .Values.replicas) 1) -}}
+{{ (.Values.zones).label | default "topology.kubernetes.io/zone" }}
+{{- end -}}
+{{- end }}
+
+{{- define "storectl.serviceAccount" -}}
+{{- if include "storectl.isOn" (list (.Values.serviceAccount).create) -}}
+{{ (.Values.serviceAccount).name | default (include "storectl.name" .) }}
+{{- else -}}
+{{ .Values.serviceAccount.name | default "default" }}
+{{- end -}}
+{{- end }}
+
+{{/* The environment variables for a table of settings. */}}
+{{- define "storectl.variables" -}}
+{{- range $key, $value := . }}
+STORECTL_{{ $key | upper | replace "." "_" }}:
+  {{- if kindIs "string" $value }} {{ $value | quote }}
+  {{- else if kindIs "slice" $value }} {{ join "," $value | quote }}
+  {{- else }} {{ toJson $value | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* What the pods of the store and of `helm test` have in common. */}}
+{{- define "storectl.pod" -}}
+# The variables for a Service named storectl would begin with STORECTL_, like settings.
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+nodeSelector: {{- toYaml .Values.nodeSelector | nindent 2 }}
+tolerations: {{- toYaml .Values.tolerations | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "storectl.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- $restricted := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+securityContext: {{- .Values.containerSecurityContext | default dict | mergeOverwrite $restricted | toYaml | nindent 2 }}
 {{- end }}
 
 {{/* The DNS domain of the pods. */}}
@@ -13,7 +76,7 @@
 {{- end }}
 
 {{- define "storectl.selector" -}}
-app.kubernetes.io/name: storectl
+app.kubernetes.io/name: {{ .Values.nameOverride | default "storectl" | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 

@@ -9,7 +9,13 @@ spec:
   type: {{ .Values.service.type }}
   selector: {{- include "storectl.selector" . | nindent 4 }}
   ports:
-    - {name: s3, port: {{ .Values.service.port }}, targetPort: s3, appProtocol: {{ include "storectl.scheme" . }}}
+    - name: s3
+      port: {{ .Values.service.port }}
+      targetPort: s3
+      appProtocol: {{ include "storectl.scheme" . }}
+      {{- if and .Values.service.nodePort (ne .Values.service.type "ClusterIP") }}
+      nodePort: {{ .Values.service.nodePort }}
+      {{- end }}
 ---
 # The console and the metrics are needed most while the quorum is lost, when no pod is ready.
 apiVersion: v1

@@ -1,9 +1,17 @@
 {{- $name := include "storectl.name" . }}
 {{- $scheme := include "storectl.scheme" . | upper }}
 {{- $drives := untilStep 1 (add1 .Values.drives.count | int) 1 }}
-{{- $settings := dict "node.listen" ":9000" "admin.listen" ":9001" "node.peer_listen" ":4000" "node.state" "/state" "admin.metrics_public" .Values.metrics.public }}
-{{- with .Values.erasure }}
-{{- $_ := set $settings "node.erasure" . }}
+{{- $claim := (.Values.persistence).existingClaim }}
+{{- $settings := dict "node.listen" ":9000" "admin.listen" ":9001" "admin.metrics_public" .Values.metrics.public }}
+{{- if not $claim }}
+{{- $_ := set $settings "node.drives" (printf "/drives/{1...%d}" (len $drives)) }}
+{{- $_ := set $settings "node.state" "/state" }}
+{{- $_ := set $settings "node.peer_listen" ":4000" }}
+{{- else if ne (int .Values.replicas) 1 }}
+{{- fail "persistence.existingClaim is the volume of a single node: set replicas to 1" }}
+{{- end }}
+{{- if include "storectl.hasGuard" . }}
+{{- $_ := set $settings "kubernetes.stateful_set" $name }}
 {{- end }}
 {{- if .Values.declaration }}
 {{- $_ := set $settings "apply.file" "/etc/storectl/config/store.yaml" }}
@@ -12,11 +20,17 @@
 {{- $_ := set $settings "s3.tls_certificate" "/etc/storectl/secrets/tls.crt" }}
 {{- $_ := set $settings "s3.tls_key" "/etc/storectl/secrets/tls.key" }}
 {{- end }}
-{{- range $key, $value := .Values.settings }}
-{{- if or (hasKey $settings $key) (has $key (list "node.drives" "node.peer_address")) }}
-{{- fail (printf "settings: the chart sets %s itself" $key) }}
+{{- $reserved := concat (keys $settings) (list "node.name" "node.drives" "node.state" "node.peer_address" "kubernetes.zone_label" (and .Values.erasure "node.erasure")) }}
+{{- range keys .Values.settings }}
+{{- if has . $reserved }}
+{{- fail (printf "settings: the chart sets %s itself" .) }}
 {{- end }}
-{{- $_ := set $settings $key $value }}
+{{- end }}
+{{- $selector := include "storectl.selector" . | fromYaml }}
+{{- range keys (.Values.podLabels | default dict) }}
+{{- if or (hasKey $selector .) (eq . "storectl/evictable") }}
+{{- fail (printf "podLabels: the chart sets %s itself" .) }}
+{{- end }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -28,58 +42,63 @@ spec:
   serviceName: {{ $name }}-peers
   # No pod is ready without the others, so they must start together. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # With an explicit partition, a pod that is deleted during an update returns with the new template.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "storectl.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "storectl.selector" . | nindent 8 }}
+      labels: {{- merge dict $selector (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
-        checksum/declaration: {{ sha256sum .Values.declaration | quote }}
+        checksum/config: {{ list .Values.declaration .Values.erasure .Values.settings .Values.zones | toJson | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      # The variables for a Service named storectl would begin with STORECTL_, like settings.
-      enableServiceLinks: false
+      {{- include "storectl.pod" . | nindent 6 }}
+      serviceAccountName: {{ include "storectl.serviceAccount" . | quote }}
+      automountServiceAccountToken: true
       # After the preStop hook, a stop takes at most a minute. The hook's last check may take another.
       terminationGracePeriodSeconds: {{ add .Values.stop.waitSeconds .Values.stop.drainSeconds 120 }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
-      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
+      {{- $peers := dict "labelSelector" (dict "matchLabels" $selector) }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
         {{- range . }}
-        - name: {{ . | quote }}
+        - {{- hasKey . "labelSelector" | ternary dict $peers | merge (deepCopy .) | toYaml | nindent 10 }}
         {{- end }}
       {{- end }}
-      affinity:
-        podAntiAffinity:
-          {{- $term := dict "topologyKey" .Values.antiAffinity.topologyKey "labelSelector" (dict "matchLabels" (include "storectl.selector" . | fromYaml)) }}
-          {{- if .Values.antiAffinity.required }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {{- toYaml $term | nindent 14 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {{- toYaml $term | nindent 16 }}
-          {{- end }}
+      {{- $term := merge (dict "topologyKey" .Values.antiAffinity.topologyKey) $peers }}
+      {{- $affinity := .Values.affinity | default dict | deepCopy }}
+      {{- $apart := $affinity.podAntiAffinity | default dict }}
+      {{- $rule := printf "%sDuringSchedulingIgnoredDuringExecution" (.Values.antiAffinity.required | ternary "required" "preferred") }}
+      {{- $entry := .Values.antiAffinity.required | ternary $term (dict "weight" 100 "podAffinityTerm" $term) }}
+      {{- $_ := append (get $apart $rule | default list) $entry | set $apart $rule | set $affinity "podAntiAffinity" }}
+      affinity: {{- toYaml $affinity | nindent 8 }}
+      {{- with .Values.initContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: storectl
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "storectl.container" . | nindent 10 }}
+          command: [sh, -c, {{ .Files.Get "scripts/start.sh" | quote }}, start.sh]
           args:
+            {{- if $claim }}
+            - server
+            - /data
+            {{- else }}
             - node
             - start
-            - --drives=/drives/{1...{{ .Values.drives.count }}}
             - --peer-address=$(POD_NAME).{{ include "storectl.domain" . }}:4000
             - --seed=$(SEEDS)
             - --secret-file=/etc/storectl/secrets/cluster-secret
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ . | quote }}
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -87,27 +106,27 @@ spec:
             - name: SEEDS
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: seeds}
-            - name: STORECTL_ROOT_ACCESS_KEY_FILE
+            - name: {{ empty $claim | ternary "STORECTL_ROOT_ACCESS_KEY_FILE" "MINIO_ROOT_USER_FILE" }}
               value: /etc/storectl/secrets/root-access-key
-            - name: STORECTL_ROOT_SECRET_KEY_FILE
+            - name: {{ empty $claim | ternary "STORECTL_ROOT_SECRET_KEY_FILE" "MINIO_ROOT_PASSWORD_FILE" }}
               value: /etc/storectl/secrets/root-secret-key
-            {{- range $key, $value := $settings }}
-            - name: STORECTL_{{ $key | upper | replace "." "_" }}
-              {{- if kindIs "string" $value }}
-              value: {{ $value | quote }}
-              {{- else if kindIs "slice" $value }}
-              value: {{ join "," $value | quote }}
-              {{- else }}
-              value: {{ toJson $value | quote }}
-              {{- end }}
+            {{- range $variable, $value := include "storectl.variables" $settings | fromYaml }}
+            - {name: {{ $variable }}, value: {{ $value | quote }}}
             {{- end }}
-          envFrom: {{- toYaml .Values.envFrom | nindent 12 }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          envFrom:
+            {{- with .Values.envFrom }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+            - configMapRef: {name: {{ $name }}-settings}
           ports:
             - {name: s3, containerPort: 9000}
             - {name: admin, containerPort: 9001}
             - {name: peer-tcp, containerPort: 4000}
             - {name: peer-udp, containerPort: 4000, protocol: UDP}
-          # A new node opens its S3 port when it has joined, and it may wait for the others indefinitely.
+          # A new node opens its S3 port when it has joined, and it may wait for the others, or be idle, indefinitely.
           startupProbe:
             httpGet: {path: /-/live, port: s3, scheme: {{ $scheme }}}
             periodSeconds: 2
@@ -123,29 +142,53 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 5
             failureThreshold: 2
-          # A restarted node is ready before it has rebuilt what it missed, so the next pod checks before it stops.
-          # The check is not a readiness probe, because one dead drive would then take the other pods out of service.
           lifecycle:
             preStop:
               exec:
                 command:
                   - sh
                   - -c
-                  - storectl node maintenance on --timeout {{ .Values.stop.waitSeconds }}; status=$?; sleep {{ .Values.stop.drainSeconds }}; exit $status
+                  - {{ .Files.Get "scripts/stop.sh" | quote }}
+                  - stop.sh
+                  - {{ int .Values.stop.waitSeconds | quote }}
+                  - {{ int .Values.stop.drainSeconds | quote }}
+                  - {{ $name }}-admin.{{ .Release.Namespace }}
+                  - svc.{{ .Values.clusterDomain }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: config, mountPath: /etc/storectl/config, readOnly: true}
             - {name: secrets, mountPath: /etc/storectl/secrets, readOnly: true}
+            - {name: pod, mountPath: /etc/storectl/pod, readOnly: true}
             - {name: tmp, mountPath: /tmp}
             - {name: state, mountPath: /state}
+            {{- if $claim }}
+            - {name: data, mountPath: /data, subPath: {{ .Values.persistence.subPath | default "" | quote }}}
+            {{- else }}
             {{- range $drives }}
             - {name: drive{{ . }}, mountPath: /drives/{{ . }}}
             {{- end }}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if $claim }}
+        - name: data
+          persistentVolumeClaim: {claimName: {{ $claim | quote }}}
+        # The state is on the claim. This volume only gets the link by which commands find it.
+        - name: state
+          emptyDir: {}
+        {{- end }}
+        - name: pod
+          downwardAPI:
+            items:
+              - {path: evictable, fieldRef: {fieldPath: "metadata.labels['storectl/evictable']"}}
         - name: tmp
           emptyDir: {}
         - name: config
@@ -154,15 +197,17 @@ spec:
           projected:
             defaultMode: 0440
             sources:
+              {{- if not $claim }}
               - secret:
                   name: {{ .Values.secrets.cluster | quote }}
                   items:
                     - {key: cluster-secret, path: cluster-secret}
+              {{- end }}
               - secret:
                   name: {{ .Values.secrets.root | quote }}
                   items:
-                    - {key: root-access-key, path: root-access-key}
-                    - {key: root-secret-key, path: root-secret-key}
+                    - {key: {{ (.Values.secrets.rootKeys).accessKey | default "root-access-key" | quote }}, path: root-access-key}
+                    - {key: {{ (.Values.secrets.rootKeys).secretKey | default "root-secret-key" | quote }}, path: root-secret-key}
               {{- with .Values.secrets.tls }}
               - secret:
                   name: {{ . | quote }}
@@ -170,6 +215,7 @@ spec:
                     - {key: tls.crt, path: tls.crt}
                     - {key: tls.key, path: tls.key}
               {{- end }}
+  {{- if not $claim }}
   volumeClaimTemplates:
     - metadata: {name: state}
       spec: {{- include "storectl.claim" .Values.state | nindent 8 }}
@@ -177,3 +223,4 @@ spec:
     - metadata: {name: drive{{ . }}}
       spec: {{- include "storectl.claim" $.Values.drives | nindent 8 }}
     {{- end }}
+  {{- end }}
