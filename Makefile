@@ -15,7 +15,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light chromium-headless-shell promet
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop disks disk-packages load bench soak fuzz dist env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop kubernetes disks disk-packages load bench soak fuzz dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -69,7 +69,7 @@ debian-packages:
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
 # would recompile all its modules.
-test quick long sim e2e postgres interop disks load bench soak: export PYTHONDONTWRITEBYTECODE =
+test quick long sim e2e postgres interop kubernetes disks load bench soak: export PYTHONDONTWRITEBYTECODE =
 
 # Run more jobs than there are cores, because downloads and tests with real nodes are idle half of the time. A worker
 # takes whole files, so that it starts the node or the browser of a file only once. tests/conftest.py orders them.
@@ -146,9 +146,13 @@ postgres: $(STAMP) clients debian-packages
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/interop --override-channels --channel conda-forge \
 	  opentofu=1.11 terraform-provider-aws=6.46 minio-client=2025.08
 
-.cache/kubernetes/bin/helm:
+.cache/containers/bin/bwrap:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/containers --override-channels --channel conda-forge \
+	  docker-compose bubblewrap
+
+.cache/kubernetes/bin/kubelet:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/kubernetes --override-channels --channel conda-forge \
-	  kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose bubblewrap
+	  kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 etcd
 
 .cache/grpcurl/bin/grpcurl:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/grpcurl --override-channels --channel conda-forge grpcurl
@@ -183,10 +187,17 @@ $(SDKS)/node_modules/minio:
 application-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="buildah debootstrap docker-registry skopeo pgbackrest postgresql"
 
-INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/kubernetes/bin/helm .cache/minio/bin/minio \
+INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/containers/bin/bwrap .cache/minio/bin/minio \
   .cache/stores/bin/garage .cache/key-servers/bin/vault $(SDKS)/go/functional-tests $(SDKS)/java $(SDKS)/node_modules/minio
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
+
+# The chart on a real Kubernetes, which stays in its own namespaces. Needs root. CASES= selects tests, as -k does.
+KUBERNETES_PACKAGES := buildah debootstrap containerd crun containernetworking-plugins catatonit dnsmasq-base iptables \
+  iproute2 e2fsprogs xfsprogs openssl procps
+kubernetes: $(STAMP) .cache/kubernetes/bin/kubelet .cache/minio/bin/minio
+	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="$(KUBERNETES_PACKAGES)"
+	@$(BIN)/python -m tests.kubernetes --verbose -k "$(CASES)" -o faulthandler_timeout=3600
 
 disk-packages:
 	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="gcc libc6-dev xfsprogs e2fsprogs btrfs-progs iproute2"

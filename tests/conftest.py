@@ -31,7 +31,8 @@ for _name in "STATE", "ENDPOINT", "PROFILE", "TOKEN", "ACCESS_KEY", "SECRET_KEY"
 
 pytest.register_assert_rewrite("tests.support")  # before any of its modules is imported
 pytest_plugins = ["tests.support.fixtures"]
-collect_ignore = ["disks"]  # they need root, and run only if they are named, as by `make disks`
+# These need root, and run only if they are named, as by the `make` targets of the same names.
+collect_ignore = ["disks", "kubernetes"]
 
 MEMORY = "/dev/shm"
 NEEDED_BYTES = 4 << 30  # most of it for tests that fail, whose directories are kept

@@ -1,4 +1,4 @@
-"""Runs containers of the image that tests.interop.image builds, without a container engine. It needs root.
+"""Runs containers of the image that tests.support.image builds, without a container engine. It needs root.
 
 A container has its own files, processes, network and host name. Root has the capabilities that Docker gives it.
 """
@@ -15,14 +15,14 @@ from pathlib import Path
 import attrs
 import pytest
 
-from tests.interop.image import Image, build_image
 from tests.support.checkout import ROOT
 from tests.support.e2e.client import connect_to
 from tests.support.e2e.lan import Lan, NoNamespacesError, open_lan
 from tests.support.e2e.node import NO_RESERVE
+from tests.support.image import Image, build_image
 
 USER = 10001
-_PROGRAMS = ROOT / ".cache" / "kubernetes" / "bin"
+_PROGRAMS = ROOT / ".cache" / "containers" / "bin"
 _MTU = 65_000  # a thread forwards each packet, and small ones would delay pings on a busy machine
 _CAPABILITIES = (
     "chown",

@@ -47,10 +47,14 @@ class Image:
         finally:
             _buildah("rm", name)
 
+    def save(self, archive: Path, name: str) -> None:
+        """Writes the image to a new file, from which an engine loads it under this name."""
+        _buildah("push", self.id, f"docker-archive:{archive}:{name}")
+
 
 @functools.cache
-def build_image() -> Image:
-    """Builds the image from this checkout, or skips the test."""
+def build_image(checkout: Path = ROOT) -> Image:
+    """Builds the image from a checkout, or skips the test."""
     if os.geteuid() or not all(shutil.which(one, path=_PATH) for one in ("buildah", "debootstrap")):
         pytest.skip("building the image needs root, buildah and debootstrap: run `make interop`")
     _STORAGE.mkdir(parents=True, exist_ok=True)
@@ -60,7 +64,8 @@ def build_image() -> Image:
             _make_base()
         _buildah(
             "build", "--layers", "--format=docker", "--pull-never", f"--build-arg=BASE={_BASE}", "--tag=storectl",
-            f"--volume={ssl.get_default_verify_paths().cafile}:{_AUTHORITIES}:ro", "--file=deploy/Containerfile", ".",
+            f"--volume={ssl.get_default_verify_paths().cafile}:{_AUTHORITIES}:ro",
+            f"--file={checkout}/deploy/Containerfile", str(checkout),
         )  # fmt: skip
         found = json.loads(_buildah("inspect", "--type=image", "storectl"))
     config = found["Docker"]["config"]
@@ -73,6 +78,14 @@ def build_image() -> Image:
         volumes=list(config["Volumes"]),
         health_check=config["Healthcheck"]["Test"][1:],
     )
+
+
+def save_pause_image(archive: Path, name: str) -> None:
+    """Writes an image whose only process waits, as that of a pod's sandbox does. It needs catatonit."""
+    container = _buildah("from", "scratch")
+    _buildah("add", container, "/usr/bin/catatonit", "/pause")
+    _buildah("config", '--entrypoint=["/pause", "-P"]', container)
+    _buildah("commit", "--rm", container, f"docker-archive:{archive}:{name}")
 
 
 def _make_base() -> None:

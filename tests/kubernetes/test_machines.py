@@ -1,0 +1,45 @@
+"""Machines with local disks come and go while clients write."""
+
+from tests.support.kubernetes.programs import PATIENCE_SECONDS, run
+
+
+def test_all_machines_are_replaced_in_turn(kubernetes, release):
+    with release.start().in_use():
+        for machine in list(kubernetes.machines.zones):
+            run(f"kubectl drain {machine} --delete-emptydir-data --timeout={PATIENCE_SECONDS}s")
+            kubernetes.machines.replace(machine)
+            release.wait_ready()
+        release.wait_evictable(0, 1, 2)
+    zones = ["east", "north", "west"]
+    release.wait(lambda: sorted(node["zone"] for node in release.list_nodes()) == zones)
+
+
+def test_a_machine_dies(kubernetes, release):
+    with release.start().in_use():
+        release.wait_evictable(0, 1, 2)
+        machine = release.pod(0)["spec"]["nodeName"]
+        kubernetes.machines.cut_power(machine)
+        try:
+            release.wait_evictable(0)
+            assert release.list_ready() == {0, 1, 2}, "the guards notice it before Kubernetes"
+            release.wait(lambda: release.list_ready() == {1, 2})
+        finally:
+            kubernetes.machines.replace(machine)
+        release.wait_evictable(0, 1, 2)
+
+
+def test_the_store_grows_and_shrinks(kubernetes, release):
+    with release.start().in_use():
+        first = [release.pod(number)["metadata"]["uid"] for number in range(3)]
+        machine = kubernetes.machines.add("south")
+        try:
+            release.upgrade("--set replicas=4")
+            release.wait_evictable(0, 1, 2, 3)
+            release.storectl(0, "node retire storectl-3 --yes")
+            release.upgrade("--set replicas=3")
+            release.wait_ready()
+        finally:
+            kubernetes.machines.remove(machine)
+        release.storectl(0, "node remove storectl-3 --yes")
+        release.wait_evictable(0, 1, 2)
+        assert [release.pod(number)["metadata"]["uid"] for number in range(3)] == first

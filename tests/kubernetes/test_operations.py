@@ -1,0 +1,91 @@
+"""The commands of the guide work as they are written, and a pod that does not start has a way out."""
+
+import base64
+import re
+import secrets
+import time
+
+from tests.kubernetes.release import CHART
+from tests.support.checkout import ROOT
+from tests.support.kubernetes.images import CHECKOUT_1_2, REPOSITORY
+from tests.support.kubernetes.programs import run
+
+
+def follow_guide(heading, directory):
+    """Runs the commands of a section, with the image that the machines already have."""
+    guide = (ROOT / "docs/how-to/kubernetes.md").read_text()
+    section = guide.split(f"## {heading}\n")[1].split("\n#")[0]
+    lines = re.findall(r"^ {4,}(?!docker)(\S.*)", section, re.MULTILINE)
+    assert lines
+    script = "\n".join(lines).replace("registry.example.com/storectl", REPOSITORY)
+    script = re.sub(r"image\.tag=\S+", "image.tag=dev", script).replace(CHART, str(ROOT / CHART))
+    run(f"cd {directory}\n{script}")
+
+
+def test_the_guide_installs_backs_up_restores_and_uninstalls(release, tmp_path):
+    release.namespace = "storage"
+    follow_guide("Install", tmp_path)
+    release.password = base64.b64decode(
+        release.get("secrets/storectl")["data"]["root-secret-key"]
+    ).decode()
+    bucket = release.connect().fill()
+    (tmp_path / "store.yaml").write_text(
+        "users: {gallery: {keys: {gallery-key: {secret: {env: GALLERY_SECRET}}}}}"
+    )
+    with bucket.in_use():
+        follow_guide("Declare buckets and users", tmp_path)
+
+    run("""
+        kubectl delete pvc state-storectl-{0,1,2} --wait=false
+        kubectl delete pods --all --grace-period=1
+    """)
+    for pod in range(3):
+        release.wait_running(pod)
+    assert not release.list_evictable()
+    follow_guide("Restore a backup", tmp_path)
+    release.wait_ready()
+    bucket.verify()
+
+    begun = time.monotonic()
+    run("helm uninstall storectl")
+    release.wait(lambda: not release.get("pods")["items"])
+    assert time.monotonic() - begun < 120, "the hooks would wait for 300 seconds"
+
+
+def test_broken_pods_take_corrected_values_and_offline_commands(release, tmp_path):
+    release.install(r"--set 'settings.log\.level=wrong'")
+    release.wait(lambda: all(map(release.has_crashed, range(3))))
+    release.upgrade(r"--set 'settings.log\.level=info'")
+    release.wait_ready()
+    bucket = release.connect().fill()
+    with bucket.in_use():
+        release.upgrade("--set 'extraArgs={--wrong}'")
+        release.wait(lambda: release.has_crashed(2))
+        release.wait_evictable(2)
+        release.upgrade("--set-json 'extraArgs=[]'")
+        release.wait_ready()
+        follow_guide("If a pod does not start", tmp_path)
+        release.wait_ready()
+
+
+def test_pods_return_without_single_volumes_and_with_another_root_password(release):
+    bucket = release.start()
+    with bucket.in_use():
+        for pod, volume in enumerate(["state", "drive1"]):
+            release.delete_pod(pod, volume)
+            release.wait_evictable(0, 1, 2)
+    release.password = f"new-{secrets.token_hex(20)}"
+    run(
+        f"kubectl patch secret storectl --patch 'stringData: {{root-secret-key: {release.password}}}'"
+    )
+    run("kubectl rollout restart statefulset storectl")
+    release.wait_ready()
+    release.connect().verify(bucket)
+
+
+def test_the_chart_of_1_2_is_upgraded(release, tmp_path):
+    with release.start("--set-string image.tag=1.2", CHECKOUT_1_2 / CHART).in_use():
+        follow_guide("Upgrade", tmp_path)
+        release.wait_evictable(0, 1, 2)
+        release.delete_pod(0, "state", "drive1", "drive2")
+        release.wait_evictable(0, 1, 2)
