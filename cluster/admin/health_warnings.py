@@ -32,6 +32,7 @@ from cluster.layout.names import node_names
 from cluster.node.core import Core
 from cluster.node.recent_writes import WriteLag
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
+from cluster.node.restored_copy import find_journal_problem
 from cluster.node.running import Node
 from cluster.rpc.node import RemoteNode
 
@@ -75,7 +76,7 @@ def list_warnings(
             f"this store is a fork of cluster {layout.ancestors[-1].hex()[:8]}, and this outbound work is off: "
             f"{', '.join(layout.turned_off)}. If it has taken the place of that cluster, run `storectl cluster promote`"
         )
-    warnings += _warn_of_indexes(core, drives)
+    warnings += [*_warn_of_indexes(core, drives), *_warn_of_backups(node)]
     warnings += list_space_warnings(layout, drives)
     if queues is not None:
         is_space_short = any(drive.state in FULL for drive in drives)
@@ -118,6 +119,16 @@ def _warn_of_background_work(node: Node, drives: Sequence[DriveStatus]) -> list[
             "the scrub window is too short to verify all data within healing.scrub_days: see `storectl scrub status`"
         )
     return warnings
+
+
+def _warn_of_backups(node: Node) -> Iterator[str]:
+    if node.restored_copy is not None:
+        yield node.restored_copy.message
+    if problem := find_journal_problem(node.slots):
+        yield (
+            "the drive has no current journal, so its index cannot be rebuilt, and a file copy of the running store "
+            f"is no backup: {problem}"
+        )
 
 
 def _warn_of_secrets(node: Node) -> Iterator[str]:

@@ -152,7 +152,7 @@ class SlotKeeper:
         self._hold_seconds = self._retry_seconds = 0.0
         self._requested, self._attempted = trio.Event(), trio.Event()
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
-        self._is_serving = False
+        self._is_serving, self._rebuilt_at = False, -math.inf
         self._has_served = False  # then `acknowledged` is exact
         self._index_failures = 0
         self._file_threads = FileThreads(self.injector)
@@ -374,6 +374,7 @@ class SlotKeeper:
             acknowledged=acknowledged,
             knows_last_commit=self._has_served and not quarantine,
             check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
+            is_alone=self._has_served or (len(owner.plan.slots) == 1 and not owner.settings.had_peers),
             quarantine=quarantine,
             errors=self.errors,
         )
@@ -381,6 +382,7 @@ class SlotKeeper:
     async def _enter_service(self, drive: IndexedDrive) -> None:
         self._is_serving, self._hold_seconds, self.mark = True, 0.0, None
         self._has_served, self._index_failures = True, 0
+        self._acknowledged = drive.storage.durable  # that of a restored copy may have been higher
         self._owner.publish(drive)
         if self.known.is_set():
             self._emit(DriveReturned(drive.drive_id, str(drive.root)))
@@ -399,9 +401,17 @@ class SlotKeeper:
             kind = FaultKind.HANG if is_hung else classify_failure(drive.reason)
             if kind is not FaultKind.CORRUPTION:
                 self._hold_seconds = self._damping.record_failure(trio.current_time())
+            elif isinstance(drive, LocalDrive) and drive.directory.journal.is_current:
+                self._rebuild_soon()
             await self._set_mark(kind, drive.reason)
         else:
             self.show()
+
+    def _rebuild_soon(self) -> None:
+        """Has the drive opened again at once, which rebuilds its index, unless that has just been done."""
+        if trio.current_time() > self._rebuilt_at + self._owner.search_seconds:
+            self._rebuilt_at = trio.current_time()
+            self._requested.set()
 
     async def _note_opening_error(self, error: Exception) -> None:
         self._slot = slot = explain_opening_error(self._slot, error)

@@ -119,7 +119,7 @@ async def readmit_stopped(
         elif slot.path not in answering:
             problem = f"{slot.path} {NO_ANSWER}"
         else:
-            mark, problem = _verify(slot, before, marks.acknowledged(drive))
+            mark, problem = _verify(slot, before, marks.acknowledged(drive), is_alone=len(plan.slots) == 1)
             await marks.put(drive, mark, emit)
         if problem:
             results.append(name("refused", problem))
@@ -137,7 +137,7 @@ def _probe(root: Path) -> None:
         return
 
 
-def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[FaultMark | None, str]:
+def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int, *, is_alone: bool) -> tuple[FaultMark | None, str]:
     """Opens a drive with a full index check and closes it. Returns its new mark and the problem found, or ""."""
     assert isinstance(slot.path, Path)
     try:
@@ -149,6 +149,7 @@ def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[Faul
             ballast_bytes=0,
             acknowledged=acknowledged,
             check_index=True,
+            is_alone=is_alone,
         )
     except ConfigError as error:
         return mark, str(error)

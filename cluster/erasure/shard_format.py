@@ -143,6 +143,13 @@ def block_offset(block_number: int, block: int) -> int:
     return SHARD_HEADER_BYTES + block_number * (block + CRC_BYTES)
 
 
+def shard_file_bytes(payload_bytes: int, block: int, owner: RowKey) -> int:
+    """Returns the size of the file of a shard whose blocks have up to `block` bytes."""
+    checksums = -(-payload_bytes // block) * (CRC_BYTES + DIGEST_BYTES)
+    owner_entry = _HOME.size + len(owner) + CRC_BYTES
+    return SHARD_HEADER_BYTES + payload_bytes + checksums + owner_entry + TRAILER_BYTES
+
+
 def pack_owner(header: ShardHeader) -> bytes:
     """Returns the owner entry, which is stored between the blocks and the footer."""
     packed = _HOME.pack(_SAME_SET if header.home is None else header.home) + header.owner

@@ -14,6 +14,7 @@ from cluster.node.join.admission import Admission, forget_admission
 from cluster.node.join.token_uses import add_uses
 from cluster.node.preparation import write_node_record
 from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
+from cluster.node.restored_copy import finish_restore, wait_for_journal
 from cluster.node.running import RETRY_SECONDS, Node
 from cluster.state.directory import StateDirectory
 
@@ -69,6 +70,8 @@ class Activation(msgspec.Struct, frozen=True):
         if self.admission is not None and self.admission.uses:
             # Record the join tokens that were used before the cluster could store anything.
             await add_uses(node.registers, self.admission.uses)
+        node.restored_copy = await finish_restore(node.core, node.slots) or node.restored_copy
+        await wait_for_journal(node.slots)
         await node.suspicion.settle()
         await self.runtime.offload(self._record)
         node.open_joining()

@@ -35,6 +35,7 @@ from cluster.node.join.key_copies import copy_node_key
 from cluster.node.join.member import ClusterMember
 from cluster.node.join.outdated_authority import describe_doubt
 from cluster.node.recent_writes import RecentWrites
+from cluster.node.restored_copy import RecoveredFromCopy
 from cluster.node.rotation import SecretRotation
 from cluster.node.state_disk import StateDisk
 from cluster.state.secrets import KeyPair
@@ -80,6 +81,7 @@ class Node:
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
         self.readiness_veto = ""  # why an extension wants the node to serve without being ready
+        self.restored_copy: RecoveredFromCopy | None = None  # if this start has found a live copy
         self.entry_recorded = trio.Event()  # the layout has this start's address and version
         self.is_registering = False  # see Activation.wait_registered
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do

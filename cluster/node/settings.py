@@ -56,7 +56,7 @@ def core_settings(
 
 
 def drive_settings(
-    config: Config, plan: Plan, background: BackgroundSwitch, writes: WriteCounts
+    config: Config, plan: Plan, background: BackgroundSwitch, writes: WriteCounts, *, had_peers: bool
 ) -> DriveSettings:
     """Returns the settings for all drives. Blocking, because it queries the file systems."""
     return DriveSettings(
@@ -68,6 +68,7 @@ def drive_settings(
         index_directories=expand_directories(config.index_directories),
         # Well before the drive would be rebuilt on the others, which copies all its shards.
         index_wait_seconds=60 * config.rebuild_drive_minutes / 3,
+        had_peers=had_peers,
         hung_seconds=config.drive_timeout_seconds,
         scrubber=partial(Scrubber, period_seconds=config.scrub_days * 86400),
         background=background,

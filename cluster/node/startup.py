@@ -97,7 +97,8 @@ async def open_node(
         runtime.emit(DirectoryLeftOut(str(found.path), found.detail))
     async with AsyncExitStack() as stack:
         background, counted = BackgroundSwitch(), WriteCounts(plan.node, write_counters)
-        settings = await runtime.offload(partial(drive_settings, config, plan, background, counted))
+        peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
+        settings = await runtime.offload(partial(drive_settings, config, plan, background, counted, had_peers=peer_watermarks.has_peers))
         slots = await stack.enter_async_context(
             open_slots(plan, runtime, settings=settings, files=files, state=state.path)
         )
@@ -108,7 +109,6 @@ async def open_node(
             volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)
             await volumes.fetch_state(plan, layout)
         addresses = AddressBook(plan.node, lambda: layout, options.seeds)
-        peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
         port = await stack.enter_async_context(
             open_peer_port(
                 config, state, plan.node, addresses, runtime, slots.find_open_directories()

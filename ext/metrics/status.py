@@ -17,6 +17,7 @@ from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.layout.forks import OUTBOUND_WORK
+from cluster.node.restored_copy import find_journal_problem
 from cluster.node.running import Node
 from storectl import __version__
 
@@ -254,6 +255,10 @@ _OF_PEER: Measures[NodeInfo] = {
     ): lambda peer: _seconds(peer.clock_ahead_ms),
 }
 _OF_NODE: Measures[Node] = {
+    GaugeMeter(
+        "journal_missing",
+        "Whether a store of one drive lacks a current journal, so that a file copy of it is no backup.",
+    ): lambda node: bool(find_journal_problem(node.slots)),
     GaugeMeter(
         "state_directory_failing",
         "Whether a file of the state directory cannot be written or repaired.",

@@ -19,7 +19,7 @@ COUNTED = {
     "tasks": {"Runner.spawn_impl"},
     "hand-offs": {"ThreadCache.start_thread_soon", "ReaderThread.begin", "WriterThread.begin"},
     "RPCs": {"RemoteNode.encode", "GatewayChannel.ask"},
-    "commits": {"write_batch"},
+    "commits": {"commit_changes"},
 }
 _SLOTS = {name: slot for slot, names in enumerate(COUNTED.values(), 1) for name in names}
 

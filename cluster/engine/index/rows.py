@@ -4,7 +4,7 @@ import enum
 import struct
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import starmap
-from typing import Protocol
+from typing import Any, Protocol
 
 import attrs
 import crc32c
@@ -105,6 +105,7 @@ class Batch:
     )
     ctl: dict[str, bytes] = attrs.field(factory=dict)
     refilled: dict[int, RowKey] = attrs.field(factory=dict)  # see Losses.after_refill
+    changes: list[tuple[Any, ...]] | None = None  # all of the above, if the journal has listed them
     # Called with whether the batch is durable.
     done: list[Callable[[bool], None]] = attrs.field(factory=list)
     has_deferred: bool = False  # see GroupCommit.defer

@@ -28,7 +28,7 @@ from cluster.engine.index.totals import (
     read_totals,
 )
 from cluster.engine.index.wal_link import keep_log, restore_log
-from cluster.engine.index.writes import create_triggers, transaction, write_batch
+from cluster.engine.index.writes import Change, commit_changes, create_triggers, list_changes, transaction
 from cluster.register.counts import Counts
 from cluster.register.messages import ScanRow, Skip
 
@@ -164,7 +164,7 @@ class Index(SqlIndex[apsw.Connection]):
     def apply(self, batch: Batch) -> None:
         """Writes a batch durably. If this raises apsw.Error, the batch may or may not be durable."""
         with self._quota_as_full():
-            write_batch(self._db, batch)
+            commit_changes(self._db, batch.changes or list(list_changes(batch)))
 
     def checkpoint(self, *, truncate: bool = False) -> None:
         """Copies the write-ahead log into the database file, so that the next commit starts the log from the beginning.
@@ -289,6 +289,10 @@ class Index(SqlIndex[apsw.Connection]):
 
     def _count_queued_moves(self) -> int:
         return int(self.value(QUEUED_MOVES) or 0)
+
+    def used_bytes(self) -> int:
+        """Returns the size of the pages that are not on the free list."""
+        return int(self._one("PRAGMA page_count")[0]) * PAGE_BYTES - self.spare_bytes()
 
     def spare_bytes(self) -> int:
         """See IndexReads."""

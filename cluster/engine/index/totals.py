@@ -76,6 +76,9 @@ SELECT json_group_array(json(counts) ORDER BY number) FROM (
     SELECT buckets.key AS number, json_array({", ".join(f"ifnull(sum({one}), 0)" for one in _TOTALS)}) AS counts
     FROM json_each(?) AS buckets CROSS JOIN json_each(?) AS tags
     LEFT JOIN usage ON bucket = unhex(buckets.value || tags.value) GROUP BY buckets.key)"""
+COMPARE_TOTALS = f"""
+SELECT (SELECT {", ".join(f"sum({total})" for total in _TOTALS)} FROM usage)
+    IS (SELECT {", ".join(f"sum({term})" for term in _OF_A_ROW).format("head")} FROM head WHERE numbers)"""
 _decoder = msgspec.json.Decoder(list[Counts])
 
 

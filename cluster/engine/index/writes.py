@@ -17,6 +17,7 @@ from cluster.engine.index.rows import MOVING, NOT_STAGED, Batch, CheckKind, Head
 from cluster.engine.index.totals import pack_counts
 from cluster.register.messages import CHOSEN
 
+# Journals store these numbers, and rely on what the statements do (docs/formats/journal.md).
 (
     _NOTHING, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _DROP_BODY, _PUT_BODY, _DROP_HEAD, _OPEN_UPLOAD, _CLOSE_UPLOAD, _PUT_SHARD,
     _DROP_SHARD, _PUT_MISSING, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE, _DROP_GARBAGE, _REPLACE_CHECK,
@@ -86,11 +87,11 @@ _STATEMENTS = {
 }
 _PADDING = [(None,) * (_COLUMNS - length) for length in range(_COLUMNS + 1)]
 
-_Change: TypeAlias = tuple[Any, ...]  # the kind, followed by the trigger's arguments
+Change: TypeAlias = tuple[Any, ...]  # the kind, followed by the trigger's arguments
 
 
 def create_triggers(db: apsw.Connection) -> None:
-    """Creates the temporary views and triggers that `write_batch` needs on this connection.
+    """Creates the temporary views and triggers that `commit_changes` needs on this connection.
 
     SQLite evaluates every trigger of a view for every row, so the rare kinds of change have a separate view.
     """
@@ -112,23 +113,23 @@ def create_triggers(db: apsw.Connection) -> None:
     )
 
 
-def write_batch(db: apsw.Connection, batch: Batch) -> None:
-    """Writes and commits a batch atomically. Raises apsw.Error."""
-    changes = list(list_changes(batch))
+def commit_changes(db: apsw.Connection, changes: Sequence[Change]) -> None:
+    """Writes and commits the changes of a batch atomically. Raises apsw.Error."""
     if len(changes) <= _SIZES[-1]:
         _write(db, changes)
         return
     with transaction(db):
-        _write_many(db, changes)
+        write_many(db, changes)
 
 
 def rehearse_batch(db: apsw.Connection, batch: Batch) -> None:
     """Writes a batch, and rolls it back. Raises apsw.Error."""
     with transaction(db, end="ROLLBACK"):
-        _write_many(db, list(list_changes(batch)))
+        write_many(db, list(list_changes(batch)))
 
 
-def _write_many(db: apsw.Connection, changes: Sequence[_Change]) -> None:
+def write_many(db: apsw.Connection, changes: Sequence[Change]) -> None:
+    """Writes changes in the open transaction. Raises apsw.Error."""
     for at in range(0, len(changes), _SIZES[-1]):
         _write(db, changes[at : at + _SIZES[-1]])
 
@@ -149,7 +150,7 @@ def transaction(db: apsw.Connection, *, end: str = "COMMIT") -> Iterator[None]:
         raise
 
 
-def _write(db: apsw.Connection, changes: Sequence[_Change]) -> None:
+def _write(db: apsw.Connection, changes: Sequence[Change]) -> None:
     size = next(size for size in _SIZES if size >= len(changes))
     values: list[Any] = []
     for change in changes:
@@ -160,7 +161,7 @@ def _write(db: apsw.Connection, changes: Sequence[_Change]) -> None:
     db.execute(_STATEMENTS[size], values)
 
 
-def list_changes(batch: Batch) -> Iterator[_Change]:
+def list_changes(batch: Batch) -> Iterator[Change]:
     """Yields the changes in the order in which they must be applied."""
     yield from map(_set_state, batch.states.values())
     bodies = iter(batch.bodies.items())
@@ -190,24 +191,24 @@ def list_changes(batch: Batch) -> Iterator[_Change]:
         yield _PUT_CONTROL, name, value
 
 
-def _for_each(kind: int, keys: Collection[RowKey] | Collection[int]) -> list[_Change]:
+def _for_each(kind: int, keys: Collection[RowKey] | Collection[int]) -> list[Change]:
     """Groups keys into changes in sorted order, because adjacent rows share pages."""
     ordered, most = sorted(keys), _COLUMNS - 1
     return [(kind, *ordered[at : at + most]) for at in range(0, len(ordered), most)]
 
 
-def _set_state(head: HeadRow) -> _Change:
+def _set_state(head: HeadRow) -> Change:
     return _SET_STATE, head.row, head.flags, head.state, head.bodies, head.crc
 
 
-def _put_head(head: HeadRow, body: tuple[int, bytes] | None) -> _Change:
+def _put_head(head: HeadRow, body: tuple[int, bytes] | None) -> Change:
     crc = head.crc ^ 1 if head.is_corrupt else head.crc
     stored = head.row, head.ballot.pack(), head.flags, head.state, head.bodies, crc
     change = _PUT_HEAD, *stored, *pack_counts(head.counts)
     return change if body is None else (*change, *body, body_crc(*body))
 
 
-def _list_shard_changes(batch: Batch) -> Iterator[_Change]:
+def _list_shard_changes(batch: Batch) -> Iterator[Change]:
     for s in batch.shards:
         yield _PUT_SHARD, s.data_id, s.position, s.owner, s.payload_bytes, s.digests, s.body
     for data_id, position in batch.drop_shards:
@@ -220,7 +221,7 @@ def _list_shard_changes(batch: Batch) -> Iterator[_Change]:
         )
 
 
-def _list_check_changes(batch: Batch) -> Iterator[_Change]:
+def _list_check_changes(batch: Batch) -> Iterator[Change]:
     for (kind, data_id), (was, row) in batch.replaced_checks.items():
         if row is None:
             yield _DROP_CHECK, kind, data_id, was

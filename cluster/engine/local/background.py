@@ -133,6 +133,8 @@ class DriveTasks:
                 reason = f"{root} is gone ({error.strerror}): mount the drive"
                 self._health.take_out(DriveState.MISSING, reason)
             return
+        free = max(0, free - self._directory.held_bytes)
+        self._space.index_copies = 3 if self._directory.journal.is_current else 1
         if free_list is not None:
             self._reclaimable = max(0, reclaimable - free_pages.residue)
             if external is None:

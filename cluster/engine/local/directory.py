@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import apsw
@@ -14,10 +15,15 @@ import apsw
 from cluster.base.ids import DriveId, RowKey
 from cluster.engine.index.check import IndexCheck
 from cluster.engine.index.damage.page_access import PageAccess
-from cluster.engine.index.group_commit import COMMIT_SEQ
+from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK
 from cluster.engine.index.incarnations import INCARNATIONS
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
+from cluster.drives.drive import UNLIMITED
+from cluster.engine.index.whole_tables import check_totals
+from cluster.engine.local.copied_index import record_origin
+from cluster.engine.local.journal.opening import RESTORED, IndexOpening
+from cluster.engine.local.journal.writer import NEXT_JOURNAL, Journal
 from cluster.engine.local.ballast import Ballast
 from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.engine.local.external.attachment import ExternalIndex
@@ -55,6 +61,7 @@ class DriveDirectory:
             number was rolled back.
         knows_last_commit: Whether the drive has certainly acknowledged no later commit.
         check_index: Whether to also read the whole index from the disk and verify it.
+        is_alone: Whether the node knows of no other drive, so that the index may be rebuilt from a journal.
         index_directories: Where an external index is looked for.
 
     Raises:
@@ -76,12 +83,14 @@ class DriveDirectory:
         acknowledged: int = 0,
         knows_last_commit: bool = False,
         check_index: bool = False,
+        is_alone: bool = True,
         index_directories: Sequence[Path] = (),
     ) -> None:
         self.root, self._vfs, self._files = root, vfs, files
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
         self.may_retry = False  # the last batch failed for a reason outside the drive
         self._log_checked_at = time.monotonic()  # noqa: TID251 - threads have no Trio clock
+        self._used_bytes = 0  # of the index, at the last `measure_journal`
         self._lock = DriveLock(root)
         with ExitStack() as on_error, ExitStack() as verifying:
             on_error.callback(self._lock.release)
@@ -92,9 +101,14 @@ class DriveDirectory:
                 on_error.callback(self.external.release)
                 acknowledged = max(acknowledged, self.external.acknowledged)
             _evict_log(place, files)
+            recover = partial(recover_index, place, vfs, files, knows_last_commit=knows_last_commit)
+            self.prepared = IndexOpening(root, place, drive, files, vfs, recover).prepare(
+                acknowledged=acknowledged, was_open=knows_last_commit, has_failed=check_index,
+                is_alone=is_alone,
+            )  # fmt: skip
             if check_index:
                 verifying.enter_context(reloaded_from_disk(place / INDEX_FILE, files))
-            self.writer = recover_index(place, vfs, files, knows_last_commit=knows_last_commit)
+            self.writer = recover()
             on_error.callback(self.writer.close, checkpoint=False)
             self.writer.limit_log(int(files.free_bytes(place)[0] * _MAX_LOG_SHARE))
             self.checkpointer, self._checkpointing = Index(place, vfs=vfs), threading.Lock()
@@ -103,7 +117,12 @@ class DriveDirectory:
             self._open_files(place, files, on_error)
             self._ballast = Ballast(place, files, ballast_bytes)
             files.sync_directory(place)
-            self.repair = IndexRepair(self.writer, drive, vfs, self.index_file, self.frozen_log)
+            self.journal = Journal(root, drive, files, self._committing, self._ballast.release)
+            on_error.callback(self.journal.close)
+            self.repair = IndexRepair(
+                self.writer, drive, vfs, self.index_file, self.frozen_log, lambda: self.journal.is_current
+            )
+            self._open_journal()
             if check_index:
                 self._check_pages()
             self.control = self.repair.read(self.writer, Index.control)
@@ -113,7 +132,7 @@ class DriveDirectory:
             if was_opened(root, drive) and not acknowledged and self.writer.value("clean") is None:
                 raise apsw.CorruptError("it is missing or empty")
             self.durable, self.rollback = resume_commits(
-                self.writer, self.apply, drive, acknowledged
+                self.writer, self.apply, drive, 0 if self.restored_ms and is_alone else acknowledged
             )
             self.scrub = self.writer.value(SCRUB)
             self.incarnations = self.writer.value(INCARNATIONS)
@@ -126,6 +145,7 @@ class DriveDirectory:
             self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
             self.small_files = SmallFiles(root, drive, files)
             self.small_files.repair_at_opening()
+            record_origin(root, place)
             self.guard = DirectoryGuard(root, drive)
             self._ballast.restore()
             self._note_index()  # this also shows that the drive's own disk works
@@ -139,6 +159,18 @@ class DriveDirectory:
         on_error.callback(self.index_file.close)
         self._log = files.open_read(place / f"{INDEX_FILE}-wal")
         on_error.callback(files.close, self._log)
+
+    def _open_journal(self) -> None:
+        prepared = self.prepared
+        self.repair.read(self.writer, Index.control)  # this names a damaged page
+        self.journal.open(self.writer, prepared.end, is_current=prepared.is_current)
+        if prepared.rollback:
+            self.apply(Batch(ctl={ROLLBACK: prepared.rollback.encode()}))
+        if prepared.is_live_copy and prepared.end:
+            self.apply(Batch(ctl={RESTORED: b"%d" % prepared.end.entry.time_ms, "clean": b"0"}))
+        self.restored_ms = int(self.writer.value(RESTORED) or 0)
+        if self.external:
+            self.external.adopt_index(is_restored=bool(self.restored_ms))
 
     def _remove_old_copies(self, drive: DriveId, directories: Sequence[Path]) -> None:
         """Deletes what interrupted moves of the index have left. After a rollback, that may be the newer index."""
@@ -197,13 +229,36 @@ class DriveDirectory:
     def _commit(self, batch: Batch) -> None:
         def work() -> None:
             with self._committing:
-                self.repair.commit(batch)
+                self.journal.commit(batch, self.repair.commit)
 
         def probe(access: PageAccess) -> None:
             with self.frozen_log():
                 access.rehearse(batch)
 
         self.repair.attempt(work, probe)
+
+    def measure_journal(self) -> tuple[int, int, int]:
+        """Returns the bytes of the journal, of the index's pages in use, and of free space. Raises as `apply`."""
+        total, free = self._files.free_bytes(self.root)
+        with self._checkpointing:
+            self._used_bytes = self.checkpointer.used_bytes()
+        return self.journal.measure_stored(), self._used_bytes, free if total else UNLIMITED
+
+    @property
+    def held_bytes(self) -> int:
+        """The free space that is kept for the next rewrite of the journal, or for a rebuild of the index."""
+        journal = self.journal
+        return max(0, self._used_bytes - journal.rewritten_bytes) if journal.is_current else 0
+
+    def rewrite_journal(self) -> bool:
+        """See Journal.rewrite_some."""
+        return self.journal.rewrite_some(partial(Index, self.index_root, vfs=self._vfs))
+
+    def check_totals(self) -> None:
+        """Raises apsw.Error if a lost write has cost the index rows that its journal has. It reads all registers."""
+        if self.journal.is_current:
+            with self._checkpointing:  # a checkpoint would block commits while it waits for this read
+                check_totals(self.checkpointer)
 
     def reclaim(self, slack: int) -> bool:
         """Returns some free pages of the index to the file system. See FreePages.step. Raises apsw.Error or OSError."""
@@ -261,6 +316,7 @@ class DriveDirectory:
             is_too_large = self.checkpointer.log_file_bytes > file_limit
             if self.checkpointer.log_bytes <= limit and not is_too_large:
                 return False
+            self.journal.sync()  # see Evidence.may_follow_power_failure
             self._check_log()
             try:
                 self.checkpointer.checkpoint(truncate=is_too_large)
@@ -297,6 +353,8 @@ class DriveDirectory:
             with suppress(apsw.Error, OSError):  # the next opening judges a log that is left
                 self.replace_log()
                 self._note_index()
+                self.journal.close(self.writer.path)
+        self.journal.close()
         self.checkpointer.close(checkpoint=False)
         self.writer.close(checkpoint=False)
         self._files.close(self._log)
@@ -312,8 +370,8 @@ class DriveDirectory:
 
 def _tidy(root: Path) -> None:
     for path in root.iterdir():
-        if path.name == NEXT_INDEX:
-            path.unlink()  # of an interrupted move
+        if path.name in {NEXT_INDEX, NEXT_JOURNAL}:
+            path.unlink()  # of an interrupted move or rewrite
         elif path.name not in SYSTEM_ENTRIES:
             make_private(path)  # a restore or Kubernetes may have widened the mode
 

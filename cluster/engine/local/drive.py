@@ -1,9 +1,10 @@
 """A drive in a local directory, which stores registers in its index and shards in files."""
 
-from collections.abc import AsyncIterator, Collection, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -36,6 +37,10 @@ from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.periodic import Job
 from cluster.engine.local.kinds.storage import DriveOpening
+from cluster.engine.local.journal.copied_shards import CopiedShards
+from cluster.engine.local.journal.opening import RESTORED
+from cluster.engine.local.journal.scrub import JournalScrub
+from cluster.engine.local.journal.tasks import JournalTasks
 from cluster.engine.local.medium import is_bad_sector
 from cluster.engine.local.medium_scrub import LocalMedium
 from cluster.engine.local.reconciler import Reconciler
@@ -48,7 +53,7 @@ from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.reads import ShardReads
 from cluster.engine.local.shards.stage import LocalStage
 from cluster.engine.local.shards.unindexed import UnindexedShards
-from cluster.engine.os_errors import ErrorClass, classify_error
+from cluster.engine.os_errors import INDEX_DAMAGED, ErrorClass, classify_error
 from cluster.engine.rows.shards import ShardKey
 from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.engine.running_calls import DiskFaultInjector
@@ -58,6 +63,7 @@ from cluster.register.messages import ReplyTo, Request, Withdraw
 
 _WITHOUT_INDEX = frozenset({DriveState.FAULTY, DriveState.EXHAUSTED, DriveState.MOVING})
 _NOTE_SECONDS = 30.0
+_T = TypeVar("_T")
 
 
 class LocalDrive(IndexedDrive):
@@ -117,9 +123,36 @@ class LocalDrive(IndexedDrive):
             self._restore_table,
         )  # fmt: skip
         self._registers.rows.on_bad_body = self._recovery.report_bad_body
+        self._registers.rows.on_corrupt = self._leave_for_rebuild
+        self.journal = JournalTasks(
+            directory, self._commits, threads, self.health, self._space, opening.runtime.emit
+        )
+        self.journal.report_opening()
         directory.repair.on_cut = partial(
             loop_calls().soon, self._run_callback, self._recovery.report
         )
+
+    def _leave_for_rebuild(self) -> None:
+        """Keeps the loss of a row from being committed while the journal has that row."""
+        if self.directory.journal.is_current:
+            self.health.fail(f"{INDEX_DAMAGED}: a row fails its checksum", DiskErrorKind.CHECKSUM)
+
+    async def examine_copy(self, work: Callable[[CopiedShards], _T]) -> _T:
+        """Runs `work` on the committed rows in a thread. Raises DriveError, or what `work` raises."""
+        root = self.directory.root
+
+        def examine() -> _T:
+            with closing(self.directory.open_reader()) as index:
+                return work(CopiedShards(root, self._cluster, self._files, index))
+
+        return await self._threads.run(examine, may_take_long=True)
+
+    async def end_restore(self) -> None:
+        """Records that the index and the files of a restored copy agree. Raises DriveError."""
+        self._commits.batch.ctl[RESTORED] = b""
+        if not await self._commits.committed(self._commits.seq):
+            raise DriveError(self._commits.failed)
+        self.directory.restored_ms = 0
 
     def _find_losses(self) -> Losses:
         return self.directory.repair.losses
@@ -136,6 +169,8 @@ class LocalDrive(IndexedDrive):
         return [
             (0.0, self._syncs.run),
             (seconds, self.tasks.follow_commits),
+            (seconds, self.journal.sync),
+            (0.0, self.journal.rewrite),
             (seconds, self.tasks.follow_discards),
             (self._settings.guard_seconds, self.check_location),
             (seconds, self._reconcile),
@@ -181,7 +216,8 @@ class LocalDrive(IndexedDrive):
         return IndexedDrive.submit(self, request, reply)
 
     async def _reconcile(self) -> None:
-        if self._acceptor.holdings.positions:  # shard rows refer to the drive's position
+        # Shard rows refer to the drive's position. In a restored copy, files without rows are set aside first.
+        if self._acceptor.holdings.positions and not self.directory.restored_ms:
             await self._reconciler.run()
 
     # -- shards
@@ -293,6 +329,7 @@ class LocalDrive(IndexedDrive):
             self._threads,
             self.health,
             IndexTrees(self.directory),
+            JournalScrub(self.directory.root, self.directory.journal, self._files),
         )
 
     def begin_check(self, row: ShardRow) -> ShardCheck:
@@ -351,6 +388,7 @@ async def open_local_drive(
     acknowledged: int = 0,
     knows_last_commit: bool = False,
     check_index: bool = False,
+    is_alone: bool = True,
     quarantine: bool = False,
     errors: ErrorCounter | None = None,
 ) -> AsyncIterator[LocalDrive]:
@@ -381,6 +419,7 @@ async def open_local_drive(
         acknowledged=acknowledged,
         knows_last_commit=knows_last_commit,
         check_index=check_index,
+        is_alone=is_alone,
         index_directories=opening.settings.index_directories,
     )
 

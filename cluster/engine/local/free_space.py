@@ -29,6 +29,7 @@ class FreeSpace:
         self._free_inodes, self._inode_reserve = 0, 0
         self.usage: DriveUsage | None = None
         self.counts_as_full = False  # fault injection: simulate a full drive
+        self.index_copies = 1  # a row also takes space in a journal, and in the rewrite of that
         self.of_index = self  # the space of the file system that holds the index
 
     def separate_index(self) -> None:
@@ -84,6 +85,7 @@ class FreeSpace:
         if self.usage is None or not self.usage.total:
             return True
         free = self.usage.free + (self._spare_bytes if in_index else 0)
+        size *= self.index_copies if in_index else 1
         kept = self._reserve(self.usage.total)
         if for_repair:
             kept //= 4

@@ -64,15 +64,21 @@ class IndexRepair:
         vfs: str,
         file: DirectFile,
         without_writes: Callable[[], AbstractContextManager[object]],
+        has_journal: Callable[[], bool],
     ) -> None:
         """`without_writes` must hold back all commits and checkpoints. Raises apsw.Error or OSError."""
         self._writer, self._drive, self._file = writer, drive, file
-        self._without_writes = without_writes
+        self._without_writes, self._has_journal = without_writes, has_journal
         self._open = partial(open_page_access, writer.path.parent, vfs)
         self.cut_pages: deque[CutPage] = deque()
         self.on_cut: Callable[[], None] = lambda: None
         self.cuts, self.losses = 0, NO_LOSSES
         self.losses = decode_losses(self.read(writer, lambda index: index.value(LOSSES)))
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether no repair is unfinished, so that only batches change the rows of the index."""
+        return not self.losses.ranges and self.losses.miscounted is None
 
     # -- work on the index
 
@@ -185,6 +191,8 @@ class IndexRepair:
     def _check_repairable(
         self, access: PageAccess, pages: LivePages, damage: BadPageError, name: str
     ) -> None:
+        if self._has_journal():
+            raise _unbounded(damage, "the index is rebuilt from the journal")
         if name != FREE_LIST or damage.error:  # an intact page of the log may end that list
             pages.confirm(damage)
         if name in tables.ESSENTIAL:

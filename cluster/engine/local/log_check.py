@@ -78,7 +78,8 @@ def recover_index(root: Path, vfs: str, files: FileOps, *, knows_last_commit: bo
         OSError, apsw.Error: The index cannot be read or written.
     """
     _prepare_log(root / INDEX_FILE, files, knows_last_commit=knows_last_commit)
-    checkpointed = _read_checkpointed_commit(root / INDEX_FILE, vfs)
+    # A log that ends before this commit would put old pages among the new ones of the file.
+    checkpointed = int(read_checkpointed_value(root / INDEX_FILE, vfs, COMMIT_SEQ) or 0)
     with ExitStack() as on_error:
         index = Index(root, vfs=vfs, writable=True)
         on_error.callback(index.close, checkpoint=False)
@@ -102,18 +103,15 @@ def _prepare_log(index: Path, files: FileOps, *, knows_last_commit: bool) -> Non
         files.evict(path)
 
 
-def _read_checkpointed_commit(index: Path, vfs: str) -> int:
-    """Returns the commit number in the file of a closed database, or 0 if that is of no use without its log.
-
-    A log that ends before this commit would put old pages among the new ones of the file.
-    """
+def read_checkpointed_value(index: Path, vfs: str, name: str) -> bytes | None:
+    """Returns a control value in the file of a closed database, or None if that is of no use without its log."""
     load_checksums()
     uri = f"{index.absolute().as_uri()}?immutable=1"
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     with suppress(apsw.Error), closing(apsw.Connection(uri, flags=flags, vfs=vfs)) as db:
-        sql = "SELECT CAST(value AS INTEGER) FROM ctl WHERE name=?"
-        return int(db.execute(sql, (COMMIT_SEQ,)).get or 0)
-    return 0
+        value = db.execute("SELECT value FROM ctl WHERE name=?", (name,)).get
+        return value if isinstance(value, bytes) else None
+    return None
 
 
 def are_frames_intact(fd: int, frames: range, files: FileOps) -> bool:

@@ -19,6 +19,8 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads, low_priority
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.index_trees import IndexTrees
+from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.journal.scrub import JournalScrub
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, Damage, DirectFile
 from cluster.engine.local.scrub.index_files import find_bad_pages, find_log_damage
 from cluster.engine.local.scrub.small_files import SMALL_FILES
@@ -31,7 +33,7 @@ from cluster.engine.os_errors import ErrorClass, classify_error
 _T = TypeVar("_T")
 _LOG_FILE = f"{INDEX_FILE}-wal"
 _TREES = "trees"  # not a file, but the tables of the index
-_ORDER = (*SMALL_FILES, BALLAST_FILE, _LOG_FILE, INDEX_FILE, _TREES)
+_ORDER = (*SMALL_FILES, BALLAST_FILE, JOURNAL_FILE, _LOG_FILE, INDEX_FILE, _TREES)
 
 
 class _Finding(NamedTuple):
@@ -53,6 +55,7 @@ class LocalMedium:
     _threads: FileThreads
     _health: DriveHealth
     _trees: IndexTrees
+    _journal: JournalScrub
 
     async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
         """See ScrubMedium."""
@@ -102,11 +105,21 @@ class LocalMedium:
         if name == _TREES:
             return _Finding(following=0 if self._trees.step() else None)
         try:
+            if name == JOURNAL_FILE:
+                return self._examine_journal()
             if name in SMALL_FILES:
                 return self._examine_small_file(name)
             return self._examine_replaceable_file(name, offset)
         except (FileNotFoundError, PermissionError):  # neither says anything about the disk
             return _Finding()
+
+    def _examine_journal(self) -> _Finding:
+        size, damage = self._journal.step()
+        if damage is not None:
+            return _Finding(damage={JOURNAL_FILE: damage})
+        if not size:
+            self._directory.check_totals()
+        return _Finding(size, 0 if size else None)
 
     def _examine_small_file(self, name: str) -> _Finding:
         small_files = self._directory.small_files

@@ -77,6 +77,7 @@ class RegisterRows:
         self._gaps = KnownGaps(commits, reads)
         self.ceiling_seq = 0  # the batch that makes the acceptor's ceiling durable
         self.on_bad_body: Callable[[], None] = lambda: None
+        self.on_corrupt: Callable[[], None] = lambda: None  # any row has failed its checksum
         self.missing = KnownMissingRows()
         self.undecided = UndecidedRows()
         self.outbox = Outbox(acceptor, commits, reads, is_empty=not has_changes)
@@ -187,6 +188,7 @@ class RegisterRows:
                 )
                 self.cache.put(key, row)
                 if row.register is None:
+                    self.on_corrupt()
                     self._acceptor.corrupt_bound(key)
                     self.missing.add(key, self.set_of(row), None)
             for then, _ in waiting:  # an earlier waiter may have evicted or replaced the row
@@ -215,6 +217,7 @@ class RegisterRows:
             bodies = [body for body, known in row.body_rowids.items() if known == rowid]
             if row.register is None or not bodies:
                 return  # the row has changed meanwhile
+            self.on_corrupt()
             self.on_bad_body()
             for body in bodies:
                 del row.body_rowids[body]

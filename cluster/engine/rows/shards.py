@@ -143,6 +143,7 @@ class ShardRows:
     def withdraw_corrupt(self, row: ShardRow) -> None:
         """Withdraws a small shard that fails its checksum, and reports the damage."""
         _DAMAGED.add()
+        self._registers.rows.on_corrupt()
         self.on_damage(ROW_CORRUPT)
         self.withdraw(row, ROW_CORRUPT)
 

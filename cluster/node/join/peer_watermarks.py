@@ -43,6 +43,11 @@ class PeerWatermarks:
         except (OSError, msgspec.DecodeError) as error:
             self._problem = str(error)
 
+    @property
+    def has_peers(self) -> bool:
+        """Whether the file names another node."""
+        return bool(self._stored)
+
     def recall(self, core: Core) -> None:
         """Gives the stored watermarks to the clients for the peers. Call it before the first ping."""
         if self._problem:

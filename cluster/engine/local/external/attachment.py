@@ -46,6 +46,12 @@ class ExternalIndex:
             self.device = name_device(place)
             on_error.pop_all()
 
+    def adopt_index(self, *, is_restored: bool) -> None:
+        """Takes note of the file, which may have been rebuilt. A restored one may be older than the noted commit."""
+        self._identity = self._identify()
+        if is_restored:
+            self.acknowledged = 0
+
     def check(self) -> str:
         """Says why the index is no longer the one that was opened, or returns "". Raises OSError in a shortage."""
         try:

@@ -73,12 +73,12 @@ def make_directories(root: Path, files: FileOps) -> None:
 
 def set_aside(root: Path, shards: Sequence[tuple[DataId, int]], files: FileOps) -> None:
     """Durably moves the files of shards to the directory `damaged`, which only operators use. Raises OSError."""
-    for path in (shard_path(root, *shard) for shard in shards):
-        if path.exists():
-            (root / "damaged").mkdir(exist_ok=True)
-            files.sync_directory(root)
+    if paths := [path for shard in set(shards) if (path := shard_path(root, *shard)).exists()]:
+        (root / "damaged").mkdir(exist_ok=True)
+        files.sync_directory(root)
+        for path in paths:
             files.replace(path, root / "damaged" / path.name)
-            files.sync_directory(root / "damaged")
+        files.sync_directory(root / "damaged")
 
 
 def timed_sync(fd: int, files: FileOps) -> float:
@@ -401,6 +401,21 @@ def verify_unknown_shard(
     except ShardCorruptError as error:
         return FoundShard(header, payload_bytes, str(error))
     return FoundShard(header, payload_bytes, "")
+
+
+def is_incomplete(path: Path, cluster: ClusterId, files: FileOps) -> bool:
+    """Returns whether a shard file is missing, or is only the beginning of one. Raises OSError."""
+    try:
+        fd = files.open_read(path)
+    except FileNotFoundError:
+        return True
+    try:
+        _read_identity(fd, os.fstat(fd).st_size, cluster, files)
+    except ShardFormatError:
+        return True
+    finally:
+        files.close(fd)
+    return False
 
 
 def _read_identity(

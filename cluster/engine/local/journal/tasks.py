@@ -1,0 +1,171 @@
+"""The background work for a journal: syncing it, and rewriting it when it is missing, damaged or too long."""
+
+import math
+from typing import NamedTuple
+
+import apsw
+import attrs
+import msgspec
+import trio
+
+from cluster.base.meters import CounterMeter
+from cluster.base.supervision import Emit
+from cluster.drives.disk_errors import DiskErrorKind
+from cluster.engine.index.group_commit import GroupCommit
+from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.journal.writer import RewriteInterruptedError
+from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
+
+BEING_WRITTEN = "it is being written"
+_SLACK_BYTES = 8 << 20  # a journal may always be this much longer than its index, space permitting
+_IDLE_SECONDS = 10.0
+_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 2.0, 3600.0
+_REBUILDS = CounterMeter(
+    "index_rebuilds_total", "How often the index of a store of one drive was rebuilt from its journal."
+)
+
+
+class IndexRebuilt(msgspec.Struct, frozen=True):
+    """Event: the index of a store of one drive was replaced by one from its journal."""
+
+    path: str
+    reason: str
+
+
+class JournalNotWritten(msgspec.Struct, frozen=True):
+    """Event: the journal cannot be written. The store serves, and keeps trying."""
+
+    path: str
+    reason: str
+
+
+class JournalSpace(NamedTuple):
+    """The sizes in bytes that decide about a rewrite. Pure."""
+
+    journal: int  # 0 if there is none
+    index: int  # its pages in use, which a snapshot does not exceed
+    free: int
+    available: int  # what is free beyond the drive's reserve
+    is_short: bool
+
+    @property
+    def is_too_long(self) -> bool:
+        """Whether a rewrite frees enough. With space to spare, rewrites at most double the bytes that are written."""
+        if self.is_short:
+            return self.journal > self.index * 5 // 4
+        return self.journal > 2 * self.index + min(_SLACK_BYTES, self.free // 16)
+
+    @property
+    def allows_rewrite(self) -> bool:
+        """Whether a new file fits. A first journal, with the space for its rewrites, must not make a drive full."""
+        if self.journal:
+            return self.free > min(self.index, self.journal)
+        return max(self.available, self.free // 8) > 2 * self.index
+
+
+@attrs.define
+class JournalTasks:
+    """The two periodic jobs of a drive's journal."""
+
+    _directory: DriveDirectory
+    _commits: GroupCommit
+    _threads: FileThreads
+    _health: DriveHealth
+    _space: FreeSpace
+    _emit: Emit
+    _woken: trio.Event = attrs.field(factory=trio.Event, init=False)
+    _seen: int = attrs.field(default=0, init=False)
+    _obstacle: str = attrs.field(default="", init=False)
+    _retry_seconds: float = attrs.field(default=_FIRST_RETRY_SECONDS, init=False)
+    _rebuilt_at: float = attrs.field(default=-math.inf, init=False)
+
+    @property
+    def problem(self) -> str:
+        """Why the store has no current journal although it needs one, or ""."""
+        journal = self._directory.journal
+        if not journal.is_wanted or (journal.is_current and not journal.is_suspect):
+            return ""
+        return self._obstacle or ("" if journal.is_current else BEING_WRITTEN)
+
+    def report_opening(self) -> None:
+        """Reports if the index was rebuilt when the drive was opened."""
+        prepared = self._directory.prepared
+        if prepared.is_damage:
+            self._health.report_error(DiskErrorKind.CHECKSUM, INDEX_FILE, prepared.rebuilt_because)
+        if prepared.rebuilt_because:
+            _REBUILDS.add()
+            self._rebuilt_at = trio.current_time()
+            self._emit(IndexRebuilt(str(self._directory.root), prepared.rebuilt_because))
+
+    def wake(self) -> None:
+        """Has `rewrite` look at the journal now."""
+        self._woken.set()
+
+    async def sync(self) -> None:
+        """Waits for commits, and makes them durable in the journal."""
+        journal = self._directory.journal
+        with trio.move_on_after(_IDLE_SECONDS if journal.is_wanted else math.inf):
+            await self._commits.wait_beyond(self._seen)
+        is_idle, self._seen = self._seen == self._commits.durable, self._commits.durable
+        if journal.is_wanted:
+            await self._threads.run(journal.sync)
+            if not is_idle or journal.is_suspect or not journal.is_current or self._obstacle:
+                self.wake()
+
+    async def rewrite(self) -> None:
+        """Waits until it is woken, and rewrites the journal if that is due. Raises apsw.Error for a damaged index."""
+        await self._woken.wait()
+        self._woken, journal = trio.Event(), self._directory.journal
+        while journal.errors:
+            self._report_write_error(journal.errors.popleft())
+        try:
+            if journal.is_wanted:
+                self._set_obstacle(await self._rewrite_if_due())
+            self._retry_seconds = _FIRST_RETRY_SECONDS
+            return
+        except RewriteInterruptedError as error:
+            self._set_obstacle(str(error) if journal.is_wanted else "")
+        except OSError as error:
+            self._report_write_error(error)
+        except apsw.Error as error:
+            # If the journal had the same fault, the drive would otherwise do nothing but rebuild its index.
+            if journal.is_current and trio.current_time() > self._rebuilt_at + _LAST_RETRY_SECONDS:
+                raise
+            self._set_obstacle(describe_index_error(error, "read"))
+        await trio.sleep(self._retry_seconds)
+        self._retry_seconds = min(2 * self._retry_seconds, _LAST_RETRY_SECONDS)
+
+    async def _rewrite_if_due(self) -> str:
+        """Returns what prevents a rewrite that is due, or ""."""
+        directory, journal = self._directory, self._directory.journal
+        sizes, usage = await self._threads.run(directory.measure_journal), self._space.usage
+        space = JournalSpace(*sizes, usage.available if usage else 0, self._space.is_short)
+        if journal.is_current and not journal.is_suspect and not space.is_too_long:
+            return ""
+        if not directory.repair.is_whole:
+            return "the index has lost rows: see `storectl heal status`"
+        if not space.allows_rewrite:
+            return "the drive lacks the space, which is twice the size of its index"
+        await self._threads.run(directory.check_totals, may_take_long=True)
+        has_more = True
+        while has_more:
+            begun, durable = trio.current_time(), self._commits.durable
+            has_more = await self._threads.run(directory.rewrite_journal, may_take_long=True)
+            if journal.is_current and self._commits.durable > durable:
+                await trio.sleep(min(trio.current_time() - begun, 0.1))  # clients get half the time
+        return ""
+
+    def _report_write_error(self, error: OSError) -> None:
+        if classify_error(error) is ErrorClass.BROKEN:
+            self._health.report_error(DiskErrorKind.WRITE, JOURNAL_FILE, error)
+        self._set_obstacle(f"it cannot be written ({error.strerror})")
+
+    def _set_obstacle(self, obstacle: str) -> None:
+        if obstacle and obstacle != self._obstacle:
+            self._emit(JournalNotWritten(str(self._directory.root), obstacle))
+        self._obstacle = obstacle

@@ -1,0 +1,151 @@
+"""Finishes the restore of a file copy of a running store of one drive, before clients are served (ADR 111).
+
+The index is one state of the store, but the copy lacks the files of some objects that were written or deleted while it
+was made. These versions are deleted, so that they are absent instead of unreadable.
+"""
+
+import os
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import apsw
+import msgspec
+import trio
+
+from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
+from cluster.base.ids import BucketId, RowKey
+from cluster.base.supervision import run_for_each
+from cluster.drive_lifecycle.slots import DriveSlots
+from cluster.drives.drive import DriveError
+from cluster.engine.index.rows import HeadRow
+from cluster.engine.local.drive import LocalDrive
+from cluster.engine.local.journal.copied_shards import CopiedShards
+from cluster.engine.local.journal.tasks import BEING_WRITTEN
+from cluster.healing.settings import healing_ref
+from cluster.node.core import Core
+from cluster.objects.model import Bucket
+from cluster.register.changes import Cause
+from cluster.register.keys import bucket_of, is_part, is_spill, number_of_part, object_key, owner_row
+from cluster.register.mutations import AttributesAre, DeleteVersion
+from cluster.register.records import Version, decode_state
+from cluster.register.shared import is_shared
+
+REPORT_FILE = "missing-objects.jsonl"
+_DELETIONS_AT_ONCE = 32
+_JOURNAL_SECONDS, _POLL_SECONDS = 10.0, 0.01
+
+
+class RecoveredFromCopy(msgspec.Struct, frozen=True):
+    """Event: the store was restored from a file copy that was made while it ran."""
+
+    as_of_ms: int  # the wall time of the state that the copy has
+    missing: int  # the versions and parts that were deleted, because the copy lacks their data
+    set_aside: int  # the shard files of later objects
+    message: str
+
+
+async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | None:
+    """Does nothing unless the node's drive is a live copy. It can be repeated. Raises UnavailableError."""
+    drive = slots.drives[0] if len(slots.drives) == 1 else None
+    if not isinstance(drive, LocalDrive) or not (as_of_ms := drive.directory.restored_ms):
+        return None
+    root = drive.directory.root
+    try:
+        missing = await _delete_without_data(core, drive)
+        newer = await drive.examine_copy(partial(CopiedShards.set_aside_newer, as_of_ms=as_of_ms))
+        await slots.store_watermarks()  # those of the copy may be ahead of its index
+        if slots.marks.problem:
+            raise DriveError(f"the state directory cannot be written: {slots.marks.problem}")
+        await drive.end_restore()
+    except (OSError, apsw.Error, DriveError) as error:
+        raise UnavailableError(f"the restored copy in {root} cannot be examined: {error}") from error
+    event = RecoveredFromCopy(as_of_ms, missing, newer, _describe(root, as_of_ms, missing, newer))
+    core.runtime.emit(event)
+    return event
+
+
+def find_journal_problem(slots: DriveSlots) -> str:
+    """Returns why a store of one drive has no current journal, or ""."""
+    drives = (drive for drive in slots.drives if isinstance(drive, LocalDrive))
+    return next(filter(None, (drive.journal.problem for drive in drives)), "")
+
+
+async def wait_for_journal(slots: DriveSlots) -> None:
+    """Waits up to ten seconds for a first journal, so that a small store can be copied as soon as it serves."""
+    for drive in slots.drives:
+        if isinstance(drive, LocalDrive):
+            drive.journal.wake()
+    with trio.move_on_after(_JOURNAL_SECONDS):
+        while find_journal_problem(slots) == BEING_WRITTEN:  # noqa: ASYNC110 - drives come and go
+            await trio.sleep(_POLL_SECONDS)
+
+
+async def _delete_without_data(core: Core, drive: LocalDrive) -> int:
+    buckets = {bucket.bucket_id: bucket for bucket in await core.store.list_buckets()}
+    spilled: list[RowKey] = []
+
+    async def delete(lost: tuple[HeadRow, Version]) -> None:
+        (head, version), bucket = lost, buckets.get(bucket_of(lost[0].row))
+        same = (AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),)
+        with suppress(NotFoundError, PreconditionError):
+            if bucket is not None and not is_part(head.row):
+                await core.store.delete(
+                    bucket, object_key(owner_row(head.row)), same,
+                    version_id=version.version_id or b"", cause=Cause("delete"),
+                )  # fmt: skip
+                if is_spill(head.row) or decode_state(head.state).spilled is not None:
+                    spilled.append(owner_row(head.row))
+            elif bucket is not None or is_shared(head.row):
+                ref = healing_ref(head.row, core.layout.used_sets[0])
+                await core.registers.commit(ref, DeleteVersion(), expect=same)
+
+    count = 0
+    cursor: RowKey | None = RowKey(b"")
+    while cursor is not None:
+        find = partial(CopiedShards.find_without_data, start=cursor)
+        found, cursor = await drive.examine_copy(find)
+        if lines := [_name(buckets, *lost) for lost in found if bucket_of(lost[0].row) in buckets]:
+            await core.runtime.offload(partial(_append, drive.directory.root / REPORT_FILE, lines))
+        await run_for_each(found, delete, _DELETIONS_AT_ONCE)
+        count += len(lines)
+        if spilled:
+            cursor = min(spilled)  # a deletion may have moved versions to rows that were passed
+            spilled.clear()
+    return count
+
+
+def _name(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Version) -> bytes:
+    return msgspec.json.encode({
+        "bucket": buckets[bucket_of(head.row)].name,
+        "key": object_key(owner_row(head.row)).decode(errors="replace"),
+        "part": number_of_part(head.row) if is_part(head.row) else None,
+        "modified": _format_time(version.mtime_ms),
+        "etag": version.etag,
+    })  # fmt: skip
+
+
+def _append(path: Path, lines: Sequence[bytes]) -> None:
+    with path.open("ab") as report:
+        report.write(b"\n".join(lines) + b"\n")
+        report.flush()
+        os.fsync(report.fileno())
+
+
+def _describe(root: Path, as_of_ms: int, missing: int, newer: int) -> str:
+    text = (
+        f"the store was recovered from a copy that was made while it ran. Changes after {_format_time(as_of_ms)} are "
+        "missing, so access keys that were revoked since then are valid again"
+    )
+    if missing:
+        text += f". {missing:,} objects or parts are missing because the copy lacks their data: see {root / REPORT_FILE}"
+    if newer:
+        text += f". {newer:,} files of later objects were moved to {root / 'damaged'}, which you can salvage or delete"
+    return text
+
+
+def _format_time(wall_ms: int) -> str:
+    return f"{datetime.fromtimestamp(wall_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -1,0 +1,325 @@
+"""The journal of a store of one drive: copies of the open drive, damage, and journals that must not be used (I39)."""
+
+import errno
+import itertools
+import os
+import shutil
+from contextlib import closing, contextmanager
+from random import Random
+
+import apsw
+import pytest
+
+from cluster.base.clock import Ballot
+from cluster.engine.index import whole_tables
+from cluster.engine.index.group_commit import COMMIT_SEQ
+from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
+from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES, Index
+from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.journal.scrub import JournalScrub
+from cluster.engine.local.journal.tasks import JournalSpace
+from cluster.engine.os_errors import DamagedIndexError
+from cluster.layout.encoding import encode_layout
+from cluster.register.counts import Counts
+from cluster.register.keys import object_row, system_row
+from cluster.register.messages import LIVE
+from tests.support.drives.file_copy import copy_slowly
+from tests.support.drives.index_batches import some_batch
+from tests.support.topology.layouts import drive_ref, make_layout
+
+ALONE, GROWN = encode_layout(make_layout(1, 1, 1, 0)), encode_layout(make_layout(1, 2, 1, 1))
+
+
+class Files(FileOps):
+    """Fails the writes or the syncs of the journal on request, and knows how much of it is durable."""
+
+    failing, code, durable_bytes = "", errno.EIO, 0
+
+    def append(self, fd, offset, buffers):
+        self._check("append")
+        return super().append(fd, offset, buffers)
+
+    def sync_file(self, fd):
+        self._check("sync")
+        self.durable_bytes = os.fstat(fd).st_size
+
+    def _check(self, call):
+        if self.failing == call:
+            raise OSError(self.code, os.strerror(self.code))
+
+
+def open_drive(root, files=None, **options):
+    drive = drive_ref(1, 0).drive
+    return DriveDirectory(root, drive, files or Files(), CHECKSUM_VFS, ballast_bytes=0, **options)
+
+
+def close(directory, *, cleanly=True):
+    if cleanly:
+        directory.apply(Batch(ctl={"clean": b"1"}))
+    directory.close(checkpoint=cleanly)
+    directory.release()
+
+
+@contextmanager
+def opened(root, **options):
+    directory = open_drive(root, **options)
+    try:
+        yield directory
+    finally:
+        close(directory)
+
+
+def dump(directory):
+    tables = sorted({*whole_tables.TABLES, "usage"} - {"ctl"})
+    run = directory.writer.connection.execute
+    return hash(tuple(tuple(run(f"SELECT * FROM {table}")) for table in tables))
+
+
+class Store:
+    """An open drive that makes random commits, and remembers its content after each."""
+
+    def __init__(self, root, seed=0, layout=ALONE):
+        root.mkdir()
+        self.root, self.rng, self.files = root, Random(seed), Files()
+        self.directory, self.states = open_drive(root, self.files), [0]
+        self._rowids, self._bodies = itertools.count(1), {}
+        self.commit(Batch(ctl={"layout": layout}))
+        self.write(10)
+        if layout == ALONE:
+            self.rewrite()
+        self.write(10)
+
+    @property
+    def last(self):
+        return len(self.states) - 1
+
+    def commit(self, batch):
+        batch.ctl[COMMIT_SEQ] = b"%d" % len(self.states)
+        self.directory.apply(batch)
+        self.states.append(dump(self.directory))
+
+    def write(self, commits):
+        for _ in range(commits):
+            batch = some_batch(self.rng, itertools.count())
+            batch.heads, batch.bodies, batch.drop_bodies, batch.recheck_garbage = {}, {}, set(), False
+            batch.shards = [
+                ShardRow(data_id=row.data_id, position=row.position, owner=row.owner, payload_bytes=1, body=self._add_body(batch))
+                for row in batch.shards[:1]
+            ]
+            batch.drop_shards = []
+            for number in self.rng.sample(range(200), 3):
+                self._put(batch, object_row(b"b" * 16, b"%d" % number))
+            self.commit(batch)
+
+    def _add_body(self, batch):
+        batch.bodies[rowid := next(self._rowids)] = self.rng.randbytes(self.rng.choice([9] * 9 + [5000]))
+        return rowid
+
+    def _put(self, batch, row):
+        batch.drop_bodies.add(self._bodies.get(row, 0))
+        self._bodies[row] = self._add_body(batch)
+        bodies, counts = pack_bodies([(bytes(16), self._bodies[row])]), Counts(1, 1, 0, 0, 9, 9)
+        batch.heads[row] = HeadRow(row, Ballot(len(self.states), 0, 0), LIVE, self.rng.randbytes(200), bodies, counts)
+
+    def rewrite(self):
+        while self.directory.rewrite_journal():
+            pass
+
+    def copy_to(self, target):
+        for _ in copy_slowly(self.root, target, self.rng):
+            self.write(self.rng.randrange(3))
+            if self.rng.random() < 0.4:
+                self.directory.checkpoint(0, self.rng.choice([0, 1 << 30]))
+            for _ in range(self.rng.randrange(8) * self.directory.journal.is_wanted):
+                self.directory.rewrite_journal()
+
+    def cut_power(self):
+        close(self.directory, cleanly=False)
+        os.truncate(self.root / JOURNAL_FILE, self.files.durable_bytes)
+
+
+@pytest.fixture
+def store(tmp_path):
+    return Store(tmp_path / "drive")
+
+
+def overwrite(path, offset, data):
+    with path.open("r+b") as file:
+        os.pwrite(file.fileno(), data, offset)
+
+
+SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 60))]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_copy_of_an_open_drive_is_one_of_its_states_during_the_copy(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(whole_tables, "_PIECE_ROWS", 7)
+    store, backup = Store(tmp_path / "drive", seed), tmp_path / "backup"
+    store.copy_to(backup)
+    first = store.last
+    store.copy_to(backup)
+    last = store.last
+    store.write(3)
+    close(store.directory, cleanly=seed % 2)
+    list(copy_slowly(backup, store.root, store.rng))
+    for root in backup, store.root:
+        with opened(root, acknowledged=last) as restored:
+            assert first <= restored.durable <= last
+            assert dump(restored) == store.states[restored.durable]
+            assert restored.restored_ms
+            assert not restored.rollback
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_copy_of_one_of_several_drives_is_whole_or_refused(tmp_path, seed):
+    store = Store(tmp_path / "drive", seed, GROWN)
+    first = store.last
+    store.copy_to(tmp_path / "copy")
+    close(store.directory)
+    try:
+        restored = open_drive(tmp_path / "copy")
+    except apsw.Error:
+        with pytest.raises(apsw.Error):
+            open_drive(tmp_path / "copy")
+    else:
+        assert dump(restored) in store.states[first:]
+        close(restored)
+
+
+@pytest.mark.parametrize("fault", ["garbage", "zeros", "older", "neighbour"])
+@pytest.mark.parametrize("step", [9, pytest.param(1, marks=pytest.mark.long)])
+def test_no_page_of_the_index_is_needed(store, fault, step):
+    index = store.root / INDEX_FILE
+    store.directory.checkpoint(0, 0)
+    older = index.read_bytes()
+    store.write(10)
+    close(store.directory)
+    for at in range(0, len(older), step * PAGE_BYTES):
+        source = {"garbage": b"\xa5" * len(older), "zeros": bytes(len(older)), "older": older, "neighbour": older[PAGE_BYTES:]}
+        overwrite(index, at, source[fault][at : at + PAGE_BYTES])
+        with opened(store.root, acknowledged=store.last) as directory:
+            assert (dump(directory), directory.rollback) == (store.states[-1], "")
+            assert not directory.restored_ms
+
+
+@pytest.mark.parametrize("lost", ["meta.db", "meta.db*", "meta.db-[wl]*", 0.0, 0.5, 0.999])
+def test_no_commit_is_lost_with_the_index_or_its_log_after_a_crash(store, lost):
+    store.directory.checkpoint(0, 0)
+    store.write(5)
+    close(store.directory, cleanly=False)
+    log = store.root / f"{INDEX_FILE}-wal"
+    if isinstance(lost, float):
+        overwrite(log, int(log.stat().st_size * lost), b"damage")
+    for path in store.root.glob(str(lost)):
+        path.unlink()
+    with opened(store.root) as directory:
+        assert (dump(directory), directory.durable) == (store.states[-1], store.last)
+        assert directory.journal.is_current
+
+
+@pytest.mark.parametrize("cleanly", [True, False])
+def test_an_ordinary_restart_keeps_the_index_and_the_journal(store, cleanly):
+    close(store.directory, cleanly=cleanly)
+    with opened(store.root) as directory:
+        assert directory.journal.is_current
+        assert not directory.prepared.rebuilt_because
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_commits_that_a_power_failure_takes_from_the_journal_are_kept(store, tmp_path, is_moved):
+    store.cut_power()
+    root = shutil.copytree(store.root, tmp_path / "moved") if is_moved else store.root
+    with opened(root) as directory:
+        assert dump(directory) == store.states[-1]
+        assert not directory.journal.is_current
+    (root / INDEX_FILE).unlink()
+    with opened(root) as directory:
+        assert "lacks the last commits" in directory.rollback
+
+
+def test_a_change_of_a_system_register_is_durable_in_the_journal_at_once(store):
+    row = system_row(b"access/key")
+    store.commit(Batch(heads={row: HeadRow(row, Ballot(1, 0, 0), 0, b"revoked", b"")}))
+    store.cut_power()
+    (store.root / INDEX_FILE).unlink()
+    with opened(store.root) as directory:
+        assert dump(directory) == store.states[-1]
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_the_commits_of_an_earlier_version_are_not_undone(store, tmp_path, is_moved):
+    close(store.directory, cleanly=False)
+    with closing(Index(store.root, writable=True)) as index:
+        heads = dict.fromkeys(row.row for row in index.scan(b"", None, 999))
+        index.apply(Batch(heads=heads, ctl={COMMIT_SEQ: b"99"}))
+    with opened(shutil.copytree(store.root, tmp_path / "moved") if is_moved else store.root) as directory:
+        assert (directory.durable, directory.writer.count("head")) == (99, 0)
+
+
+def test_no_journal_is_used_after_the_store_has_grown(store):
+    journal = (store.root / JOURNAL_FILE).read_bytes()
+    store.commit(Batch(ctl={"layout": GROWN}))
+    assert (store.root / JOURNAL_FILE).read_bytes() == b""
+    close(store.directory)
+    (store.root / JOURNAL_FILE).write_bytes(journal)
+    (store.root / INDEX_FILE).unlink()
+    with pytest.raises(apsw.CorruptError):
+        open_drive(store.root, is_alone=False)
+
+
+def test_a_damaged_journal_replaces_no_index(store):
+    close(store.directory, cleanly=False)
+    journal, log = store.root / JOURNAL_FILE, store.root / f"{INDEX_FILE}-wal"
+    overwrite(journal, store.files.durable_bytes + 99, b"damage")
+    overwrite(log, log.stat().st_size // 2, b"damage")
+    before = journal.read_bytes(), log.read_bytes()
+    with pytest.raises(DamagedIndexError, match="cluster recover"):
+        open_drive(store.root)
+    assert (journal.read_bytes(), log.read_bytes()) == before
+    (store.root / INDEX_FILE).unlink()
+    with opened(store.root) as directory:
+        assert directory.rollback
+        assert dump(directory) == store.states[directory.durable]
+
+
+@pytest.mark.parametrize(("call", "code"), [("append", errno.ENOSPC), ("append", errno.EIO), ("sync", errno.EIO)])
+def test_a_journal_that_cannot_be_written_fails_no_commit_and_is_not_left_behind(store, call, code):
+    store.files.failing, store.files.code = call, code
+    store.write(1)
+    store.directory.journal.sync()
+    assert (store.root / JOURNAL_FILE).read_bytes() == b""
+    with pytest.raises(OSError, match=os.strerror(code)):
+        store.rewrite()
+    store.files.failing = ""
+    store.rewrite()
+    close(store.directory)
+    (store.root / INDEX_FILE).unlink()
+    with opened(store.root) as directory:
+        assert dump(directory) == store.states[-1]
+
+
+def test_the_scrub_finds_damage_in_the_journal(store):
+    scrub = JournalScrub(store.root, store.directory.journal, store.files)
+    assert [scrub.step(), scrub.step()] == [(store.directory.journal.extent[1], None), (0, None)]
+    overwrite(store.root / JOURNAL_FILE, 999, b"damage")
+    assert scrub.step()[1]
+    assert store.directory.journal.is_suspect
+    close(store.directory)
+
+
+@pytest.mark.parametrize(
+    ("gibibytes", "is_short", "is_too_long", "allows_rewrite"),
+    [
+        ((20, 10, 99, 90), False, False, True),
+        ((21, 10, 99, 90), False, True, True),
+        ((13, 10, 11, 0), True, True, True),
+        ((13, 10, 9, 0), True, True, False),
+        ((0, 10, 25, 19), False, False, False),
+        ((0, 10, 27, 21), False, False, True),
+    ],
+)
+def test_when_a_journal_is_rewritten(gibibytes, is_short, is_too_long, allows_rewrite):
+    space = JournalSpace(*(size << 30 for size in gibibytes), is_short)
+    assert (space.is_too_long, space.allows_rewrite) == (is_too_long, allows_rewrite)
