@@ -374,7 +374,8 @@ class SlotKeeper:
             acknowledged=acknowledged,
             knows_last_commit=self._has_served and not quarantine,
             check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
-            is_alone=self._has_served or (len(owner.plan.slots) == 1 and not owner.settings.had_peers),
+            is_alone=self._has_served
+            or (len(owner.plan.slots) == 1 and not owner.settings.had_peers),
             quarantine=quarantine,
             errors=self.errors,
         )

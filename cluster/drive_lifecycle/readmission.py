@@ -119,7 +119,9 @@ async def readmit_stopped(
         elif slot.path not in answering:
             problem = f"{slot.path} {NO_ANSWER}"
         else:
-            mark, problem = _verify(slot, before, marks.acknowledged(drive), is_alone=len(plan.slots) == 1)
+            mark, problem = _verify(
+                slot, before, marks.acknowledged(drive), is_alone=len(plan.slots) == 1
+            )
             await marks.put(drive, mark, emit)
         if problem:
             results.append(name("refused", problem))
@@ -137,7 +139,9 @@ def _probe(root: Path) -> None:
         return
 
 
-def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int, *, is_alone: bool) -> tuple[FaultMark | None, str]:
+def _verify(
+    slot: Slot, mark: FaultMark | None, acknowledged: int, *, is_alone: bool
+) -> tuple[FaultMark | None, str]:
     """Opens a drive with a full index check and closes it. Returns its new mark and the problem found, or ""."""
     assert isinstance(slot.path, Path)
     try:

@@ -255,9 +255,7 @@ class DriveSlots:
 
     def start_without(self, slot: Slot) -> None:
         """Reports a drive that is still opening as missing, so that startup can continue without it."""
-        reason = (
-            f"{slot.path} is still being opened: its disk is slow or hangs, or it is being verified or rebuilt"
-        )
+        reason = f"{slot.path} is still being opened: its disk is slow or hangs, or it is being verified or rebuilt"
         missing = replace(slot, state=DriveState.MISSING, reason=reason)
         self.publish(describe_absent(missing, self.keepers[slot.member.drive].shards))
         self.runtime.emit(DriveNotOpened(str(slot.path), DriveState.MISSING, reason))

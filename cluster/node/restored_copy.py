@@ -5,12 +5,11 @@ was made. These versions are deleted, so that they are absent instead of unreada
 """
 
 import os
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import apsw
 import msgspec
@@ -24,12 +23,19 @@ from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import HeadRow
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.journal.copied_shards import CopiedShards
-from cluster.engine.local.journal.tasks import BEING_WRITTEN
+from cluster.engine.local.journal_tasks import BEING_WRITTEN
 from cluster.healing.settings import healing_ref
 from cluster.node.core import Core
 from cluster.objects.model import Bucket
 from cluster.register.changes import Cause
-from cluster.register.keys import bucket_of, is_part, is_spill, number_of_part, object_key, owner_row
+from cluster.register.keys import (
+    bucket_of,
+    is_part,
+    is_spill,
+    number_of_part,
+    object_key,
+    owner_row,
+)
 from cluster.register.mutations import AttributesAre, DeleteVersion
 from cluster.register.records import Version, decode_state
 from cluster.register.shared import is_shared
@@ -59,10 +65,12 @@ async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | N
         newer = await drive.examine_copy(partial(CopiedShards.set_aside_newer, as_of_ms=as_of_ms))
         await slots.store_watermarks()  # those of the copy may be ahead of its index
         if slots.marks.problem:
-            raise DriveError(f"the state directory cannot be written: {slots.marks.problem}")
+            raise UnavailableError(f"the state directory cannot be written: {slots.marks.problem}")
         await drive.end_restore()
     except (OSError, apsw.Error, DriveError) as error:
-        raise UnavailableError(f"the restored copy in {root} cannot be examined: {error}") from error
+        raise UnavailableError(
+            f"the restored copy in {root} cannot be examined: {error}"
+        ) from error
     event = RecoveredFromCopy(as_of_ms, missing, newer, _describe(root, as_of_ms, missing, newer))
     core.runtime.emit(event)
     return event
@@ -90,7 +98,9 @@ async def _delete_without_data(core: Core, drive: LocalDrive) -> int:
 
     async def delete(lost: tuple[HeadRow, Version]) -> None:
         (head, version), bucket = lost, buckets.get(bucket_of(lost[0].row))
-        same = (AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),)
+        same = (
+            AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),
+        )
         with suppress(NotFoundError, PreconditionError):
             if bucket is not None and not is_part(head.row):
                 await core.store.delete(

@@ -56,7 +56,12 @@ def core_settings(
 
 
 def drive_settings(
-    config: Config, plan: Plan, background: BackgroundSwitch, writes: WriteCounts, *, had_peers: bool
+    config: Config,
+    plan: Plan,
+    background: BackgroundSwitch,
+    writes: WriteCounts,
+    *,
+    had_peers: bool,
 ) -> DriveSettings:
     """Returns the settings for all drives. Blocking, because it queries the file systems."""
     return DriveSettings(

@@ -98,7 +98,16 @@ async def open_node(
     async with AsyncExitStack() as stack:
         background, counted = BackgroundSwitch(), WriteCounts(plan.node, write_counters)
         peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
-        settings = await runtime.offload(partial(drive_settings, config, plan, background, counted, had_peers=peer_watermarks.has_peers))
+        settings = await runtime.offload(
+            partial(
+                drive_settings,
+                config,
+                plan,
+                background,
+                counted,
+                had_peers=peer_watermarks.has_peers,
+            )
+        )
         slots = await stack.enter_async_context(
             open_slots(plan, runtime, settings=settings, files=files, state=state.path)
         )

@@ -28,7 +28,12 @@ from cluster.engine.index.totals import (
     read_totals,
 )
 from cluster.engine.index.wal_link import keep_log, restore_log
-from cluster.engine.index.writes import Change, commit_changes, create_triggers, list_changes, transaction
+from cluster.engine.index.writes import (
+    commit_changes,
+    create_triggers,
+    list_changes,
+    transaction,
+)
 from cluster.register.counts import Counts
 from cluster.register.messages import ScanRow, Skip
 

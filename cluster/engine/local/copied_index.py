@@ -12,6 +12,7 @@ from pathlib import Path
 
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.external.notes import read_note, write_note
+from cluster.engine.local.file_ops import make_private
 from cluster.engine.local.opened_mark import OPENED_FILE
 from cluster.engine.local.whereabouts import is_copied, observe_drive, read_whereabouts
 from cluster.engine.os_errors import ErrorClass, classify_error
@@ -27,13 +28,15 @@ def is_index_copied(root: Path, place: Path) -> bool:
     if not recorded:  # an earlier version has used the drive
         then = read_whereabouts(root)
         return then is not None and is_copied(then, observe_drive(root, ()))
-    return recorded[: len(present)] != present or bool(_find_backdated(place))
+    return recorded[: len(present)] != present or is_backdated(place / INDEX_FILE)
 
 
 def record_origin(root: Path, place: Path) -> None:
     """Declares the files of an open drive to be the original. A full drive does so at a later opening."""
-    for path in _find_backdated(place):
-        os.utime(path)
+    for path in root / OPENED_FILE, place / INDEX_FILE:
+        make_private(path)  # the next opening would do that, and change the ctime
+    if is_backdated(place / INDEX_FILE):
+        os.utime(place / INDEX_FILE)
     try:
         if (origin := b" ".join(_observe(root, place))) != read_note(root, ORIGIN_NOTE):
             write_note(root, ORIGIN_NOTE, origin)
@@ -49,10 +52,10 @@ def _observe(root: Path, place: Path) -> list[bytes]:
     return [b"%d" % number for number in numbers]
 
 
-def _find_backdated(place: Path) -> list[Path]:
-    found = []
-    with suppress(FileNotFoundError):  # the log of a deleted index says nothing
-        for path in (place / INDEX_FILE, place / f"{INDEX_FILE}-wal"):
-            if (status := path.stat()).st_ctime_ns != status.st_mtime_ns:
-                found.append(path)
-    return found
+def is_backdated(path: Path) -> bool:
+    """Returns whether a file exists, and has had its times or its owner set since it was last written."""
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return False
+    return status.st_ctime_ns != status.st_mtime_ns

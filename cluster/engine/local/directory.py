@@ -13,18 +13,16 @@ from pathlib import Path
 import apsw
 
 from cluster.base.ids import DriveId, RowKey
+from cluster.drives.drive import UNLIMITED
 from cluster.engine.index.check import IndexCheck
 from cluster.engine.index.damage.page_access import PageAccess
 from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK
 from cluster.engine.index.incarnations import INCARNATIONS
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
-from cluster.drives.drive import UNLIMITED
 from cluster.engine.index.whole_tables import check_totals
-from cluster.engine.local.copied_index import record_origin
-from cluster.engine.local.journal.opening import RESTORED, IndexOpening
-from cluster.engine.local.journal.writer import NEXT_JOURNAL, Journal
 from cluster.engine.local.ballast import Ballast
+from cluster.engine.local.copied_index import record_origin
 from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.engine.local.external.attachment import ExternalIndex
 from cluster.engine.local.external.location import NEXT_INDEX, find_index
@@ -34,6 +32,8 @@ from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
 from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
 from cluster.engine.local.index_verification import reloaded_from_disk, verify_pages
+from cluster.engine.local.journal.opening import RESTORED, IndexOpening
+from cluster.engine.local.journal.writer import NEXT_JOURNAL, Journal
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
 from cluster.engine.local.log_check import are_frames_intact, recover_index
 from cluster.engine.local.opened_mark import was_opened
@@ -120,26 +120,17 @@ class DriveDirectory:
             self.journal = Journal(root, drive, files, self._committing, self._ballast.release)
             on_error.callback(self.journal.close)
             self.repair = IndexRepair(
-                self.writer, drive, vfs, self.index_file, self.frozen_log, lambda: self.journal.is_current
+                self.writer,
+                drive,
+                vfs,
+                self.index_file,
+                self.frozen_log,
+                lambda: self.journal.is_current,
             )
             self._open_journal()
             if check_index:
                 self._check_pages()
-            self.control = self.repair.read(self.writer, Index.control)
-            self.was_clean = self.writer.value("clean") == b"1"
-            self.last_body = self.repair.read(self.writer, Index.last_body)
-            self.has_changes = self.repair.read(self.writer, Index.has_changes)
-            if was_opened(root, drive) and not acknowledged and self.writer.value("clean") is None:
-                raise apsw.CorruptError("it is missing or empty")
-            self.durable, self.rollback = resume_commits(
-                self.writer, self.apply, drive, 0 if self.restored_ms and is_alone else acknowledged
-            )
-            self.scrub = self.writer.value(SCRUB)
-            self.incarnations = self.writer.value(INCARNATIONS)
-            make_directories(root, files)  # fsck may have removed some
-            # After a crash, any shard directory may contain files that have no row.
-            reconciled = self.writer.value(RECONCILED) if self.was_clean else None
-            self.reconciled = skip_empty_directories(root, int(reconciled or 0))
+            self._load_values(drive, 0 if self.restored_ms and is_alone else acknowledged)
             if check_index:  # a place that cannot be written must fail now, and not in service
                 self.checkpoint(0, 0)
             self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
@@ -159,6 +150,22 @@ class DriveDirectory:
         on_error.callback(self.index_file.close)
         self._log = files.open_read(place / f"{INDEX_FILE}-wal")
         on_error.callback(files.close, self._log)
+
+    def _load_values(self, drive: DriveId, acknowledged: int) -> None:
+        root, files = self.root, self._files
+        self.control = self.repair.read(self.writer, Index.control)
+        self.was_clean = self.writer.value("clean") == b"1"
+        self.last_body = self.repair.read(self.writer, Index.last_body)
+        self.has_changes = self.repair.read(self.writer, Index.has_changes)
+        if was_opened(root, drive) and not acknowledged and self.writer.value("clean") is None:
+            raise apsw.CorruptError("it is missing or empty")
+        self.durable, self.rollback = resume_commits(self.writer, self.apply, drive, acknowledged)
+        self.scrub = self.writer.value(SCRUB)
+        self.incarnations = self.writer.value(INCARNATIONS)
+        make_directories(root, files)  # fsck may have removed some
+        # After a crash, any shard directory may contain files that have no row.
+        reconciled = self.writer.value(RECONCILED) if self.was_clean else None
+        self.reconciled = skip_empty_directories(root, int(reconciled or 0))
 
     def _open_journal(self) -> None:
         prepared = self.prepared
@@ -257,7 +264,9 @@ class DriveDirectory:
     def check_totals(self) -> None:
         """Raises apsw.Error if a lost write has cost the index rows that its journal has. It reads all registers."""
         if self.journal.is_current:
-            with self._checkpointing:  # a checkpoint would block commits while it waits for this read
+            with (
+                self._checkpointing
+            ):  # a checkpoint would block commits while it waits for this read
                 check_totals(self.checkpointer)
 
     def reclaim(self, slack: int) -> bool:

@@ -3,7 +3,12 @@
 import attrs
 
 from cluster.engine.index.group_commit import COMMIT_SEQ
-from cluster.engine.local.journal.entries import JournalCommit, JournalEnd, JournalMark, JournalPhase
+from cluster.engine.local.journal.entries import (
+    JournalCommit,
+    JournalEnd,
+    JournalMark,
+    JournalPhase,
+)
 
 COPIED = "it was copied while it was in use"
 
@@ -32,11 +37,15 @@ class FoundIndex:
 
 @attrs.frozen(kw_only=True)
 class Evidence:
-    """An index, the end of its journal, and the last commit that the state directory knows of."""
+    """An index, the end of its journal, and the last commit that the state directory knows of.
+
+    Only the journal is copied if a restore has skipped meta.db, because no checkpoint had changed that.
+    """
 
     index: FoundIndex
     end: JournalEnd
     acknowledged: int
+    is_journal_copied: bool
 
     @property
     def lead(self) -> int:
@@ -46,8 +55,10 @@ class Evidence:
     @property
     def is_live_copy(self) -> bool:
         """Whether the files are copies from different times, so that any of them may be ahead of the others."""
-        was_stopped = self.end.phase is JournalPhase.CLOSED and not (self.index.commit and self.lead)
-        return self.index.is_copied and not was_stopped
+        was_stopped = self.end.phase is JournalPhase.CLOSED and not (
+            self.index.commit and self.lead
+        )
+        return (self.index.is_copied or self.is_journal_copied) and not was_stopped
 
     @property
     def is_outdated(self) -> bool:
@@ -60,6 +71,8 @@ class Evidence:
             is_old_backup = index.is_copied and index.is_clean and not index.journaled
             if self.lead > 0 or is_old_backup:
                 return True
+        if self.lead > 0 and not (index.is_copied or index.damage):
+            return True
         known = max(index.commit, self.acknowledged)
         return not self.is_live_copy and known > self.end.entry.commit
 
@@ -79,7 +92,9 @@ class Evidence:
         if index.damage:
             return index.damage
         # A crash may come between the two writes of one commit.
-        is_numbered = isinstance(last, JournalCommit) and any(COMMIT_SEQ in change for change in last.changes)
+        is_numbered = isinstance(last, JournalCommit) and any(
+            COMMIT_SEQ in change for change in last.changes
+        )
         if self.lead < (-1 if is_numbered else 0):
             return f"it has lost its last {-self.lead} commits"
         closed_ns = last.index_mtime_ns if isinstance(last, JournalMark) else 0

@@ -34,7 +34,9 @@ class CopiedShards:
     _files: FileOps
     _index: Index
 
-    def find_without_data(self, start: RowKey) -> tuple[list[tuple[HeadRow, Version]], RowKey | None]:
+    def find_without_data(
+        self, start: RowKey
+    ) -> tuple[list[tuple[HeadRow, Version]], RowKey | None]:
         """Returns the versions in some rows from `start` on whose data the copy lacks, and where to go on."""
         heads = self._index.checked_heads(start, None, _ROWS_AT_A_TIME)
         found = [
@@ -60,8 +62,12 @@ class CopiedShards:
         if part.k + part.m != 1 or not part.size or (row is not None and row.body is not None):
             return False
         path = shard_path(self._root, part.data_id, 0)
-        with suppress(FileNotFoundError):  # a file of the right size is not read, and stays if it is corrupt
-            if row is not None and path.stat().st_size >= shard_file_bytes(row.payload_bytes, part.block, row.owner):
+        with suppress(
+            FileNotFoundError
+        ):  # a file of the right size is not read, and stays if it is corrupt
+            if row is not None and path.stat().st_size >= shard_file_bytes(
+                row.payload_bytes, part.block, row.owner
+            ):
                 return False
         return is_incomplete(path, self._cluster, self._files)
 

@@ -1,7 +1,7 @@
 """Examines the closed index of a drive, and replaces it from the journal if it cannot be trusted. All calls block."""
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import apsw
@@ -9,11 +9,11 @@ import attrs
 
 from cluster.base.ids import DriveId
 from cluster.engine.index.group_commit import COMMIT_SEQ, describe_rollback
-from cluster.engine.local.ballast import BALLAST_FILE
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
 from cluster.engine.index.whole_tables import check_whole
-from cluster.engine.local.copied_index import is_index_copied
+from cluster.engine.local.ballast import BALLAST_FILE
+from cluster.engine.local.copied_index import is_backdated, is_index_copied
 from cluster.engine.local.external.location import NEXT_INDEX, switch_index
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.journal.choice import COPIED, Evidence, FoundIndex
@@ -113,7 +113,14 @@ class IndexOpening:
             self._refuse_torn_copy(is_copied=is_copied)
             return PreparedIndex()
         index = self._inspect(is_copied=is_copied, was_open=was_open)
-        found = Evidence(index=index, end=end, acknowledged=acknowledged)
+        found = Evidence(
+            index=index,
+            end=end,
+            acknowledged=acknowledged,
+            is_journal_copied=index.exists
+            and not was_open
+            and is_backdated(self._root / JOURNAL_FILE),
+        )
         reason = found.explain_rebuild()
         if not reason and found.is_outdated:
             return self._keep_without_journal(found)
@@ -128,7 +135,9 @@ class IndexOpening:
         except apsw.FullError as error:
             if not (index.damage or found.is_live_copy or found.lead) and self._is_intact():
                 return self._keep(found)
-            raise apsw.FullError(f"its rebuild needs about {end.offset // 2**20 + 1} MiB") from error
+            raise apsw.FullError(
+                f"its rebuild needs about {end.offset // 2**20 + 1} MiB"
+            ) from error
 
     def _keep(self, found: Evidence) -> PreparedIndex:
         if found.lead and isinstance(found.end.entry, JournalCommit):
@@ -144,10 +153,12 @@ class IndexOpening:
         except apsw.CorruptError as error:
             advice = _OUTDATED.format(_describe(error), self._root / INDEX_FILE)
             raise DamagedIndexError(advice) from error
-        is_behind = index.commit and not index.is_copied and found.lead < -1
+        is_behind = index.commit and not (index.is_copied or found.is_live_copy) and found.lead < -1
         rollback = describe_rollback(acknowledged=found.end.entry.commit, found=index.commit)
         return PreparedIndex(
-            end=found.end, is_live_copy=index.is_copied and not index.is_clean, rollback=rollback if is_behind else ""
+            end=found.end,
+            is_live_copy=found.is_live_copy and not index.is_clean,
+            rollback=rollback if is_behind else "",
         )
 
     def _find_end(self) -> JournalEnd | None:

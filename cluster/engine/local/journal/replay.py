@@ -82,7 +82,7 @@ def _replay(journal: JournalReader, db: apsw.Connection) -> str:
 
 def _replace_rows(db: apsw.Connection, piece: JournalRows) -> None:
     """Deletes what the commits since the last piece have written beyond it, because they lacked the older rows."""
-    db.execute(f"DELETE FROM {select_after(piece.table, piece.after)}", piece.after)
+    db.execute(f"DELETE FROM {select_after(piece.table, piece.after)}", piece.after)  # noqa: S608 - our own names
     if piece.rows:
         marks = ",".join("?" * len(piece.rows[0]))
-        db.executemany(f"INSERT INTO {piece.table} VALUES ({marks})", piece.rows)
+        db.executemany(f"INSERT INTO {piece.table} VALUES ({marks})", piece.rows)  # noqa: S608 - as above

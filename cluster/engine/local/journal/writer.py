@@ -262,7 +262,8 @@ class Journal:
         with ExitStack() as stack, ExitStack() as on_error:
             stack.callback(self._end_rewrite)
             self._files.unlink(path)
-            new = _JournalFile(self._files.create(path), os.urandom(SALT_BYTES), 0, self._files)
+            salt = os.urandom(SALT_BYTES)  # noqa: TID251 - no client may guess it
+            new = _JournalFile(self._files.create(path), salt, 0, self._files)
             on_error.callback(new.close)
             new.append(encode_entry(JournalStart(JOURNAL_VERSION, self._drive)))
             with self._committing:
@@ -290,6 +291,7 @@ class Journal:
 
     def _sync_name(self) -> None:
         try:
+            os.utime(self._root / JOURNAL_FILE)  # see is_backdated
             self._files.sync_directory(self._root)
         except OSError:
             self._discard()

@@ -19,7 +19,7 @@ from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.journal.entries import JOURNAL_FILE
 from cluster.engine.local.journal.scrub import JournalScrub
-from cluster.engine.local.journal.tasks import JournalSpace
+from cluster.engine.local.journal_tasks import JournalSpace
 from cluster.engine.os_errors import DamagedIndexError
 from cluster.layout.encoding import encode_layout
 from cluster.register.counts import Counts
@@ -103,9 +103,20 @@ class Store:
     def write(self, commits):
         for _ in range(commits):
             batch = some_batch(self.rng, itertools.count())
-            batch.heads, batch.bodies, batch.drop_bodies, batch.recheck_garbage = {}, {}, set(), False
+            batch.heads, batch.bodies, batch.drop_bodies, batch.recheck_garbage = (
+                {},
+                {},
+                set(),
+                False,
+            )
             batch.shards = [
-                ShardRow(data_id=row.data_id, position=row.position, owner=row.owner, payload_bytes=1, body=self._add_body(batch))
+                ShardRow(
+                    data_id=row.data_id,
+                    position=row.position,
+                    owner=row.owner,
+                    payload_bytes=1,
+                    body=self._add_body(batch),
+                )
                 for row in batch.shards[:1]
             ]
             batch.drop_shards = []
@@ -114,14 +125,18 @@ class Store:
             self.commit(batch)
 
     def _add_body(self, batch):
-        batch.bodies[rowid := next(self._rowids)] = self.rng.randbytes(self.rng.choice([9] * 9 + [5000]))
+        batch.bodies[rowid := next(self._rowids)] = self.rng.randbytes(
+            self.rng.choice([9] * 9 + [5000])
+        )
         return rowid
 
     def _put(self, batch, row):
         batch.drop_bodies.add(self._bodies.get(row, 0))
         self._bodies[row] = self._add_body(batch)
         bodies, counts = pack_bodies([(bytes(16), self._bodies[row])]), Counts(1, 1, 0, 0, 9, 9)
-        batch.heads[row] = HeadRow(row, Ballot(len(self.states), 0, 0), LIVE, self.rng.randbytes(200), bodies, counts)
+        batch.heads[row] = HeadRow(
+            row, Ballot(len(self.states), 0, 0), LIVE, self.rng.randbytes(200), bodies, counts
+        )
 
     def rewrite(self):
         while self.directory.rewrite_journal():
@@ -173,9 +188,9 @@ def test_a_copy_of_an_open_drive_is_one_of_its_states_during_the_copy(tmp_path, 
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_copy_of_one_of_several_drives_is_whole_or_refused(tmp_path, seed):
+def test_a_copy_of_one_of_several_drives_has_every_key_or_is_refused(tmp_path, seed):
     store = Store(tmp_path / "drive", seed, GROWN)
-    first = store.last
+    before = dict(store.directory.writer.checked_heads(b"", None, 999))
     store.copy_to(tmp_path / "copy")
     close(store.directory)
     try:
@@ -184,7 +199,8 @@ def test_a_copy_of_one_of_several_drives_is_whole_or_refused(tmp_path, seed):
         with pytest.raises(apsw.Error):
             open_drive(tmp_path / "copy")
     else:
-        assert dump(restored) in store.states[first:]
+        found = restored.writer.heads(list(before))
+        assert all(found[row].ballot >= head.ballot for row, head in before.items())
         close(restored)
 
 
@@ -197,7 +213,12 @@ def test_no_page_of_the_index_is_needed(store, fault, step):
     store.write(10)
     close(store.directory)
     for at in range(0, len(older), step * PAGE_BYTES):
-        source = {"garbage": b"\xa5" * len(older), "zeros": bytes(len(older)), "older": older, "neighbour": older[PAGE_BYTES:]}
+        source = {
+            "garbage": b"\xa5" * len(older),
+            "zeros": bytes(len(older)),
+            "older": older,
+            "neighbour": older[PAGE_BYTES:],
+        }
         overwrite(index, at, source[fault][at : at + PAGE_BYTES])
         with opened(store.root, acknowledged=store.last) as directory:
             assert (dump(directory), directory.rollback) == (store.states[-1], "")
@@ -254,7 +275,9 @@ def test_the_commits_of_an_earlier_version_are_not_undone(store, tmp_path, is_mo
     with closing(Index(store.root, writable=True)) as index:
         heads = dict.fromkeys(row.row for row in index.scan(b"", None, 999))
         index.apply(Batch(heads=heads, ctl={COMMIT_SEQ: b"99"}))
-    with opened(shutil.copytree(store.root, tmp_path / "moved") if is_moved else store.root) as directory:
+    with opened(
+        shutil.copytree(store.root, tmp_path / "moved") if is_moved else store.root
+    ) as directory:
         assert (directory.durable, directory.writer.count("head")) == (99, 0)
 
 
@@ -284,7 +307,9 @@ def test_a_damaged_journal_replaces_no_index(store):
         assert dump(directory) == store.states[directory.durable]
 
 
-@pytest.mark.parametrize(("call", "code"), [("append", errno.ENOSPC), ("append", errno.EIO), ("sync", errno.EIO)])
+@pytest.mark.parametrize(
+    ("call", "code"), [("append", errno.ENOSPC), ("append", errno.EIO), ("sync", errno.EIO)]
+)
 def test_a_journal_that_cannot_be_written_fails_no_commit_and_is_not_left_behind(store, call, code):
     store.files.failing, store.files.code = call, code
     store.write(1)

@@ -26,7 +26,8 @@ _SLACK_BYTES = 8 << 20  # a journal may always be this much longer than its inde
 _IDLE_SECONDS = 10.0
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 2.0, 3600.0
 _REBUILDS = CounterMeter(
-    "index_rebuilds_total", "How often the index of a store of one drive was rebuilt from its journal."
+    "index_rebuilds_total",
+    "How often the index of a store of one drive was rebuilt from its journal.",
 )
 
 
@@ -48,7 +49,7 @@ class JournalSpace(NamedTuple):
     """The sizes in bytes that decide about a rewrite. Pure."""
 
     journal: int  # 0 if there is none
-    index: int  # its pages in use, which a snapshot does not exceed
+    snapshot: int  # at most the pages that the index uses
     free: int
     available: int  # what is free beyond the drive's reserve
     is_short: bool
@@ -57,15 +58,15 @@ class JournalSpace(NamedTuple):
     def is_too_long(self) -> bool:
         """Whether a rewrite frees enough. With space to spare, rewrites at most double the bytes that are written."""
         if self.is_short:
-            return self.journal > self.index * 5 // 4
-        return self.journal > 2 * self.index + min(_SLACK_BYTES, self.free // 16)
+            return self.journal > self.snapshot * 5 // 4
+        return self.journal > 2 * self.snapshot + min(_SLACK_BYTES, self.free // 16)
 
     @property
     def allows_rewrite(self) -> bool:
         """Whether a new file fits. A first journal, with the space for its rewrites, must not make a drive full."""
         if self.journal:
-            return self.free > min(self.index, self.journal)
-        return max(self.available, self.free // 8) > 2 * self.index
+            return self.free > min(self.snapshot, self.journal)
+        return max(self.available, self.free // 8) > 2 * self.snapshot
 
 
 @attrs.define

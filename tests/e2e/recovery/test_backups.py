@@ -1,0 +1,270 @@
+"""Follows docs/how-to/back-up-objects.md, and compares the restored stores with a model (I39)."""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import threading
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from random import Random
+
+import pytest
+
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
+from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.node.restored_copy import REPORT_FILE
+from tests.support.docs.code_blocks import blocks_of
+from tests.support.drives.file_copy import copy_slowly
+from tests.support.e2e.client import Client, ask, client_of
+from tests.support.e2e.forking import run_forked
+from tests.support.e2e.node import running_node
+from tests.support.programs import require
+from tests.support.waiting import block_until, eventually
+
+BACK_UP, RESTORE, COPY_OUT, COPY_BACK = blocks_of("back-up-objects", "sh")
+SIZES = (None, 0, 900, 4000, 16_000, 16_000, 70_000)  # None deletes the key
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+NO_GRACE = {"STORECTL_DRIVE_READ_GRACE_SECONDS": "0"}
+LONG = pytest.mark.long
+
+
+class Model:
+    """Writes to a store, and knows the values that each key has had since `begin_copy`. None stands for absence."""
+
+    def __init__(self, node, seed=0):
+        self.node, self.rng = node, Random(seed)
+        self.values = defaultdict(lambda: [None])
+        assert ask(node, "PUT", "/data")[0] == 200
+        self.write(40, "still")
+        self.write(10)
+
+    def write(self, count, prefix="busy"):
+        with client_of(self.node) as client:
+            for _ in range(count):
+                key, size = f"{self.rng.randrange(50)}-{prefix}", self.rng.choice(SIZES)
+                value = None if size is None else self.rng.randbytes(size)
+                self.values[key].append(value)
+                assert client.ask(
+                    "DELETE" if size is None else "PUT", f"/data/{key}", value or b""
+                )[0] in {200, 204}
+
+    def begin_copy(self):
+        for values in self.values.values():
+            del values[:-1]
+
+    @contextmanager
+    def writing(self):
+        def run():
+            while not is_over.is_set():
+                self.write(5)
+
+        self.begin_copy()
+        is_over = threading.Event()
+        with ThreadPoolExecutor() as pool:
+            writer = pool.submit(run)
+            try:
+                yield
+            finally:
+                is_over.set()
+            writer.result()
+
+    def check(self, node):
+        present = []
+        with client_of(node) as client:
+            for key, values in self.values.items():
+                status, _, body = client.ask("GET", f"/data/{key}")
+                assert status in {200, 404}, key
+                is_allowed = (
+                    body in values if status == 200 else values == [None] or len(values) > 1
+                )
+                assert is_allowed, (key, status)
+                present += [key] * (status == 200)
+            assert re.findall("<Key>(.*?)<", client.ask("GET", "/data")[2].decode()) == sorted(
+                present
+            )
+
+
+@pytest.fixture
+def node(tmp_path):
+    with running_node(tmp_path / "volume", drives=1, settings=NO_GRACE) as running:
+        yield running
+
+
+def run(node, *words):
+    done = node.storectl(*words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def restore(node, backup):
+    node.kill()
+    shutil.rmtree(node.root)
+    backup.rename(node.root)
+    node.start()
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=LONG) for seed in range(1, 5))])
+def test_a_copy_in_any_order_restores(node, tmp_path, seed):
+    model, backup, index = Model(node, seed), tmp_path / "backup", node.drive(1) / INDEX_FILE
+    for _ in range(1 + seed // 2):
+        model.begin_copy()
+        for path in copy_slowly(node.root, backup, Random(seed)):
+            before = index.stat().st_mtime_ns
+            model.write(20 if path == index else model.rng.randrange(2))
+            if path == index:
+                block_until(
+                    lambda before=before: index.stat().st_mtime_ns != before
+                )  # a checkpoint
+    if seed % 2:
+        node.stop()
+        list(copy_slowly(backup, node.root, model.rng))
+        node.start()
+    else:
+        restore(node, backup)
+    model.check(node)
+    node.wait_logged("RecoveredFromCopy")
+    node.kill()
+    node.start()
+    model.check(node)
+    assert not [
+        text for text in node.status()["warnings"] if "recovered" in text or "journal" in text
+    ]
+
+
+@pytest.mark.parametrize(
+    "tool", ["tar", *(pytest.param(tool, marks=LONG) for tool in ("rsync", "restic"))]
+)
+def test_the_commands_of_the_guide_back_up_a_running_store(node, tmp_path, tool):
+    def follow(block):
+        (line,) = (line for line in block.splitlines() if line.startswith(tool))
+        places = {"/srv/volume": str(node.root), "/backup/": f"{tmp_path}/backup-"}
+        line = re.sub("|".join(places), lambda match: places[match[0]], line)
+        variables = {"RESTIC_PASSWORD": "secret", "RESTIC_CACHE_DIR": str(tmp_path / "cache")}
+        subprocess.run(["sh", "-c", line], check=True, env=os.environ | variables)
+
+    require(tool)
+    if tool == "restic":
+        follow("restic -r /backup/restic init")
+    model = Model(node)
+    for _ in range(2):
+        with model.writing():
+            follow(BACK_UP)
+    assert ask(node, "PUT", "/data/later", bytes(70_000))[0] == 200
+    for is_emptied in False, True:
+        node.stop()
+        if is_emptied:
+            shutil.rmtree(node.root)
+            node.root.mkdir()
+        follow(RESTORE)
+        node.start()
+        model.check(node)
+        node.wait_logged("RecoveredFromCopy")
+
+
+@LONG
+def test_the_commands_of_the_guide_back_up_a_larger_store(node, tmp_path):
+    def follow(block, store, source, target):
+        line = block.replace("https://store.example.com", store.endpoint).replace(
+            "https://backup.example.com", node.endpoint
+        )
+        keys = {
+            "STORECTL_SOURCE_ACCESS_KEY": source.access_key, "STORECTL_SOURCE_SECRET_KEY": source.secret_key,
+            "STORECTL_ACCESS_KEY": target.access_key, "STORECTL_SECRET_KEY": target.secret_key,
+        }  # fmt: skip
+        done = run_forked(shlex.split(line)[1:], os.environ | keys, 300)
+        assert done.returncode == 0, done.stderr
+
+    with running_node(tmp_path / "old", drives=3) as old:
+        model = Model(old)
+        for _ in range(2):
+            model.write(30)
+            follow(COPY_OUT, old, old, node)
+    model.begin_copy()
+    with running_node(tmp_path / "new", drives=3) as new:
+        follow(COPY_BACK, new, node, new)
+        model.check(new)
+
+
+@pytest.mark.parametrize(
+    ("is_shared", "versions"),
+    [(False, 1), pytest.param(True, 1, marks=LONG), pytest.param(False, 150, marks=LONG)],
+)
+def test_the_start_says_what_a_copy_lacks(node, tmp_path, is_shared, versions):
+    def put(key, content, query=""):
+        before = set(node.root.glob("drive1/shards/*/*"))
+        assert client.ask("PUT", f"/data/{key}", content * 70_000, query)[0] == 200
+        (path,) = set(node.root.glob("drive1/shards/*/*")) - before
+        return path.relative_to(node.root)
+
+    backup = tmp_path / "backup"
+    with client_of(node) as client:
+        client.ask("PUT", "/data")
+        client.ask("PUT", "/data", VERSIONING, "versioning=")
+        if is_shared:
+            run(node, "bucket", "dedup", "data", "on")
+        put("replaced", b"old")
+        upload = re.search(
+            "<UploadId>(.*?)<", client.ask("POST", "/data/open", query="uploads=")[2].decode()
+        )[1]
+        lacking = [put("replaced", b"new") for _ in range(versions)]
+        lacking.append(put("open", b"part", f"partNumber=1&uploadId={upload}"))
+        short = put("short", b"short")
+        list(copy_slowly(node.root, backup, Random(0)))
+        later = put("later", b"later")
+    shutil.copy(node.root / later, backup / later)
+    for path in lacking:
+        (backup / path).unlink()
+    os.truncate(backup / short, (backup / short).stat().st_size - 1)
+    restore(node, backup)
+    assert ask(node, "GET", "/data/replaced") == (200, b"old" * 70_000)
+    assert ask(node, "HEAD", "/data/short")[0] == 404
+    report = [
+        json.loads(line)["key"] for line in (node.drive(1) / REPORT_FILE).read_text().splitlines()
+    ]
+    assert sorted(report) == ["open", *["replaced"] * versions, "short"]
+    assert any(f"{len(report)} objects or parts" in text for text in node.status()["warnings"])
+    assert (node.drive(1) / "damaged" / later.name).exists()
+    ask(node, "PUT", "/data/short", b"short" * 70_000)
+    assert ask(node, "GET", "/data/short") == (200, b"short" * 70_000)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    ["garbage", *(pytest.param(fault, marks=LONG) for fault in ("zeros", "deleted", "journal"))],
+)
+def test_a_running_store_rebuilds_its_index_with_its_users(node, fault):
+    model, index = Model(node), node.drive(1) / INDEX_FILE
+    model.begin_copy()
+    run(node, "user", "add", "alice")
+    kept, revoked = (json.loads(run(node, "key", "create", "alice", "--json")) for _ in range(2))
+    run(node, "key", "remove", revoked["access_key"])
+    node.stop()
+    node.start()
+    if fault == "journal":
+        (node.drive(1) / JOURNAL_FILE).unlink()
+        block_until((node.drive(1) / JOURNAL_FILE).exists)
+    with index.open("r+b") as file:
+        if fault == "garbage":
+            file.write(b"\xa5" * index.stat().st_size)
+        elif (
+            fault == "zeros"
+        ):  # in the last page of a row, where they pass the checksum of the page
+            value = next(value for (value,) in model.values.values() if len(value or b"") == 16_000)
+            os.pwrite(
+                file.fileno(),
+                bytes(PAGE_BYTES),
+                file.read().index(value[-32:]) // PAGE_BYTES * PAGE_BYTES,
+            )
+        else:
+            index.unlink()
+    eventually(lambda: model.check(node))
+    node.wait_logged("DriveReturned")
+    model.check(node)
+    assert "IndexRebuilt" in node.log.read_text()
+    for key in kept, revoked:
+        with closing(Client(node.endpoint, key["access_key"], key["secret_key"])) as client:
+            assert (b"InvalidAccessKeyId" in client.ask("GET", "/")[2]) == (key is revoked)
