@@ -11,7 +11,7 @@ BIN := .venv/bin
 STAMP := .venv/.installed
 CLIENTS := boto3 awscli s3cmd minio s3fs
 CLIENT_STAMPS := $(CLIENTS:%=.cache/clients/%/.installed)
-DEBIAN_PACKAGES := rclone restic curl nginx-light chromium-headless-shell prometheus nats-server redis-server postgresql slapd
+DEBIAN_PACKAGES := rclone restic rsync curl nginx-light chromium-headless-shell prometheus nats-server redis-server postgresql slapd
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 

@@ -15,6 +15,7 @@ from msgspec import inspect
 
 from cluster.access.registries import EntryKind
 from cluster.engine.index.schema import INDEX_SCHEMA
+from cluster.engine.index.writes import CHANGE_STATEMENTS
 
 # These formats never leave the running processes of one node.
 _LOCAL = ("cluster.node.gateways", "cluster.engine.local.shards.page_cache")
@@ -107,6 +108,7 @@ def describe_formats() -> list[str]:
     """Returns the sorted lines."""
     description, kinds = Description(), []
     description.lines |= {f"index: {' '.join(one.split())}" for one in INDEX_SCHEMA.split(";")[:-1]}
+    description.lines |= {f"journal: {kind} {sql}" for kind, sql in CHANGE_STATEMENTS.items()}
     for module in list(import_server()):
         for name, value in vars(sys.modules[module]).items():
             if isinstance(value, struct.Struct):

@@ -8,7 +8,6 @@ import attrs
 import msgspec
 import trio
 
-from cluster.base.meters import CounterMeter
 from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.engine.index.group_commit import GroupCommit
@@ -25,10 +24,6 @@ BEING_WRITTEN = "it is being written"
 _SLACK_BYTES = 8 << 20  # a journal may always be this much longer than its index, space permitting
 _IDLE_SECONDS = 10.0
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 2.0, 3600.0
-_REBUILDS = CounterMeter(
-    "index_rebuilds_total",
-    "How often the index of a store of one drive was rebuilt from its journal.",
-)
 
 
 class IndexRebuilt(msgspec.Struct, frozen=True):
@@ -99,7 +94,6 @@ class JournalTasks:
         if prepared.is_damage:
             self._health.report_error(DiskErrorKind.CHECKSUM, INDEX_FILE, prepared.rebuilt_because)
         if prepared.rebuilt_because:
-            _REBUILDS.add()
             self._rebuilt_at = trio.current_time()
             self._emit(IndexRebuilt(str(self._directory.root), prepared.rebuilt_because))
 

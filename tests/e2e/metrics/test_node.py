@@ -130,6 +130,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             "cluster_exposed_secrets",
             "shard_sync_groups_total",  # see tests/cluster/engine/local/test_group_sync.py, also for the next
             "shard_sync_group_files_total",
+            "journal_missing",  # see tests/e2e/recovery/test_backups.py
             "key_server_up",  # see tests/cluster/node/rotation/test_key_server.py
             "rewrapped_records_total",  # see tests/cluster/node/rotation/test_steps.py, also for the next two
             "rotation_in_progress",

@@ -10,6 +10,7 @@ import threading
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -22,7 +23,8 @@ from tests.support.drives.file_copy import copy_slowly
 from tests.support.e2e.client import Client, ask, client_of
 from tests.support.e2e.forking import run_forked
 from tests.support.e2e.node import running_node
-from tests.support.programs import require
+from tests.support.metrics.scraping import ADMIN_LISTENER, Scraper
+from tests.support.programs import in_mount_namespace, require
 from tests.support.waiting import block_until, eventually
 
 BACK_UP, RESTORE, COPY_OUT, COPY_BACK = blocks_of("back-up-objects", "sh")
@@ -268,3 +270,46 @@ def test_a_running_store_rebuilds_its_index_with_its_users(node, fault):
     for key in kept, revoked:
         with closing(Client(node.endpoint, key["access_key"], key["secret_key"])) as client:
             assert (b"InvalidAccessKeyId" in client.ask("GET", "/")[2]) == (key is revoked)
+
+
+@LONG
+def test_a_full_drive_keeps_its_journal_or_says_that_it_has_none(tmp_path):
+    def fill():
+        count = 0
+        while (status := ask(node, "PUT", f"/filler/{count}", bytes(16_000))[0]) == 200:
+            count += 1
+        assert status == 507
+        return count
+
+    def empty(count):
+        for number in range(count):
+            assert ask(node, "DELETE", f"/filler/{number}")[0] == 204
+
+    mount = in_mount_namespace(
+        'mount -t tmpfs -o size=32m none "$1" && shift && exec "$@"', tmp_path / "drive1"
+    )
+    settings = (
+        NO_GRACE
+        | ADMIN_LISTENER
+        | {"STORECTL_DRIVE_MIN_FREE_MIB": "3", "STORECTL_ADMIN_METRICS_PUBLIC": "true"}
+    )
+    with running_node(tmp_path, drives=1, wrapper=tuple(mount), settings=settings) as node:
+        model, metrics = Model(node), Scraper(node)
+        drive = Path(f"/proc/{node.process.pid}/root{node.drive(1)}")
+        model.begin_copy()
+        ask(node, "PUT", "/filler")
+        count = fill()
+        (drive / INDEX_FILE).unlink()
+        node.wait_logged("DriveReturned")
+        model.check(node)
+        empty(count)
+        block_until(lambda: (drive / JOURNAL_FILE).stat().st_size < count * 8000)
+        assert "JournalNotWritten" not in node.log.read_text()
+
+        (drive / "foreign").write_bytes(bytes(shutil.disk_usage(drive).free - (1 << 20)))
+        (drive / JOURNAL_FILE).unlink()
+        metrics.has("journal_missing", 1)
+        assert any("is no backup" in text for text in node.status()["warnings"])
+        (drive / "foreign").unlink()
+        metrics.has("journal_missing", 0)
+        model.check(node)

@@ -21,6 +21,7 @@ from cluster.base.ids import OpId, new_data_id
 from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.engine.index.sqlite import Index
+from cluster.engine.local.journal.entries import JOURNAL_FILE
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import block_bytes
 from cluster.erasure.shard_format import digest_root, stripe_digest
@@ -67,6 +68,8 @@ class Loader:
 
     def fill(self, objects):
         """Writes the pairs of a key and a body from an iterator. The drives must be closed."""
+        for root in self._roots:
+            (root / JOURNAL_FILE).unlink(missing_ok=True)  # it would undo these rows
         with contextlib.ExitStack() as stack:
             indexes = [
                 stack.enter_context(contextlib.closing(Index(root, writable=True)))
