@@ -91,6 +91,7 @@ class _MarksFile(msgspec.Struct, frozen=True):
     watermarks: dict[str, int] = {}
     errors: dict[str, ErrorHistory] = {}
     index_errors: dict[str, ErrorHistory] = {}
+    knows_journals: bool = False  # earlier versions drop this, which reveals their watermarks
 
 
 _decoder = msgspec.json.Decoder(_MarksFile)
@@ -121,6 +122,10 @@ class FaultMarks:
         mark = self.get(drive)
         return max(mark.acknowledged if mark else 0, self._stored.watermarks.get(drive.hex(), 0))
 
+    def unjournaled(self, drive: DriveId) -> int:
+        """Returns `acknowledged` if a version that keeps no journal has recorded it, and otherwise 0."""
+        return 0 if self._stored.knows_journals else self.acknowledged(drive)
+
     def errors(self, drive: DriveId) -> ErrorHistory:
         """Returns the errors that were counted for a drive."""
         return self._stored.errors.get(drive.hex(), ErrorHistory())
@@ -147,6 +152,7 @@ class FaultMarks:
         """Stores the last durable commit number and the errors of each drive, with the same guarantees as `put`."""
         content = replace(
             self._stored,
+            knows_journals=True,
             watermarks={drive.hex(): number for drive, number in commits.items()},
             errors={drive.hex(): one for drive, one in errors.items() if one.counts},
             index_errors={drive.hex(): one for drive, one in index_errors.items() if one.counts},

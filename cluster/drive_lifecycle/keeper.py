@@ -372,6 +372,7 @@ class SlotKeeper:
             files=owner.files,
             injector=self.injector,
             acknowledged=acknowledged,
+            unjournaled=owner.marks.unjournaled(self.drive_id),
             knows_last_commit=self._has_served and not quarantine,
             check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
             is_alone=self._has_served

@@ -59,6 +59,7 @@ class DriveDirectory:
     Args:
         acknowledged: The last commit that the drive is known to have reported as durable. An index with a lower commit
             number was rolled back.
+        unjournaled: A commit that it has made under a version that keeps no journal.
         knows_last_commit: Whether the drive has certainly acknowledged no later commit.
         check_index: Whether to also read the whole index from the disk and verify it.
         is_alone: Whether the node knows of no other drive, so that the index may be rebuilt from a journal.
@@ -81,6 +82,7 @@ class DriveDirectory:
         *,
         ballast_bytes: int,
         acknowledged: int = 0,
+        unjournaled: int = 0,
         knows_last_commit: bool = False,
         check_index: bool = False,
         is_alone: bool = True,
@@ -104,7 +106,7 @@ class DriveDirectory:
             recover = partial(recover_index, place, vfs, files, knows_last_commit=knows_last_commit)
             self.prepared = IndexOpening(root, place, drive, files, vfs, recover).prepare(
                 acknowledged=acknowledged, was_open=knows_last_commit, has_failed=check_index,
-                is_alone=is_alone,
+                unjournaled=unjournaled, is_alone=is_alone,
             )  # fmt: skip
             if check_index:
                 verifying.enter_context(reloaded_from_disk(place / INDEX_FILE, files))

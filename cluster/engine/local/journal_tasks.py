@@ -138,7 +138,8 @@ class JournalTasks:
     async def _rewrite_if_due(self) -> str:
         """Returns what prevents a rewrite that is due, or ""."""
         directory, journal = self._directory, self._directory.journal
-        sizes, usage = await self._threads.run(directory.measure_journal), self._space.usage
+        sizes = await self._threads.run(directory.measure_journal, may_take_long=True)
+        usage = self._space.usage
         space = JournalSpace(*sizes, usage.available if usage else 0, self._space.is_short)
         if journal.is_current and not journal.is_suspect and not space.is_too_long:
             return ""

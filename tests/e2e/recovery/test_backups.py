@@ -142,7 +142,7 @@ def test_a_copy_in_any_order_restores(node, tmp_path, seed):
 )
 def test_the_commands_of_the_guide_back_up_a_running_store(node, tmp_path, tool):
     def follow(block):
-        (line,) = (line for line in block.splitlines() if line.startswith(tool))
+        (line,) = (line for line in block.splitlines() if tool in line.split())
         places = {"/srv/volume": str(node.root), "/backup/": f"{tmp_path}/backup-"}
         line = re.sub("|".join(places), lambda match: places[match[0]], line)
         variables = {"RESTIC_PASSWORD": "secret", "RESTIC_CACHE_DIR": str(tmp_path / "cache")}

@@ -37,7 +37,7 @@ class FoundIndex:
 
 @attrs.frozen(kw_only=True)
 class Evidence:
-    """An index, the end of its journal, and the last commit that the state directory knows of.
+    """An index, the end of its journal, and the commits that the state directory knows of (see DriveDirectory).
 
     Only the journal is copied if a restore has skipped meta.db, because no checkpoint had changed that.
     """
@@ -45,6 +45,7 @@ class Evidence:
     index: FoundIndex
     end: JournalEnd
     acknowledged: int
+    unjournaled: int
     is_journal_copied: bool
 
     @property
@@ -64,7 +65,7 @@ class Evidence:
     def is_outdated(self) -> bool:
         """Whether the journal lacks commits that were acknowledged before the fault, or before the copy began."""
         index = self.index
-        if self.end.phase is JournalPhase.OUTDATED:
+        if self.end.phase is JournalPhase.OUTDATED or self.unjournaled > self.end.entry.commit:
             return True
         if index.commit > index.journaled:
             # Version 1.2 has used the drive since, or its backup was restored over a later store.

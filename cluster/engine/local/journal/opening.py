@@ -93,12 +93,19 @@ class IndexOpening:
     _recover: Callable[[], Index]
 
     def prepare(
-        self, *, acknowledged: int, was_open: bool, has_failed: bool, is_alone: bool
+        self,
+        *,
+        acknowledged: int,
+        unjournaled: int,
+        was_open: bool,
+        has_failed: bool,
+        is_alone: bool,
     ) -> PreparedIndex:
         """Leaves an index that is one state of the drive, as far as that can be known.
 
         Args:
             acknowledged: The last commit that the drive is known to have reported as durable.
+            unjournaled: A commit that it has made under a version that keeps no journal.
             was_open: Whether this process has had the drive open, so that it is no copy.
             has_failed: Whether the drive has left service with an error.
             is_alone: Whether its node knows of no other drive. Otherwise, the journal is from before the store grew.
@@ -117,6 +124,7 @@ class IndexOpening:
             index=index,
             end=end,
             acknowledged=acknowledged,
+            unjournaled=unjournaled,
             is_journal_copied=index.exists
             and not was_open
             and is_backdated(self._root / JOURNAL_FILE),

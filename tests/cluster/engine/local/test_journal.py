@@ -281,6 +281,15 @@ def test_the_commits_of_an_earlier_version_are_not_undone(store, tmp_path, is_mo
         assert (directory.durable, directory.writer.count("head")) == (99, 0)
 
 
+def test_a_copy_without_an_index_does_not_hide_the_commits_of_an_earlier_version(store, tmp_path):
+    close(store.directory, cleanly=False)
+    (store.root / INDEX_FILE).unlink()
+    with opened(
+        shutil.copytree(store.root, tmp_path / "copy"), acknowledged=99, unjournaled=99
+    ) as directory:
+        assert directory.rollback
+
+
 def test_no_journal_is_used_after_the_store_has_grown(store):
     journal = (store.root / JOURNAL_FILE).read_bytes()
     store.commit(Batch(ctl={"layout": GROWN}))
