@@ -7,6 +7,7 @@ import pytest
 
 from cluster.admin.api.drives import ListDrives
 from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.engine.local.journal.entries import JOURNAL_FILE
 from tests.support.disks.bucket import RequestFailedError, hashed_keys
 from tests.support.disks.disk import KIB, MIB, Disk
 from tests.support.disks.index_pages import leaf_with_keys, settle_index
@@ -108,11 +109,12 @@ def test_every_drive_has_a_bad_leaf_and_the_store_heals_while_it_serves(tmp_path
         assert_indexes_are_whole(store)
 
 
-def test_a_store_of_one_drive_serves_all_that_the_leaf_did_not_hold(tmp_path):
+def test_a_store_of_one_drive_without_a_journal_serves_all_that_the_leaf_did_not_hold(tmp_path):
     with running_store(tmp_path, Shape(drives=1)) as store:
         populate(store)
         (disk,) = store.disks
         leaf, failed = leaf_with_keys(disk.path, "data/", 0.5), []
+        (disk.path / JOURNAL_FILE).unlink()
         disk.make_unreadable(INDEX_FILE, leaf.offset)
         store.start_cold()
         for key in KEYS:

@@ -7,6 +7,7 @@ import pytest
 from cli import exits
 from cli.client import send_request
 from cluster.admin.api.drives import ListDrives
+from cluster.engine.local.journal.entries import JOURNAL_FILE
 from tests.e2e.recovery.failing_disks import BODY, break_disks, fail_disks, states, write
 from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import is_ready
@@ -72,13 +73,13 @@ def test_a_faulty_drive_is_rebuilt_in_its_directory_only_while_the_others_can_fi
         check(node, "before")
 
 
-def test_a_store_of_one_drive_says_how_to_recover_when_its_index_is_damaged(tmp_path):
+def test_a_store_of_one_drive_says_how_to_recover_when_index_and_journal_are_damaged(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         assert write(node, "before") == 200
         fail_disks(node, 1)
         node.stop()
         shutil.copytree(node.drive(1), tmp_path / "intact")
-        for file in node.drive(1).glob("meta.db*"):
+        for file in *node.drive(1).glob("meta.db*"), node.drive(1) / JOURNAL_FILE:
             file.write_bytes(b"no database" * 1000)
         node.start(wait=False)
         assert node.process.wait(120) == exits.CONFIG

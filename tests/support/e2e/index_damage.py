@@ -3,6 +3,7 @@
 from contextlib import closing
 
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
+from cluster.engine.local.journal.entries import JOURNAL_FILE
 from tests.support.disks.index_pages import leaf_with_keys
 from tests.support.e2e.client import Client
 
@@ -27,6 +28,9 @@ def damage_leaf(drive, fraction=0.5, prefix="data/"):
 
 
 def damage_page(drive, page):
+    (drive / JOURNAL_FILE).unlink(
+        missing_ok=True
+    )  # a store of one drive would otherwise lose nothing
     with (drive / INDEX_FILE).open("r+b") as file:
         file.seek(page.offset)
         file.write(b"\xa5" * PAGE_BYTES)
