@@ -15,7 +15,6 @@ x-node: &node
   user: "10001:10001"
   restart: unless-stopped
   stop_grace_period: 60s
-  ulimits: {nofile: 1048576}
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
