@@ -26,7 +26,12 @@ from storectl import __version__
 
 
 def find_layout(
-    plan: Plan, slots: DriveSlots, admission: Admission | None, config: Config
+    plan: Plan,
+    slots: DriveSlots,
+    admission: Admission | None,
+    config: Config,
+    *,
+    has_seeds: bool = False,
 ) -> Layout:
     """Returns the newest layout on the drives, or else that of the cluster being joined, or else a new one.
 
@@ -44,6 +49,11 @@ def find_layout(
         raise ConfigError(
             "cannot start, because none of the drives that are open holds the cluster's layout: mount the other drives "
             "of this node, or run `storectl drive readmit --all` to see why they are out"
+        )
+    if has_seeds:  # a new layout would be that of a second store
+        raise ConfigError(
+            "this node has lost its state directory during its first start, and its drives hold nothing yet: empty "
+            "them and the state directory, and start it again"
         )
     entry = LayoutNode(
         node=plan.node,

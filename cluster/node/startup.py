@@ -112,7 +112,9 @@ async def open_node(
             open_slots(plan, runtime, settings=settings, files=files, state=state.path)
         )
         await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
-        layout = await runtime.offload(partial(find_layout, plan, slots, admission, config))
+        layout = await runtime.offload(
+            partial(find_layout, plan, slots, admission, config, has_seeds=bool(options.seeds))
+        )
         codec_for(layout.k, layout.m)
         if options.secret is not None:
             volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)

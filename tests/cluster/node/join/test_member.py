@@ -6,10 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
-from cluster.drive_lifecycle.start_plan import Plan
+from cluster.drive_lifecycle.start_plan import Plan, format_drives, inspect_directories, plan_drives
+from cluster.engine.local.file_ops import FileOps
 from cluster.layout.encoding import encode_layout
 from cluster.node.initial_layout import find_layout
 from cluster.node.join.address import check_address
+from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.messages import JoinError
 from cluster.node.startup import open_node
 from cluster.state.config import Config
@@ -29,6 +31,21 @@ def test_an_unreadable_copy_of_the_layout_does_not_prevent_a_start():
     slots = SimpleNamespace(drives=[SimpleNamespace(layout=None), *drives])
     plan = Plan(cluster=old.cluster, node=1, code="4+2", slots=(), forming=False, directories=())
     assert find_layout(plan, slots, None, Config()) == new
+
+
+async def test_a_joining_node_that_has_lost_its_admission_forms_no_store(tmp_path):
+    drives, runtime = inspect_directories([tmp_path / "drive"]), ShiftedRuntime()
+    format_drives(
+        plan_drives(drives, code=None, new_id=lambda: runtime.rng.randbytes(16)), FileOps()
+    )
+    config = Config(
+        drives=(f"{tmp_path}/drive",), state=f"{tmp_path}/state", peer_listen="127.0.0.1:0"
+    )
+    options = StartOptions(join=JoinOptions(seeds=("127.0.0.1:1",), token=""))
+    with pytest.raises(ExceptionGroup) as raised:
+        async with open_node(config, runtime, {}, options):
+            pass
+    assert raised.group_contains(ConfigError, match="during its first start")
 
 
 @pytest.mark.parametrize("address", ["node7", "node7:port", "a..b:1", "a" * 200 + ":1"])
