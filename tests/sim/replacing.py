@@ -67,6 +67,15 @@ class ReplacingWorld(MovingWorld):
     def members_meet(self):
         return all(self.processes[a].core.is_up(b) for a in self.nodes for b in self.nodes)
 
+    def pick(self):
+        return self.rng.choice(self.nodes)
+
+    async def client(self, _, name):
+        await super().client(None, name)
+        while name == "client-0" and not self._gone.issuperset(self.shape.node_ids):
+            await trio.sleep(2)
+            await self.run_step_on(self.pick(), name)
+
     def entry_of(self, node):
         return next(entry for entry in self.newest_layout.nodes if entry.node == node)
 

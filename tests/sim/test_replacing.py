@@ -128,7 +128,16 @@ MUTANTS = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("name", MUTANTS)
+SLOW = {
+    "a successor inherits nothing",
+    "a running member is replaced",
+    "the gate relies on readiness",
+}
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.long] * (name in SLOW)) for name in MUTANTS]
+)
 def test_each_safeguard_is_needed(name):
     story, *edit = MUTANTS[name]
     simulate(partial(in_quiet_world, story), seed=1)

@@ -223,5 +223,5 @@ def test_a_changed_root_key_pair_is_adopted_and_an_outdated_one_is_not(nodes):
     wait_warned(first, "is not in force")
     restart(third, old, valid=[old])
     restart(third, new, valid=[new])
-    assert first.storectl("key", "rotate", "--root", "--yes").returncode == 0
+    assert first.storectl("key", "rotate", "--root").returncode == 0
     restart(second, new, valid=[])
