@@ -56,7 +56,7 @@ RESHAPED = {
     "reshaping":        Sweep(reshaping.scenario,                minutes=8.0, seconds=10),
     "moving":           Sweep(moving.scenario,                   minutes=5.0, seconds=10, quick=[0]),
     "recoding":         Sweep(recoding.scenario,                 minutes=5.0, seconds=14, quick=[2]),
-    "replacing":        Sweep(replacing.scenario,                minutes=2.0, seconds=15),
+    "replacing":        Sweep(replacing.scenario,                minutes=2.0, seconds=25),
     "sectors-moving":   Sweep(sectors.moving_scenario,           minutes=2.0, seconds=10),
     "feed-moving":      Sweep(feed.moving_scenario,              minutes=1.0, seconds=12),
 }  # fmt: skip
