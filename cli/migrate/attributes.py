@@ -1,6 +1,6 @@
 """Carries the metadata, tags, retention and legal hold of a version over."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from cli.migrate.context import BucketMigration
 from ext.remotes.attributes import VersionAttributes
@@ -46,9 +46,13 @@ def report_dropped(
         bucket.report("The ETag has an unusual form, so the copy has a new one.", key, version)
     if "x-amz-missing-meta" in headers:
         bucket.report("The source cannot send some of the metadata in headers.", key, version)
+    for note in describe_dropped(headers):
+        bucket.report(note, key, version, is_loss=False)
+
+
+def describe_dropped(headers: Mapping[str, str]) -> Iterator[str]:
+    """Yields a note for each attribute that has no counterpart here."""
     if any(name.startswith("x-minio-meta-") for name in headers):
-        reason = "Metadata named x-minio-meta-* is not copied. If you need it, store it as x-amz-meta-* in MinIO first."
-        bucket.report(reason, key, version, is_loss=False)
+        yield "Metadata named x-minio-meta-* is not copied. If you need it, store it as x-amz-meta-* in MinIO first."
     if (storage_class := headers.get(_STORAGE_CLASS, STANDARD)) not in STORAGE_CLASSES:
-        reason = f"The storage class {storage_class} does not exist here; the copy has {STANDARD}."
-        bucket.report(reason, key, version, is_loss=False)
+        yield f"The storage class {storage_class} does not exist here; the copy has {STANDARD}."

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
-from cli.migrate.plan import may_keep_order, plan_key, portable_id
+from cli.migrate.plan import UNREADABLE_ETAG, may_keep_order, plan_key, portable_id
 from cluster.objects.model import NULL
 from ext.remotes.attributes import attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
@@ -97,7 +97,9 @@ async def _copy_missing(
 ) -> ListedVersion | None:
     """Copies versions in their order. Returns the target's null version if that of the source has replaced it."""
     keeps_order = bucket.has_order_keys and may_keep_order(originals, copies)
-    old_null = next((copy for copy in copies if copy.version_id == NULL), None)
+    old_null = next(
+        (copy for copy in copies if copy.version_id == NULL and copy.etag != UNREADABLE_ETAG), None
+    )
     current, replaced = copies[-1] if copies else None, None
     for original in missing:
         # As without versioning, new data replaces old data, but only --delete carries a deletion over.

@@ -14,6 +14,10 @@ import msgspec
 from cluster.objects.model import FOREIGN_PATTERN, NULL, ORDER_PATTERN
 from ext.remotes.listing import ListedVersion
 
+UNREADABLE_ETAG = (
+    "unreadable"  # that of a gap, which holds the place of a version that an import could not read
+)
+
 
 class KeyPlan(msgspec.Struct, frozen=True, kw_only=True):
     """The differences of one key. All lists are ordered from the oldest version to the newest.
@@ -35,6 +39,15 @@ def plan_key(
     source: Sequence[ListedVersion], target: Sequence[ListedVersion], *, is_versioned: bool
 ) -> KeyPlan:
     """Compares two lists of versions, oldest first, in linear time. `is_versioned` describes the target bucket."""
+    gaps = {copy.version_id for copy in target if copy.etag == UNREADABLE_ETAG}
+    if gaps and is_versioned:  # a version takes the place of its gap, however old that is
+        plan = plan_key(
+            [version for version in source if version.version_id not in gaps],
+            [copy for copy in target if copy.version_id not in gaps],
+            is_versioned=True,
+        )
+        filling = [version for version in source if version.version_id in gaps]
+        return msgspec.structs.replace(plan, missing=[*filling, *plan.missing])
     positions: defaultdict[object, deque[int]] = defaultdict(deque)
     for position, version in enumerate(source):
         etag = version.etag if version.keeps_etag else None

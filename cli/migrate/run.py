@@ -2,7 +2,7 @@
 
 import ssl
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import NoReturn
@@ -113,11 +113,12 @@ async def migrate_store(
     run: Migration,
     buckets: Sequence[str],
     minio: MinioImport | None,
-    progress: Callable[[Migration, Sequence[str]], Awaitable[object]] = show_progress,
+    *,
+    shows_progress: bool = True,
 ) -> tuple[str, int] | None:
     """Migrates these buckets, or all, and fills the report. Returns a message and an exit status if it ends early.
 
-    `progress` runs until the buckets are done. The calls for `minio` block, so a node must not share the thread.
+    The calls for `minio` block, so a node must not share the thread.
     """
     async with aclosing(run.source), aclosing(run.target):
         try:
@@ -138,7 +139,8 @@ async def migrate_store(
                 return f"{describe_silence(minio.state, error)}. {_RESUME}", exits.UNREACHABLE
         interruption = None
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(progress, run, names)
+            if shows_progress:
+                nursery.start_soon(show_progress, run, names)
             try:
                 for name in names:
                     await migrate_bucket(run, name)

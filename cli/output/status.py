@@ -249,6 +249,8 @@ def print_object(found: ObjectPlacement) -> None:
     version = found.version
     paragraph(f"{found.bucket.name}/{found.key}   {version.size} bytes   ETag {version.etag}")
     storage = "inline" if version.inline else "sharded"
+    if version.external:
+        storage = "only in MinIO's files"
     if version.tier is not None:
         storage = (
             f"{'restored from' if found.parts else 'on'} tier {version.tier} as {version.copy}"

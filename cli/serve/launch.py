@@ -4,7 +4,7 @@ import socket
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import attrs
 
@@ -12,14 +12,42 @@ from cluster.state.config import OR_ANY_PORT, Config
 from cluster.state.directory import CREDENTIALS_FILE
 
 if TYPE_CHECKING:
+    import trio
+
     from cli.declared.steps import PlanStep
-    from cli.serve.minio_import import VolumeImport
+    from cluster.admin.service import AdminService
+    from cluster.node.coordinator import Coordinator
     from ext.api import Extension
+    from s3.delegation import DelegatedS3
+    from s3.protocol.messages import Handler
 
 ADMIN_PORT = 9900
 _WIDTH = 100  # columns of the greeting
 # Given the state directory of a running node, returns the steps of a declaration. See cli.declared.planning.
 Planner = Callable[[Path], Sequence["PlanStep"]]
+
+
+class VolumeImport(Protocol):
+    """The import of the volumes on which a node is started. See cli.minio.volume_import."""
+
+    def connect(self, core: "Coordinator") -> None:
+        """Lets the store of this process reach the volumes. It must precede any use of that store."""
+        ...
+
+    def hold(self, service: "Handler", domains: Sequence[str], is_open: "trio.Event") -> "Handler":
+        """Returns the handler of the S3 port until `is_open` is set."""
+        ...
+
+    async def run(
+        self,
+        service: "AdminService",
+        s3: "DelegatedS3",
+        config: Config,
+        *,
+        task_status: "trio.TaskStatus[None]",
+    ) -> None:
+        """Reports that it has started once the node may serve clients. An error that it raises ends the node."""
+        ...
 
 
 @attrs.frozen(kw_only=True)
@@ -31,7 +59,7 @@ class Launch:
         adjust: Completes the settings whenever they have been loaded. Raises ConfigError.
         extensions: Further extensions, by name.
         planners: The declarations to apply before the node serves clients, by their names in the log.
-        volume_import: The import that must be complete before the node serves clients.
+        volume_import: The import of the directories, if they hold files of MinIO's.
         events: What the command wants to have logged.
         adopts_root: Whether a single node stores a root key pair that has changed, instead of refusing it.
         greets: Whether the node prints its addresses to standard output.
@@ -44,7 +72,7 @@ class Launch:
     adjust: Callable[[Config], Config] = lambda config: config
     extensions: Mapping[str, "Extension"] = attrs.field(factory=dict)
     planners: Mapping[str, Planner] = attrs.field(factory=dict)
-    volume_import: "VolumeImport | None" = None
+    volume_import: VolumeImport | None = None
     events: Sequence[object] = ()
     adopts_root: bool = False
     greets: bool = False

@@ -55,6 +55,7 @@ _WARNINGS = frozenset({
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",
     "RotationStalled", "KeyServerFails", "EncryptionKeyDeleted", "DiskErrorCounted", "DriveFarSlower",
+    "MinioImportStalled",
     "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged", "MinioImportFinding", "RegistrationLate",
 })  # fmt: skip
 # With a reason, these are warnings.

@@ -38,6 +38,7 @@ from cluster.admin.index_renewal import IndexRenewal
 from cluster.admin.new_volumes import fill_new_volumes
 from cluster.admin.redundancy import LowRedundancy, warn_of_redundancy
 from cluster.admin.service import AdminService
+from cluster.base.errors import ConfigError
 from cluster.base.listening import adopt_listeners, bound_port, listener_url, open_listeners
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import DriveStatus
@@ -146,7 +147,7 @@ class _Running:
         self._appliers: list[DeclarationApplier] = []
         self._creating: list[trio.CancelScope] = []  # see `_create_entry`
         self._is_stopping = trio.Event()
-        self._is_imported = trio.Event()  # also set if there is nothing to import
+        self._is_imported = trio.Event()  # set when no import keeps the clients waiting
         self._systemd = ServiceManager(os.environ)
         self._stage = "starting"  # the status for systemd; empty while the node accepts clients
 
@@ -208,11 +209,14 @@ class _Running:
                 shared.for_process(config), runtime, os.environ, options,
                 write_counters=shared.write_counters, write_locks=shared.write_locks,
             ) as node, trio.open_nursery() as background:  # fmt: skip
+                self._connect_import(node)
                 self._recorder.answer_queries(node.core)
                 connect_queries(node.core, self._extensions.values())
                 services: dict[str, Callable[[], Awaitable[None]]] = {
-                    "expiry": functools.partial(self._expire, _expirer(config, node, runtime)),
                     "new volumes": functools.partial(fill_new_volumes, node, config),
+                    "expiry": functools.partial(
+                        self._expire, node, _expirer(config, node, runtime)
+                    ),
                     "event loop lag": measure_loop_lag,
                     "damaged indexes": IndexRenewal(node, emit).run,
                     "idle memory": functools.partial(
@@ -227,13 +231,23 @@ class _Running:
                             extension.task, node, emit
                         )
                 background.start_soon(keep_all_running, services, emit)
-                await self._serve(node)
+                await self._serve(node, background)
                 background.cancel_scope.cancel()
         for name in (ENDPOINT_FILE, SOCKET):
             with suppress(OSError):  # the next start replaces it
                 remove_mirrored(self._state / name)
 
-    async def _serve(self, node: Node) -> None:
+    def _connect_import(self, node: Node) -> None:
+        if self._launch.volume_import is not None:
+            self._launch.volume_import.connect(node.core)
+        elif node.layout.import_stage:
+            raise ConfigError(
+                "some objects of this store are only in MinIO's files: start it with `storectl server DIR...` on the "
+                "volumes that hold them. If they are lost, also set STORECTL_IMPORT_IGNORED_CHANGES=unreadable, and "
+                "then run `storectl node remove-minio-files`"
+            )
+
+    async def _serve(self, node: Node, background: trio.Nursery) -> None:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
         early = adopt_listeners(self._launch.s3_sockets)
         listeners = early or await _open_port(self._config.address, "node.listen")
@@ -242,7 +256,7 @@ class _Running:
         front_end = self._front_end = self._make_front_end(node, service)
         node.core.server.on_forward = service.answer_peer
         volume_import = self._launch.volume_import
-        if volume_import is not None and await volume_import.is_due(node, self._emit):
+        if volume_import is not None:
             node.import_status = self._stage = IMPORTING
         s3 = front_end.delegated.with_refusal(lambda: node.import_status)
         admin = self._admin_server(admin_socket.AdminHandler(self._operations, service.execute, s3))
@@ -255,10 +269,15 @@ class _Running:
             await self._create_entry(SOCKET, open_socket, nursery)
             admin_url = await self._start_admin_listener(service, s3, nursery)
             is_open = trio.Event()
-            if volume_import is not None and node.import_status:
-                nursery.start_soon(self._hold_requests, front_end, _duplicate(listeners), is_open)
+            if volume_import is not None:
+                held = volume_import.hold(front_end.service, self._config.domains, is_open)
+                nursery.start_soon(
+                    self._hold_requests, front_end, held, _duplicate(listeners), is_open
+                )
                 await self._publish_endpoint(admin_url, nursery)
-                await volume_import.run(service, front_end.delegated, self._config)
+                await background.start(
+                    volume_import.run, service, front_end.delegated, self._config
+                )
             self._is_imported.set()
             await self._start_appliers(node, nursery)
             for server in self._s3_servers:
@@ -291,14 +310,15 @@ class _Running:
                 server.release()
 
     async def _hold_requests(
-        self, front_end: FrontEnd, listeners: Sequence[trio.SocketListener], is_open: trio.Event
+        self,
+        front_end: FrontEnd,
+        handler: Handler,
+        listeners: Sequence[trio.SocketListener],
+        is_open: trio.Event,
     ) -> None:
         """Serves the S3 port until `is_open` is set, and then the requests that have waited for that."""
-        from ext.minio.volume_import.held_requests import HeldRequests  # noqa: PLC0415 - other nodes need not load it
-
         config = self._config
         limits = attrs.evolve(front_end.server_settings(config), stop_seconds=math.inf)
-        handler = HeldRequests(front_end.service, config.domains, is_open)
         server = HttpServer(handler, limits, emit=self._emit, certificate=self._certificate)
         async with trio.open_nursery() as nursery:
             await nursery.start(server.serve, listeners)
@@ -307,8 +327,12 @@ class _Running:
             await self._is_stopping.wait()
             nursery.cancel_scope.deadline = trio.current_time() + config.stop_seconds
 
-    async def _expire(self, expirer: Expirer) -> None:
-        await self._is_imported.wait()  # a resumed import would take an expired version for a gap
+    async def _expire(self, node: Node, expirer: Expirer) -> None:
+        await self._is_imported.wait()
+        while (
+            node.layout.import_stage == "keys"
+        ):  # its listings would do the work of the sweep, without its throttle
+            await node.core.agreement.wait_for(node.layout.epoch + 1, math.inf)
         await expirer.run()
 
     async def _greet(self, node: Node, admin_url: str | None) -> None:

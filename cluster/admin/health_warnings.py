@@ -56,6 +56,7 @@ def list_warnings(
     if node.copy_refusal:
         return [node.copy_refusal]
     warnings = [*filter(None, [node.import_status, node.describe_outdated_secrets()])]
+    warnings += node.describe_import()
     warnings += [*core.clock_watch.problems().values(), *core.copies.list_warnings()]
     warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
     warnings += warn_of_slow_drives(layout, drives, lag.slow)

@@ -208,7 +208,7 @@ class AdminService:
     ) -> _R:
         """Executes a request for a caller who is allowed its action. Raises only AdminError."""
         with supervise_operation(request, caller, self.emit):
-            # A resumed import would undo the change. A node that cannot even start may need one.
+            # A repeated first start would undo the change. A node that cannot even start may need one.
             is_foreign_change = request.is_change() and not self.is_for_import
             if is_foreign_change and self.node.import_status and self.node.waits is None:
                 raise AdminError(503, self.node.import_status)

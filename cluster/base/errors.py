@@ -25,6 +25,7 @@ ClusterError
   TooManyVersionsError    the key has reached the limit on versions
   NotShareableError       a copy cannot refer to the data of its source
   CorruptError            stored bytes fail their checksum and cannot be reconstructed
+    NotImportedError      the version has come from MinIO, where its data cannot be read
   ConfigError             the operator's input is invalid; the message says what to do
 """
 
@@ -171,6 +172,10 @@ class NotShareableError(ClusterError):
 
 class CorruptError(ClusterError):
     """Stored bytes do not match their checksum, and cannot be rebuilt from other shards."""
+
+
+class NotImportedError(CorruptError):
+    """The data of an external version cannot be read. The message consists of sentences that a client may see."""
 
 
 class ConfigError(ClusterError):

@@ -150,5 +150,7 @@ async def _fence_spills(registers: RegisterClient, ref: RegisterRef) -> None:
         )
         for row in rows:
             state = row.state
-            if state is not None and (state.names_data or any(v.tiered for v in state.versions)):
+            if state is not None and (
+                state.names_data or any(v.tiered or v.external for v in state.versions)
+            ):
                 await registers.confirm(healing_ref(row.row, ref.set_id), rewrite=True)

@@ -22,6 +22,8 @@ CHUNK_BYTES = 4 * 1024 * 1024
 
 # The kinds of work with which a store changes other systems; see cluster.layout.forks.
 Outbound: TypeAlias = Literal["replication", "tiers", "notifications"]
+# What only the files of MinIO have during an import (ADR 117): some keys, the data of some versions, or nothing.
+ImportStage: TypeAlias = Literal["keys", "data", ""]
 
 
 class Pool(msgspec.Struct, frozen=True, array_like=True):
@@ -94,6 +96,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     # Level 3. The fingerprints of the certificate authorities from which a node has moved on to another.
     former_authorities: tuple[bytes, ...] = ()
     formed_level: int = 0  # level 3: the feature level of the first layout, or 0 if it was below 3
+    import_stage: ImportStage = ""  # level 4
 
     @property
     def origin(self) -> ClusterId:

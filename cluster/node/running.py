@@ -85,8 +85,9 @@ class Node:
         self.entry_recorded = trio.Event()  # the layout has this start's address and version
         self.is_registering = False  # see Activation.wait_registered
         self.copy_refusal = ""  # why the peers take this node for a copy, if they do
-        self.import_status = ""  # the progress of an import, until whose end clients must wait
         self.declarations: dict[str, Literal["pending", "applied", "refused"]] = {}  # by file
+        self.import_status = ""  # the step of an import until whose end clients must wait
+        self.describe_import: Callable[[], list[str]] = list  # its other steps, for the status
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         self._has_retired_key = False

@@ -19,6 +19,7 @@ from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.full_drives import FullDrives
 from cluster.objects.hedging import ReadTimes
+from cluster.objects.import_source import ImportSource
 from cluster.objects.model import Bucket
 from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.record_cache import RecordCache
@@ -54,6 +55,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     stop_notices: StopNotices
     waits: ClientWaits = msgspec.field(default_factory=ClientWaits)
     tiers: Tiers = msgspec.field(default_factory=Tiers)
+    imports: ImportSource = msgspec.field(default_factory=ImportSource)
     # By the name of a bucket, a function that gets each change that this process commits to it. It must not raise.
     observers: dict[str, Callable[[ObjectChange], None]] = {}
 

@@ -10,7 +10,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 from msgspec.structs import replace
 
 from cluster.base.clock import HybridClock
-from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.errors import ClusterError, NotEmptyError, UnavailableError
 from cluster.base.ids import NodeId, PartitionId, UploadId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, run_for_each
@@ -26,6 +26,7 @@ from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
 from cluster.objects.full_drives import FullDrives
 from cluster.objects.hedging import ReadTimes
+from cluster.objects.import_source import PageQuery
 from cluster.objects.listing import list_key_versions, list_objects, list_versions
 from cluster.objects.model import (
     Bucket,
@@ -113,12 +114,30 @@ class ObjectStore:
 
     async def _run(
         self,
+        operation: Callable[Concatenate[StoreContext, Bucket, bytes, P], Awaitable[_T]],
+        bucket: Bucket,
+        key: bytes,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> _T:
+        """Runs an operation on a key, and retries it if a fence refuses it."""
+        context = self.context
+        if (pending := context.imports.keys) is not None:
+            await pending.import_key(bucket, key)
+        await context.waits.note_request()
+        with context.waits:
+            return await self._buckets.retry_after_fence(
+                bucket, lambda current: operation(context, current, key, *args, **kwargs)
+            )
+
+    async def _scan(
+        self,
         operation: Callable[Concatenate[StoreContext, Bucket, P], Awaitable[_T]],
         bucket: Bucket,
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> _T:
-        """Runs an operation on a bucket, and retries it if a fence refuses it."""
+        """Runs a listing of a bucket, and retries it if a fence refuses it."""
         await self.context.waits.note_request()
         with self.context.waits:
             return await self._buckets.retry_after_fence(
@@ -172,6 +191,12 @@ class ObjectStore:
 
     async def delete_bucket(self, bucket: Bucket) -> None:
         """See Objects."""
+        if self.context.imports.keys is not None:  # an empty listing has imported all keys
+            first = await self.list_versions(
+                bucket, prefix=b"", delimiter=b"", start=VersionPosition(b""), limit=1
+            )
+            if first.entries:
+                raise NotEmptyError(f"bucket {bucket.name} is not empty")
         await self._buckets.delete(bucket)
         if bucket.quota is not None:
             await self.context.quotas.forget(bucket.owner, [bucket])
@@ -257,6 +282,8 @@ class ObjectStore:
 
     async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:
         """See Objects."""
+        if (pending := self.context.imports.keys) is not None:
+            await pending.import_key(bucket, key)
         return await put_body(self.context, bucket, key, request)
 
     async def get(
@@ -359,10 +386,17 @@ class ObjectStore:
         deadline: float = math.inf,
     ) -> Listing:
         """See Objects."""
-        return await self._run(
-            list_objects, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
-            deadline=deadline,
-        )  # fmt: skip
+
+        def list_page() -> Awaitable[Listing]:
+            return self._scan(
+                list_objects, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
+                deadline=deadline,
+            )  # fmt: skip
+
+        if (pending := self.context.imports.keys) is None:
+            return await list_page()
+        query = PageQuery(prefix, delimiter, start, limit, deadline)
+        return await pending.import_page(bucket, query, list_page)
 
     async def list_versions(
         self,
@@ -376,10 +410,17 @@ class ObjectStore:
         deadline: float = math.inf,
     ) -> VersionListing:
         """See Objects."""
-        return await self._run(
-            list_versions, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
-            skips_corrupt=skips_corrupt, deadline=deadline,
-        )  # fmt: skip
+
+        def list_page() -> Awaitable[VersionListing]:
+            return self._scan(
+                list_versions, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
+                skips_corrupt=skips_corrupt, deadline=deadline,
+            )  # fmt: skip
+
+        if (pending := self.context.imports.keys) is None:
+            return await list_page()
+        query = PageQuery(prefix, delimiter, start.key, limit, deadline, has_versions=True)
+        return await pending.import_page(bucket, query, list_page)
 
     # -- multipart uploads
 
@@ -436,7 +477,7 @@ class ObjectStore:
         deadline: float = math.inf,
     ) -> tuple[Sequence[UploadInfo], bool]:
         """See Objects."""
-        return await self._run(
+        return await self._scan(
             multipart.list_uploads, bucket, prefix=prefix, start=start, limit=limit,
             skips_corrupt=skips_corrupt, deadline=deadline,
         )  # fmt: skip

@@ -34,6 +34,8 @@ from cluster.register.records import Part, PartOutline, SharedBody, Version, dec
 from cluster.register.shared import is_shared
 from cluster.topology.agreement import LAYOUT_DOCUMENT, read_copy
 
+_IN_MINIO = "in MinIO's files, which `storectl migrate` can read"
+
 
 @attrs.frozen(kw_only=True)
 class OfflineObject:
@@ -68,6 +70,8 @@ class OfflineObject:
 
         Where a copy from a tier is damaged, it continues with another copy, or with the shards of a restored version.
         """
+        if self.version.external is not None:
+            raise CorruptError(f"its data is only {_IN_MINIO}")
         sources: list[Iterator[bytes | memoryview]] = [*self._copies.open_all(self.version)]
         if self.version.tiered is None or not self.version.is_cold:
             sources.append(self._read_local())  # last, because it is verified only at its end
@@ -149,7 +153,7 @@ class OfflineStore:
 
     def describe_gaps(self) -> list[str]:
         """Describes what a finished call of `objects` may have missed. If empty, it saw every acknowledged write."""
-        gaps = []
+        gaps = [f"some keys are only {_IN_MINIO}"] if self.layout.import_stage == "keys" else []
         for registers in self._sets.values():
             if registers.is_empty:
                 gaps.append(

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import DataId, UploadId
+from cluster.register.external import AdoptData, ImportVersions, apply_external
 from cluster.register.order import (
     Insertion,
     NoteDeletion,
@@ -221,6 +222,8 @@ Mutation: TypeAlias = (
     | NoteDeletion
     | SetAttributes
     | SetTiered
+    | ImportVersions
+    | AdoptData
     | ReplacePart
     | ReplacePartList
     | OpenUpload
@@ -270,7 +273,7 @@ def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None
             is_here = insertion is None or may_insert(insertion, base)
         case DeleteVersion(version_id=version_id):
             is_here = may_delete(version_id, base)
-        case SetAttributes() | SetTiered() | ReplacePart() | ReplacePartList():
+        case SetAttributes() | SetTiered() | AdoptData() | ReplacePart() | ReplacePartList():
             is_here = may_change(mutation.version_ballot, base)
         case _:
             return None
@@ -363,10 +366,8 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
                 for v in base.versions
             )
             return replace(base, versions=tuple(versions))
-        case SetTiered():
-            return apply_tiered(mutation, base, ballot) or Unchanged()
-        case ReplacePart() | ReplacePartList():
-            return _replace_parts(mutation, base, ballot)
+        case ImportVersions() | AdoptData() | SetTiered() | ReplacePart() | ReplacePartList():
+            return _place_data(mutation, base, ballot)
         case OpenUpload() | CountPart():
             return replace(base, uploads=_change_uploads(mutation, base.uploads, ballot))
         case AbortUpload(upload_id=upload_id):
@@ -377,6 +378,21 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return replace(new, done=(*base.done, done)[-DONE_KEPT:])
         case MoveVersions() | FillSpill() | CloseSpill():
             return apply_spill(mutation, base, ballot) or Unchanged()
+
+
+def _place_data(
+    mutation: ImportVersions | AdoptData | SetTiered | ReplacePart | ReplacePartList,
+    base: KeyState,
+    ballot: Ballot,
+) -> KeyState | Unchanged:
+    """Applies a mutation that changes only where the data of versions is, and that has a deadline."""
+    match mutation:
+        case ImportVersions() | AdoptData():
+            return apply_external(mutation, base, ballot) or Unchanged()
+        case SetTiered():
+            return apply_tiered(mutation, base, ballot) or Unchanged()
+        case _:
+            return _replace_parts(mutation, base, ballot)
 
 
 def _replace_parts(

@@ -53,8 +53,13 @@ class NoteDeletion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def may_insert(insertion: Insertion, base: KeyState) -> bool:
-    """Returns whether `base` proves that the key lacks the version, and can take it now."""
-    if find_inserted(insertion, base) is not None or was_deleted(insertion, base):
+    """Returns whether `base` proves that the key lacks the version, and can take it now.
+
+    It takes the place of a gap that is the current version in one step, so that no older version shows in between.
+    """
+    if (present := find_inserted(insertion, base)) is not None:
+        return present is base.head and present.is_gap and present.order == insertion.order
+    if was_deleted(insertion, base):
         return False
     spilled = base.spilled
     if spilled is None:
@@ -65,7 +70,9 @@ def may_insert(insertion: Insertion, base: KeyState) -> bool:
 
 
 def find_inserted(insertion: Insertion, state: KeyState) -> Version | None:
-    """Returns the version of a register that has the order key or the foreign id of an insertion, if any."""
+    """Returns the version of a register that has the order key or the foreign id of an insertion, or is its gap."""
+    if insertion.is_null and not insertion.order:
+        return next((v for v in state.versions if v.version_id is None and v.is_gap), None)
     return find_by_order(state, insertion.order) or find_by_foreign_id(state, insertion.foreign_id)
 
 
@@ -86,7 +93,9 @@ def place_version(
         order, foreign_id = _next_order(base, packed), b""
     else:
         order, foreign_id = insertion.order or _next_order(base, packed), insertion.foreign_id
-        named = not insertion.is_null or any(v.version_id is None for v in base.versions)
+        named = not insertion.is_null or any(
+            v.version_id is None and v.order != order for v in base.versions
+        )
     mtime_ms, misdated_ms = _date_after(head, version)
     return replace(
         version,
@@ -104,7 +113,8 @@ def add_version(version: Version, base: KeyState, insertion: Insertion | None) -
     if insertion is None:
         left = remove_version(base, version.version_id, ballot)
         return spill_when_long(replace(left, versions=(version, *left.versions)), ballot)
-    versions = sorted((*base.versions, version), key=lambda v: v.order, reverse=True)
+    others = (v for v in base.versions if v.order != version.order)
+    versions = sorted((*others, version), key=lambda v: v.order, reverse=True)
     state = spill_late_version(replace(base, versions=tuple(versions)), ballot, insertion.joins)
     return spill_when_long(state, ballot)
 

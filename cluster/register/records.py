@@ -95,6 +95,13 @@ class Tiered(_Record, frozen=True):
     restored_until_ms: int = 0
 
 
+class External(_Record, frozen=True):
+    """Level 4: the data of a version is only in the files of MinIO. See cluster.register.external."""
+
+    part_sizes: tuple[int, ...] = ()  # of a multipart object
+    gap: str = ""  # why the data cannot be read there, with the way out
+
+
 class VersionOutline(_Record, frozen=True):
     """The leading fields of a version, which are all that an object listing needs to decode."""
 
@@ -122,6 +129,7 @@ class Version(VersionOutline, frozen=True):
     is_replica: bool = False  # it was imported by replication
     null_order: bytes = b""  # the order key of a null version, unless that is its packed ballot
     tiered: Tiered | None = None
+    external: External | None = None
 
     @property
     def order(self) -> bytes:
@@ -140,6 +148,11 @@ class Version(VersionOutline, frozen=True):
             return None
         part = self.parts[0]
         return part if 0 < part.size <= part.k * min(part.block, SMALL_SHARD_BYTES) else None
+
+    @property
+    def is_gap(self) -> bool:
+        """Whether it only holds the place of a version that an import could not read."""
+        return self.external is not None and bool(self.external.gap)
 
     @property
     def is_cold(self) -> bool:

@@ -10,6 +10,7 @@ from cluster.base.errors import (
     ExistsError,
     NotEmptyError,
     NotFoundError,
+    NotImportedError,
     OverloadedError,
     PreconditionError,
     QuotaExceededError,
@@ -87,9 +88,15 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
             message = _DAMAGED if isinstance(error, CorruptRowError) else None
             return S3Error("ServiceUnavailable", message, headers=RETRY_AFTER)
         case CorruptError():
-            return S3Error("InternalError", "The object's data is damaged beyond repair.")
+            return S3Error("InternalError", _describe_damage(error))
         case _:
             return S3Error("InternalError")
+
+
+def _describe_damage(error: CorruptError) -> str:
+    if isinstance(error, NotImportedError):
+        return f"The object's data could not be imported from MinIO. {error}"
+    return "The object's data is damaged beyond repair."
 
 
 def _delete_marker_error(error: DeleteMarkerError, about: Subject) -> S3Error:

@@ -8,7 +8,8 @@ from pathlib import Path
 import attrs
 import click
 
-import cli.serve.minio_start  # noqa: F401 - registers the meters of the node
+import cli.minio.start
+import cli.minio.volume_import.service  # noqa: F401 - these register the meters of the node
 import ext.grpc.meters
 import ext.kubernetes.guard  # noqa: F401 - only pods load it
 from cli.main import main

@@ -10,10 +10,10 @@ from cli.migrate.minio.identities import convert_export
 from cli.migrate.report import MigrationReport
 from cli.migrate.volume.base import ErasureSet
 from cli.migrate.volume.erasure_mode import ErasureVolume
+from cli.migrate.volume.fingerprint import fingerprint_volume
 from cli.migrate.volume.gaps import GapError
 from cli.migrate.volume.identities import read_identities
 from cli.migrate.volume.opening import open_volume
-from cli.migrate.volume.survey import survey_volume
 from cluster.base.errors import ConfigError
 from tests.support.migrate.volumes import unpack_sample, with_checksum
 
@@ -71,7 +71,7 @@ def read_own_file(data):
             volume = open_volume([drive])
         except ConfigError:
             return False
-        survey_volume(volume, report)
+        fingerprint_volume(volume, report)
         convert_export(read_identities(volume, report), source_key="ann", now_ms=0)
     return report.is_complete
 

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from cli.migrate.report import MigrationReport
+from cli.migrate.volume.fingerprint import fingerprint_volume
 from cli.migrate.volume.opening import open_volume
-from cli.migrate.volume.survey import survey_volume
 from tests.interop.sample_volumes import ERASURE, WITHOUT_KMS, call_admin, fill_store
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import running_node
@@ -85,7 +85,9 @@ def test_a_killed_import_ends_with_equal_stores_and_minio_still_starts(
         expected = contents(old), access(minio)
     drives = [drive for number, drive in enumerate(drives) if number not in missing]
     before = file_states(drives)
-    survey = survey_volume(open_volume(drives), MigrationReport())
+    fingerprint = fingerprint_volume(volume := open_volume(drives), MigrationReport())
+    keys = [key for name in volume.bucket_names() for key in volume.walk(name)]
+    versions = [version for key in keys for version in key.versions]
 
     with running_node(tmp_path / "node", drives=1) as node, closing(connect(node)) as new:
         arguments = as_source(drives), node, "--state", node.state
@@ -98,8 +100,8 @@ def test_a_killed_import_ends_with_equal_stores_and_minio_still_starts(
                 time.sleep(0.05)
             process.kill()
         counts = migrate(*arguments, "--verify")["counts"]
-        assert 0 < counts["present_versions"] < survey.versions
-        assert counts["compared_bytes"] == survey.data_bytes
+        assert 0 < counts["present_versions"] < len(versions)
+        assert counts["compared_bytes"] == sum(version.size for version in versions)
         found = contents(new)
         for name, bucket in expected[0].items():  # for a short message
             for key, versions in bucket["keys"].items():
@@ -109,4 +111,4 @@ def test_a_killed_import_ends_with_equal_stores_and_minio_still_starts(
 
     with running_minio(root, **options) as minio, closing(connect(minio)) as old:
         assert contents(old) == expected[0]
-    assert survey_volume(open_volume(drives_in(root)), MigrationReport()) == survey
+    assert fingerprint_volume(open_volume(drives_in(root)), MigrationReport()) == fingerprint

@@ -62,18 +62,19 @@ def access_of_all(server):
 
 def kill_half_way(server):
     with server.started() as process:
-        server.wait_for("step=copying", process)
+        server.wait_for(" listening ", process)
         block_until(lambda: server.imported_keys() > 5)
-    assert "has stopped" not in server.log.read_text()
 
 
 def kill_removal(server):
     command = [*STORECTL_COMMAND, "node", "remove-minio-files", "--yes", *server.drives]
-    with subprocess.Popen(command) as process:
-        while all((server.drives[0] / f"many/{number}").exists() for number in range(7)):
-            assert process.poll() is None
-            time.sleep(0.001)
-        process.kill()
+    with server.started() as node:
+        server.wait_for(" listening ", node)
+        with subprocess.Popen(command) as process:
+            while all((server.drives[0] / f"many/{number}").exists() for number in range(7)):
+                assert process.poll() is None
+                time.sleep(0.001)
+            node.kill()
 
 
 @pytest.mark.parametrize(("drives", "workers"), [("data", "1"), ("data{1...4}", "2")])
@@ -86,10 +87,8 @@ def test_an_import_that_is_killed_half_way_ends_with_equal_stores(tmp_path, driv
     server = ImportingServer(drives_in(tmp_path))
     files = server.minio_files()
     kill_half_way(server)
-    with server.serving("MinioImportProgress", STORECTL_NODE_WORKERS=workers):
-        while (early := server.ask("GET", "/versioned/history", key="of-ann"))[0] == 503:
-            pass
-        assert early == (200, b"two")
+    with server.serving(STORECTL_NODE_WORKERS=workers):
+        assert server.ask("GET", "/versioned/history", key="of-ann") == (200, b"two")
         with closing(connect(server)) as s3:
             assert contents(s3) == expected
             assert "Uploads" not in s3.list_multipart_uploads(Bucket="many")
@@ -98,10 +97,9 @@ def test_an_import_that_is_killed_half_way_ends_with_equal_stores(tmp_path, driv
 
     with minio_on(tmp_path, drives) as (minio, s3):
         assert (contents(s3), access_of_all(minio)) == (expected, access)
-    with server.serving():
-        kill_removal(server)
-        server.remove_minio("--yes").check_returncode()
-    assert server.minio_files() == {}
+    kill_removal(server)
+    with server.serving("MinioFilesRemoved"):
+        assert server.minio_files() == {}
     with server.serving(), closing(connect(server)) as s3:
         assert contents(s3) == expected
 
@@ -117,9 +115,7 @@ def test_a_minio_that_runs_or_has_written_is_noticed(tmp_path):
         s3.put_bucket_lifecycle_configuration(
             Bucket="expiring", LifecycleConfiguration={"Rules": [rule]}
         )
-        log = server.refusal(**SHORT_DAYS)
-        assert "MinIO is still running" in log
-        assert "ObjectsExpired" not in log
+        assert "MinIO is still running" in server.refusal()
     with server.serving("ObjectsExpired", **SHORT_DAYS):
         assert server.ask("PUT", "/bucket/ours")[0] == 200
 
@@ -138,6 +134,34 @@ def test_a_minio_that_runs_or_has_written_is_noticed(tmp_path):
     (tmp_path / "data/.storectl").rename(tmp_path / "data/.storectl.old")
     with server.serving():
         assert keys_of(server) == [b"theirs"]
+
+
+def test_a_migration_puts_versions_into_the_places_of_their_gaps(tmp_path):
+    server, compression = ImportingServer([tmp_path / "data"]), {"MINIO_COMPRESSION_ENABLE": "on"}
+    with minio_on(tmp_path, **compression) as (_, s3):
+        for bucket, status in ("enabled", "Enabled"), ("suspended", "Suspended"):
+            s3.create_bucket(Bucket=bucket)
+            for number in range(25):  # the oldest are in a spill register
+                if number in {1, 24}:
+                    mode = {"Status": status if number == 24 else "Enabled"}
+                    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=mode)
+                kind = "image/png" if number % 3 else "text/plain"
+                s3.put_object(
+                    Bucket=bucket, Key="key", Body=b"%5d" % number * 2000, ContentType=kind
+                )
+        expected = contents(s3), version_ids(s3)
+    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="17"), closing(connect(server)) as s3:
+        assert [server.ask("GET", f"/{bucket}/key")[0] for bucket in expected[0]] == [500, 500]
+        assert "--accept-missing=17" in server.remove_minio("--yes", "--accept-loss").stderr
+        with minio_on(tmp_path, **compression) as (minio, _):
+            migrate(minio, server)
+        server.remove_minio("--yes").check_returncode()
+        assert (contents(s3), version_ids(s3)) == expected
+
+
+def version_ids(s3):
+    listings = (s3.list_object_versions(Bucket=bucket) for bucket in ("enabled", "suspended"))
+    return [version["VersionId"] for listing in listings for version in listing["Versions"]]
 
 
 def test_webhooks_quotas_and_the_users_of_a_directory_work_as_before(tmp_path):
@@ -164,7 +188,7 @@ def test_webhooks_quotas_and_the_users_of_a_directory_work_as_before(tmp_path):
             quota = json.dumps({"quota": 1000, "quotatype": "hard"}).encode()
             call_admin(minio, "PUT", "set-bucket-quota", "bucket=full", quota)
             add_directory_user(minio, slapd, tmp_path)
-        with server.serving(**variables):
+        with server.serving("MinioImported", **variables):
             assert server.ask("GET", "/full/old") == (200, bytes(5000))
             assert server.ask("PUT", "/full/new", bytes(5000))[0] != 200
             assert server.ask("PUT", "/bucket/new", key="of-ann")[0] == 200

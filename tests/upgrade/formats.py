@@ -36,6 +36,8 @@ def import_server() -> Iterator[str]:
         ):
             if not module.name.startswith(_OPTIONAL + _LOCAL):
                 yield importlib.import_module(module.name).__name__
+    for name in "record_file", "state":
+        yield importlib.import_module(f"cli.minio.volume_import.{name}").__name__
 
 
 class Description:

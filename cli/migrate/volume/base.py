@@ -8,8 +8,9 @@ from pathlib import Path
 import attrs
 
 from cli.migrate.report import Finding
-from cli.migrate.volume.files import FileKind, TreeEntry, scan_drives, walk_drives
-from cli.migrate.volume.gaps import GapError
+from cli.migrate.volume.files import FileKind, KeyRange, TreeEntry, scan_drives, walk_drives
+from cli.migrate.volume.gaps import GAP_SPECIAL, GapError
+from cli.migrate.volume.versions import UnreadableVersion
 from cluster.base.errors import ConfigError
 from ext.remotes.listing import ListedVersion
 
@@ -20,7 +21,7 @@ _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]")
 class VolumeKey:
     """A key with the versions that can be read, oldest first, and findings about the others.
 
-    `unreadable_ns` is the time of the newest of those others, if it is known.
+    `unreadable_ns` is the time of the newest of those others, if it is known. `history` has both kinds.
     """
 
     bucket: str
@@ -28,6 +29,17 @@ class VolumeKey:
     versions: list[ListedVersion] = attrs.field(factory=list)
     findings: list[Finding] = attrs.field(factory=list)
     unreadable_ns: int = 0
+    history: list[ListedVersion] = attrs.field(factory=list)
+
+    def add(self, version: ListedVersion) -> None:
+        """Adds the next version, or a finding for it."""
+        if isinstance(version, UnreadableVersion):
+            self.report(version.reason, version.version_id)
+            if version.reason == GAP_SPECIAL:  # it would be found for any key below a link
+                return
+        else:
+            self.versions.append(version)
+        self.history.append(version)
 
     def report(self, reason: str, version_id: str = "", *, is_loss: bool = True) -> "VolumeKey":
         """Adds a finding, and returns the key."""
@@ -83,9 +95,14 @@ class Volume(abc.ABC):
                 names.add(entry.path)
         return sorted(names)
 
-    def walk(self, bucket: str) -> Iterator[VolumeKey]:
+    def walk(self, bucket: str, keys: KeyRange | None = None) -> Iterator[VolumeKey]:
         """Yields the keys in order. `bucket` can also be a directory of MinIO's own objects."""
-        for entry in walk_drives(self.drives, bucket):
+        keys = keys or KeyRange()
+        if keys.prefix.endswith("/") and keys.start <= keys.prefix:
+            found = self.find(bucket, keys.prefix)
+            if found.history:
+                yield found
+        for entry in walk_drives(self.drives, bucket, keys):
             if entry.kind is not FileKind.UNREADABLE:
                 found = self._interpret(bucket, entry)
                 if found.versions or found.findings:

@@ -7,6 +7,7 @@ import msgspec
 
 from cli.migrate.report import Finding
 from cli.migrate.volume.base import Volume, VolumeKey
+from cli.migrate.volume.files import KeyRange
 from cli.migrate.volume.gaps import GAP_FORMAT, GAP_METADATA, GapError, as_gap
 from ext.minio.capacity import MinioQuota
 from s3.errors import S3Error
@@ -43,13 +44,18 @@ class VolumeBucket:
     quota_bytes: int = 0
     gap: str = ""
 
-    def walk(self) -> Iterator[VolumeKey]:
-        """Yields the keys in order, after a finding about the settings if there is one. It blocks."""
+    def walk(self, keys: KeyRange | None = None) -> Iterator[VolumeKey]:
+        """Yields the keys in order. A walk without a range begins with any finding about the settings. It blocks."""
+        if keys is None:
+            yield from self.report_settings()
+        yield from map(self._storable, self.volume.walk(self.name, keys))
+
+    def report_settings(self) -> Iterator[VolumeKey]:
+        """Yields a finding if the settings could not be read."""
         if self.gap:
             reason = f"{_NO_SETTINGS} {self.gap}"
             finding = Finding(is_loss=True, reason=reason, bucket=self.name, subject="settings")
             yield VolumeKey(self.name, "", findings=[finding])
-        yield from map(self._storable, self.volume.walk(self.name))
 
     def find(self, key: str) -> VolumeKey:
         """Returns one key. It blocks."""
@@ -61,6 +67,11 @@ class VolumeBucket:
             for one in found.versions[: len(found.versions) - len(kept)]:
                 found.report(_NO_VERSIONING, one.version_id)
             found.versions[:] = kept
+            found.history[:] = [
+                msgspec.structs.replace(version, version_id="null")
+                for version in found.history[-1:]
+                if not version.is_marker
+            ]
         return found
 
 

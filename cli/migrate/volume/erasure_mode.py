@@ -15,8 +15,9 @@ from cli.migrate.volume.files import (
     TreeEntry,
     key_of_path,
     open_regular,
+    path_of_key,
 )
-from cli.migrate.volume.versions import VolumeVersion, describe_stored
+from cli.migrate.volume.versions import VolumeVersion, describe_stored, describe_unreadable
 from cli.migrate.volume.xl_meta import XlVersion, parse_xl_meta
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 from ext.remotes.listing import ListedVersion
@@ -36,6 +37,7 @@ class _Candidate(NamedTuple):
     version_id: str
     mtime_ns: int
     outcome: ListedVersion | str
+    stored: XlVersion | None = None
 
 
 class ErasureVolume(Volume):
@@ -43,8 +45,9 @@ class ErasureVolume(Volume):
 
     def find(self, bucket: str, key: str) -> VolumeKey:
         """Looks in all sets, so MinIO's choice of a set need not be known."""
-        path = key[:-1] + SLASH_SUFFIX if key.endswith("/") else key
-        return self._load(bucket, path, self.drives)
+        if key.endswith(SLASH_SUFFIX):  # that directory belongs to another key
+            return VolumeKey(bucket, key)
+        return self._load(bucket, path_of_key(key), self.drives)
 
     def read_own(self, path: str) -> bytes | None:
         """Verifies the object, too."""
@@ -60,13 +63,11 @@ class ErasureVolume(Volume):
     def _interpret(self, bucket: str, entry: TreeEntry) -> VolumeKey:
         if entry.kind is FileKind.DIRECTORY:
             return self._load(bucket, entry.path, entry.drives)
-        parent, _, name = entry.path.rpartition("/")
-        if name == "xl.json":
-            return VolumeKey(bucket, parent).report(gaps.GAP_FORMAT)
+        name = entry.path.rpartition("/")[2]
         found, part = VolumeKey(bucket, entry.path), _PART.fullmatch(entry.path)
         is_known = (
             entry.kind is FileKind.EMPTY
-            or name.startswith("xl.meta")
+            or name.startswith(("xl.meta", "xl.json"))
             or (part and any(_has_metadata(drive, f"{bucket}/{part[1]}") for drive in entry.drives))
         )
         return found if is_known else found.report(_STRAY, is_loss=False)
@@ -86,12 +87,18 @@ class ErasureVolume(Volume):
         ):
             newest.pop(one.version_id, None)
             newest[one.version_id] = one
-        for version_id, mtime_ns, outcome in newest.values():
-            if isinstance(outcome, str):
-                found.report(outcome, version_id, is_loss=outcome != _LEFTOVER)
-                found.unreadable_ns = mtime_ns
+        for version_id, mtime_ns, outcome, stored in newest.values():
+            if not isinstance(outcome, str):
+                found.add(outcome)
+                continue
+            found.unreadable_ns = mtime_ns
+            if outcome == _LEFTOVER:
+                found.report(outcome, version_id, is_loss=False)
             else:
-                found.versions.append(outcome)
+                size = sum(stored.layout.part_sizes) if stored and stored.layout else 0
+                metadata = stored.metadata if stored else {}
+                found.add(describe_unreadable(version_id, mtime_ns, outcome, metadata, size))
+        found.history.sort(key=lambda version: not version.version_id)  # it may hide the newest
         return found
 
 
@@ -114,8 +121,9 @@ def _candidates(within: ErasureSet, path: str) -> Iterator[_Candidate]:
         except gaps.GapError as error:
             outcome = str(error)
         if outcome is None:
-            outcome = gaps.GAP_QUORUM if within.may_have({*held, *failures}) else _LEFTOVER
-        yield _Candidate(version_id, mtime_ns, outcome)
+            lacking = next(filter(gaps.may_pass, failures.values()), gaps.GAP_QUORUM)
+            outcome = lacking if within.may_have({*held, *failures}) else _LEFTOVER
+        yield _Candidate(version_id, mtime_ns, outcome, next(iter(held.values())))
 
 
 def _agreed(held: Mapping[Path, XlVersion], within: ErasureSet, path: str) -> ListedVersion | None:
@@ -146,7 +154,10 @@ def _agreed(held: Mapping[Path, XlVersion], within: ErasureSet, path: str) -> Li
 def _read_versions(drive: Path, path: str, memory_bytes: int) -> list[XlVersion]:
     with gaps.as_gap():
         if (file := open_regular(drive, f"{path}/xl.meta")) is None:
-            return []
+            if (older := open_regular(drive, f"{path}/xl.json")) is None:
+                return []
+            older.close()
+            raise gaps.GapError(gaps.GAP_FORMAT)
         with file:
             return parse_xl_meta(file, memory_bytes)
 

@@ -15,7 +15,7 @@ from cli.migrate.volume.files import (
     read_regular,
 )
 from cli.migrate.volume.gaps import GapError, as_gap
-from cli.migrate.volume.versions import VolumeVersion, describe_stored
+from cli.migrate.volume.versions import UnreadableVersion, VolumeVersion, describe_stored
 from ext.minio.content_types import content_type_of
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 
@@ -43,9 +43,9 @@ class FileVolume(Volume):
         try:
             with as_gap(), suppress(FileNotFoundError, NotADirectoryError):
                 if version := self._version(f"{bucket}/{key}"):
-                    found.versions.append(version)
+                    found.add(version)
         except GapError as error:
-            found.report(str(error))
+            found.add(UnreadableVersion(version_id="", mtime_ms=0, reason=str(error)))
         return found
 
     def read_own(self, path: str) -> bytes | None:

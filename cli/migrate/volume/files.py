@@ -5,18 +5,28 @@ import heapq
 import os
 import re
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from cli.migrate.volume.gaps import GAP_METADATA, GAP_NAME, GAP_SPECIAL, GapError, as_gap
+import attrs
+
+from cli.migrate.volume.gaps import (
+    GAP_METADATA,
+    GAP_NAME,
+    GAP_SPECIAL,
+    GAP_UNMOUNTED,
+    GapError,
+    as_gap,
+)
 
 SLASH_SUFFIX = "__XLDIR__"  # stands for the slash at the end of a key
 MAX_METADATA_FILE_BYTES = 64 << 20
 _MAX_KEY_BYTES = 1024
 _BELOW_KEY = re.compile(r"(/[0-9a-f-]{36})?(/xl\.meta[^/]*|/part\.[^/]+)?\Z")
-_NAMES_AT_ONCE = 200_000
+_MAX_NAME_BYTES = 255
+_NAMES_AT_ONCE = 50_000
 
 
 class FileKind(enum.IntEnum):
@@ -37,10 +47,28 @@ class TreeEntry(NamedTuple):
     gap: str = ""
 
 
+@attrs.define
+class KeyRange:
+    """The keys with a prefix from `start` on. A walk skips ahead if `start` is raised between two of its steps.
+
+    See `scan_drives` for `names_at_once`.
+    """
+
+    start: str = ""
+    prefix: str = ""
+    names_at_once: int = _NAMES_AT_ONCE
+
+    def reaches(self, key: str) -> bool:
+        """Returns whether the range may include a key that has the prefix, or any key in the directory of that name."""
+        return key.startswith(self.prefix) and key + "0" > self.start  # "0" follows the slash
+
+
 def open_regular(drive: Path, path: str) -> BinaryIO | None:
     """Opens a regular file, or returns None if there is none. Raises OSError and GapError."""
     *parents, name = path.split("/")
-    with suppress(FileNotFoundError, NotADirectoryError), _directory(drive, parents) as parent:
+    if not _is_name(name):
+        return None
+    with suppress(FileNotFoundError, NotADirectoryError), open_below(drive, parents) as parent:
         mode = os.lstat(name, dir_fd=parent).st_mode  # merely opening a device can have effects
         if stat.S_ISREG(mode):
             flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
@@ -63,7 +91,7 @@ def read_regular(drive: Path, path: str) -> bytes | None:
 
 def empty_directory_time_ns(drive: Path, path: str) -> int | None:
     """Returns when a directory was changed, or None if it is not empty. Raises OSError and GapError."""
-    with _directory(drive, path.split("/")) as directory, os.scandir(directory) as entries:
+    with open_below(drive, path.split("/")) as directory, os.scandir(directory) as entries:
         return None if any(entries) else os.fstat(directory).st_mtime_ns
 
 
@@ -72,30 +100,55 @@ def key_of_path(path: str) -> str:
     return path.removesuffix(SLASH_SUFFIX) + "/" if path.endswith(SLASH_SUFFIX) else path
 
 
-def walk_drives(drives: Sequence[Path], top: str, prefix: str = "") -> Iterator[TreeEntry]:
-    """Yields all that any drive has below `top`, in the order of keys, where "a-b" lies between "a" and "a/b"."""
+def path_of_key(key: str) -> str:
+    """The inverse of `key_of_path`."""
+    return key[:-1] + SLASH_SUFFIX if key.endswith("/") else key
+
+
+def walk_drives(drives: Sequence[Path], top: str, keys: KeyRange) -> Iterator[TreeEntry]:
+    """Yields all that any drive has below `top`, in the order of keys, where "a-b" lies between "a" and "a/b".
+
+    It begins inside the last directory that the prefix names.
+    """
+    return _walk(drives, top, keys, keys.prefix[: keys.prefix.rfind("/") + 1])
+
+
+def _walk(drives: Sequence[Path], top: str, keys: KeyRange, prefix: str) -> Iterator[TreeEntry]:
+    def is_passed() -> bool:
+        return bool(prefix) and prefix[:-1] + "0" <= keys.start
+
+    if is_passed():
+        return
     waiting: list[tuple[str, Sequence[Path]]] = []
-    path = None
-    for entry in scan_drives(drives, f"{top}/{prefix}".removesuffix("/")):
+    path, directory = None, f"{top}/{prefix}".removesuffix("/")
+    for entry in scan_drives(
+        drives, directory, keys.names_at_once, lambda name: keys.reaches(prefix + name)
+    ):
         path = prefix + entry.path
         while waiting and waiting[0][0] < key_of_path(path):
             below, holders = heapq.heappop(waiting)
-            yield from walk_drives(holders, top, below)
+            yield from _walk(holders, top, keys, below)
+        if is_passed():
+            return
         printable = os.fsencode(path).decode(errors="backslashreplace")
         if printable != path or _is_too_long(path):
             yield TreeEntry(printable, FileKind.UNREADABLE, entry.drives, GAP_NAME)
             continue
-        yield entry._replace(path=path)
+        if not entry.path or key_of_path(path) >= keys.start:
+            yield entry._replace(path=path)
         if entry.kind is FileKind.DIRECTORY:
             heapq.heappush(waiting, (f"{path}/", entry.drives))
-    if prefix and path is None:
+    if path is None and prefix > keys.prefix and prefix >= keys.start:
         yield TreeEntry(prefix, FileKind.EMPTY, drives)
     for below, holders in sorted(waiting):
-        yield from walk_drives(holders, top, below)
+        yield from _walk(holders, top, keys, below)
 
 
 def scan_drives(
-    drives: Sequence[Path], path: str, at_once: int = _NAMES_AT_ONCE
+    drives: Sequence[Path],
+    path: str,
+    at_once: int = _NAMES_AT_ONCE,
+    is_wanted: Callable[[str], bool] = bool,
 ) -> Iterator[TreeEntry]:
     """Yields the entries of one directory in the order of keys. A failure to read it has the empty path.
 
@@ -108,7 +161,7 @@ def scan_drives(
         for drive in drives:
             try:
                 for name in _names(drive, path):
-                    if after < name and (last is None or name <= last):
+                    if after < name and (last is None or name <= last) and is_wanted(name[0]):
                         found.setdefault(name, []).append(drive)
                     if len(found) > at_once + at_once // 4:
                         found = {kept: found[kept] for kept in sorted(found)[:at_once]}
@@ -136,7 +189,7 @@ def _names(drive: Path, path: str) -> Iterator[tuple[str, FileKind, str]]:
     with (
         as_gap(),
         suppress(FileNotFoundError, NotADirectoryError),
-        _directory(drive, path.split("/") if path else ()) as directory,
+        open_below(drive, path.split("/") if path else ()) as directory,
         os.scandir(directory) as entries,
     ):
         for entry in entries:
@@ -147,15 +200,22 @@ def _names(drive: Path, path: str) -> Iterator[tuple[str, FileKind, str]]:
                 yield entry.name, FileKind.FILE if is_file else FileKind.UNREADABLE, entry.name
 
 
+def _is_name(name: str) -> bool:
+    """Returns whether a file can have this name, which may come from the key in a request."""
+    fits = len(os.fsencode(name)) <= _MAX_NAME_BYTES
+    return fits and name not in {"", ".", ".."} and "\0" not in name
+
+
 @contextmanager
-def _directory(drive: Path, names: Sequence[str]) -> Iterator[int]:
-    if not {"", ".", ".."}.isdisjoint(names):
+def open_below(drive: Path, names: Sequence[str]) -> Iterator[int]:
+    """Provides the descriptor of a directory below a drive. Raises OSError, and GapError for a link."""
+    if not all(map(_is_name, names)):
         raise FileNotFoundError
     flags = os.O_RDONLY | os.O_DIRECTORY
     try:
         directory = os.open(drive, flags)
     except FileNotFoundError as error:  # it must not look like an empty drive
-        raise GapError("A drive has disappeared. Mount it again.") from error
+        raise GapError(GAP_UNMOUNTED) from error
     try:
         for name in names:
             try:

@@ -38,10 +38,17 @@ GAP_SPECIAL = (
     "remove it."
 )
 GAP_NAME = "This path is not a valid key, because it is too long or is not UTF-8. Rename it."
+GAP_UNMOUNTED = "A drive has disappeared. Mount it again."
+_NO_ACCESS = "A file or directory cannot be read: "
 
 
 class GapError(Exception):
     """Something cannot be read. The message is the same for all cases of its kind, and has no data of the volume."""
+
+
+def may_pass(reason: str) -> bool:
+    """Returns whether a reason says nothing about the files, which may well be readable at the next attempt."""
+    return _NO_ACCESS in reason or GAP_UNMOUNTED in reason
 
 
 @contextmanager
@@ -51,7 +58,7 @@ def as_gap(malformed: str = GAP_METADATA) -> Iterator[None]:
         yield
     except OSError as error:
         raise GapError(
-            f"A file or directory cannot be read: {error.strerror}. Check its permissions and the drive."
+            f"{_NO_ACCESS}{error.strerror}. Check its permissions and the drive."
         ) from error
     except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
         raise GapError(malformed) from error

@@ -28,10 +28,14 @@ _PAGE_VERSIONS = 100
 
 @attrs.define
 class VolumeSource(MigrationSource):
-    """A volume. `access_key` is the name of MinIO's root user, which the volume does not record."""
+    """A volume. `access_key` is the name of MinIO's root user, which the volume does not record.
+
+    Unless it `has_keys`, its buckets seem empty.
+    """
 
     _volume: Volume
     access_key: str = ""
+    _has_keys: bool = True
     _names: frozenset[str] = attrs.field(init=False, default=frozenset())
     _latest: VolumeBucket | None = attrs.field(init=False, default=None)
 
@@ -61,7 +65,8 @@ class VolumeSource(MigrationSource):
 
     async def listing(self, bucket: str, report: Callable[[Finding], None], /) -> SourceListing:
         """Begins a walk of the bucket's directories."""
-        return _Listing((await self._bucket(bucket)).walk(), report)
+        stored = await self._bucket(bucket)
+        return _Listing(stored.walk() if self._has_keys else stored.report_settings(), report)
 
     async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
         """Reads the metadata of the key again."""

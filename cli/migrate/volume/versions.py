@@ -3,6 +3,8 @@
 import base64
 import re
 from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
 from urllib.parse import parse_qsl
 
 import attrs
@@ -36,6 +38,31 @@ class VolumeVersion(ListedVersion, frozen=True, kw_only=True):
     """A version that is not a delete marker. Its content can be read without parsing the key's metadata again."""
 
     content: VersionContent
+
+
+class UnreadableVersion(ListedVersion, frozen=True, kw_only=True):
+    """A version whose data cannot be read. Without an id, it stands for all versions of a key."""
+
+    reason: str
+    attributes: VersionAttributes | None = None
+
+
+def describe_unreadable(
+    version_id: str, mtime_ns: int, reason: str, metadata: Mapping[str, bytes], size: int
+) -> UnreadableVersion:
+    """Returns what is known of a version for which `describe_stored` has failed. `size` is that of its stored data."""
+    attributes, actual = None, metadata.get(f"{_INTERNAL}actual-size", b"")
+    shown = {name: value for name, value in metadata.items() if not name.startswith(_INTERNAL)}
+    with suppress(gaps.GapError):
+        empty = describe_stored(version_id, mtime_ns, shown, PlainData(Path(), "", ()))
+        attributes = empty.content.attributes
+    return UnreadableVersion(
+        version_id=version_id,
+        mtime_ms=mtime_ns // 10**6,
+        size=int(actual) if actual.isdigit() and len(actual) < 16 else size,
+        reason=reason,
+        attributes=attributes,
+    )
 
 
 def describe_stored(

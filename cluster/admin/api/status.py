@@ -172,6 +172,7 @@ class VersionInfo(AdminResponse, frozen=True):
     copy: str | None = None  # the name of that copy below the prefix of the tier
     # "present", or "lost: " or "unreachable: " and the reason. The content is not verified for this.
     copy_state: str | None = None
+    external: bool = False  # its data is only in the files of MinIO
 
 
 class ShardInfo(AdminResponse, frozen=True):

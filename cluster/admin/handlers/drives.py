@@ -26,6 +26,7 @@ from cluster.layout.names import name_of
 from cluster.node.running import Node
 from cluster.topology.changes.checked import as_checked, rechecking
 from cluster.topology.changes.drive_list import set_drive_state
+from cluster.topology.changes.members import require_imported
 
 
 async def _find(node: Node, name: str) -> KnownDrive:
@@ -181,6 +182,7 @@ async def _retire(
     listed, described = node.layout.entries.get(old.ref.drive), describe_drive(node.layout, old)
     has_begun = listed is not None and listed.state == "retiring"
     if not has_begun:
+        require_imported(node.layout)
         checked = await check_retirement(node, [old.ref.drive], old.name, force=request.force)
         if not request.force:
             leaving = {old.ref, *(one.ref for one in node.layout.drives if one.state == "retiring")}

@@ -231,6 +231,8 @@ def _find_room(
 async def _inspect_object(context: AdminContext, request: api.InspectObject) -> api.ObjectPlacement:
     node, key = context.node, request.key.encode()
     bucket = await node.store.get_bucket(request.bucket)
+    if (pending := node.store.context.imports.keys) is not None:
+        await pending.import_key(bucket, key)
     row = object_row(bucket.bucket_id, key)
     ref = RegisterRef(row, home_set(bucket.bucket_id, key, bucket.placement_sets), bucket.epoch)
     reading = await node.registers.read(ref, bodies=True)
@@ -263,6 +265,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
             if live.tiered is None
             else copy_name(node.layout.origin, live.tiered.copy_id),
             copy_state=await find_copy_state(node.core, live),
+            external=live.external is not None,
         ),
         parts=[await _describe_part(node, row, part) for part in parts],
     )

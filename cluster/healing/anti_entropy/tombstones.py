@@ -37,6 +37,8 @@ async def purge(
     If a drive lacks a tombstone, the tombstone is copied to it and purged in a later round. Such a drive may still hold
     the deleted state, or an earlier purge may have reached only some drives. See AntiEntropyScan.step for `leads`.
     """
+    if layout.import_stage == "keys":  # a key without a tombstone would be imported again (I41)
+        return ScannedPage(next=start)
     now_ms, members_of = copier.registers.clock.tick().hlc, copier.registers.members_of
     # A drive may be away for months.
     before_ms = {

@@ -55,7 +55,11 @@ def can_transition(version: Version) -> bool:
     """Returns whether a version has shards or a copy, and no restore. Inline objects are too small to move."""
     if version.tiered is not None:
         return version.is_cold and not version.tiered.restore_days
-    return version.size > 0 and (version.body is None or version.body.count > 0)
+    return (
+        version.external is None
+        and version.size > 0
+        and (version.body is None or version.body.count > 0)
+    )
 
 
 async def transition_version(

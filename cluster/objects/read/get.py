@@ -27,6 +27,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Object, Reader
 from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, decode_small
+from cluster.objects.read.external import ExternalObject
 from cluster.objects.read.fallback import FallbackReader
 from cluster.objects.read.tiered import ColdObject, open_copy
 from cluster.objects.sharing.references import read_shared_parts
@@ -70,6 +71,8 @@ async def find_object(
         )
         if found.version.is_cold:
             return found.as_cold()
+        if version.external is not None:
+            return ExternalObject(context.imports.data, bucket.name, key, version, found.find_moved)
         try:
             await found.fetch_inline()
         except SupersededError:
@@ -93,7 +96,7 @@ def choose_version(state: KeyState, version_id: bytes | None) -> Version:
 
 
 class StoredObject:
-    """One version of a key. Implements model.Object, unless the version is cold."""
+    """One version of a key. Implements model.Object, unless the version is cold or external."""
 
     def __init__(
         self,
@@ -112,6 +115,14 @@ class StoredObject:
         """Returns the object through which a cold version is read."""
         on_loss = partial(report_loss, self._context, self._ref, self.version.version_id)
         return ColdObject(self._context, self.version, self._body, self._require_current, on_loss)
+
+    async def find_moved(self) -> Object | None:
+        """Looks an external version up again, and returns it if its data has moved. Raises SupersededError."""
+        current = await self._require_current()
+        if current.external is not None:
+            return None
+        moved = StoredObject(self._context, self._ref, current, {})
+        return moved.as_cold() if current.is_cold else moved
 
     async def fetch_inline(self) -> None:
         """Fetches the bytes of an inline object now, because an overwrite removes them without a grace period.

@@ -15,6 +15,7 @@ from cluster.metadata.scan import Scanner, Span
 from cluster.objects.context import StoreContext
 from cluster.objects.spill.aliases import read_aliases, write_aliases
 from cluster.register.changes import Announcement
+from cluster.register.external import AdoptData
 from cluster.register.keys import owner_row, spill_ballot, spill_oldest, spill_row, spills_from
 from cluster.register.mutations import (
     AttributesAre,
@@ -127,7 +128,7 @@ async def change_version(
     registers: RegisterClient,
     ref: RegisterRef,
     version_id: bytes | None,
-    mutation: DeleteVersion | SetAttributes | SetTiered | ReplacePart | ReplacePartList,
+    mutation: DeleteVersion | SetAttributes | SetTiered | AdoptData | ReplacePart | ReplacePartList,
     expect: tuple[Precondition, ...],
     announce: Announcement | None = None,
     *,

@@ -7,14 +7,22 @@ from functools import partial
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import MovedError, ReplicaDeletedError, UnavailableError
+from cluster.base.errors import MovedError, PreconditionError, ReplicaDeletedError, UnavailableError
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Revise
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.model import Imported
-from cluster.objects.spill.registers import find_foreign, find_spill, finish_move
+from cluster.objects.spill.registers import change_version, find_foreign, find_spill, finish_move
 from cluster.register.changes import Announcement
-from cluster.register.mutations import CompleteUpload, Mutation, Precondition, PutVersion
+from cluster.register.mutations import (
+    AttributesAre,
+    CompleteUpload,
+    DeleteVersion,
+    HeadIsNot,
+    Mutation,
+    Precondition,
+    PutVersion,
+)
 from cluster.register.order import Insertion, find_inserted, place_version, was_deleted
 from cluster.register.proposer import Committed
 from cluster.register.records import BodyId, Version
@@ -58,6 +66,7 @@ async def commit_version(
     """Commits a mutation that adds a version, like RegisterClient.commit.
 
     If the key already has the version of an insertion, the result reports no write, and describes that version.
+    If it has only a gap for it, the version takes the place of that gap.
     Raises ReplicaDeletedError if the version must stay deleted.
     """
     commit = partial(registers.commit, expect=expect, bodies=bodies, announce=announce)
@@ -85,7 +94,12 @@ async def commit_version(
                 spill, holder = found
                 if must_join(replace(mutation.version, version_id=order), holder):
                     insertion = replace(insertion, joins=spill.row)
-        if (present := find_inserted(insertion, holder)) is not None:
+        present = find_inserted(insertion, holder)
+        if present is not None and present.is_gap:
+            insertion = replace(insertion, order=present.order, searched=BALLOT_ZERO, revives=True)
+            if present is not state.head:
+                await _remove_gap(registers, ref, present)
+        elif present is not None:
             return Committed(
                 ballot=BALLOT_ZERO,
                 state=holder,
@@ -96,6 +110,17 @@ async def commit_version(
         if was_deleted(insertion, state):
             raise ReplicaDeletedError
     raise UnavailableError("the versions of the key move faster than one can be inserted")
+
+
+async def _remove_gap(registers: RegisterClient, ref: RegisterRef, gap: Version) -> None:
+    """Deletes a gap that is not the current version, unless it has changed."""
+    ballot, deletion = gap.version_ballot, DeleteVersion(version_id=gap.version_id)
+    expect = (
+        AttributesAre(version_ballot=ballot, attributes=gap.attributes),
+        HeadIsNot(version_ballot=ballot),
+    )
+    with suppress(PreconditionError):
+        await change_version(registers, ref, gap.version_id, deletion, expect)
 
 
 def committed_version(done: Committed, mutation: PutVersion | CompleteUpload) -> Version:

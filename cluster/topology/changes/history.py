@@ -75,6 +75,8 @@ def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
     yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
     if new.feature_level != old.feature_level:
         yield f"the feature level was raised to {new.feature_level}"
+    if new.import_stage != old.import_stage:
+        yield f"left to import from MinIO: {new.import_stage or 'nothing'}"
     if kinds := [kind for kind in old.turned_off if kind not in new.turned_off]:
         yield f"outbound work was turned on: {', '.join(kinds)}"
 

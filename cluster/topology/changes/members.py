@@ -30,13 +30,24 @@ def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "drain
     return change_node(layout, node, state=state)
 
 
+def require_imported(layout: Layout) -> None:
+    """Raises StillInUseError while some objects are only in the files of MinIO, which no change of the layout moves."""
+    if layout.import_stage:
+        raise StillInUseError(
+            "some objects of this store are only in MinIO's files: move them with `storectl node remove-minio-files` "
+            "before you add a node or retire a drive"
+        )
+
+
 def add_node(layout: Layout, node: NodeEntry) -> Layout:
     """Adds a node without drives.
 
     Raises:
         DriveInUseError: Its id is already a member, or was excluded.
         FeatureLevelError: Its version is too old for the cluster.
+        StillInUseError: Some objects are in files that only the present node can read.
     """
+    require_imported(layout)
     if node.supported_level < layout.feature_level:
         raise FeatureLevelError(
             f"the cluster is at feature level {layout.feature_level}, but storectl {node.version} supports only level "

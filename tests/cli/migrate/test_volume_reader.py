@@ -16,9 +16,9 @@ from cli.migrate.report import MigrationReport
 from cli.migrate.volume import gaps
 from cli.migrate.volume.buckets import read_volume_bucket
 from cli.migrate.volume.files import scan_drives
+from cli.migrate.volume.fingerprint import fingerprint_volume
 from cli.migrate.volume.identities import read_identities
 from cli.migrate.volume.opening import open_volume
-from cli.migrate.volume.survey import survey_volume
 from cluster.base.errors import ConfigError
 from tests.support.migrate.volumes import (
     ROOT_USER,
@@ -54,7 +54,7 @@ def holders(drives, key):
 
 
 def findings(drives, *, is_loss=True):
-    survey_volume(open_volume(drives), report := MigrationReport())
+    fingerprint_volume(open_volume(drives), report := MigrationReport())
     found = [one for group in report.groups.values() for one in group.examples]
     return {one.key or one.subject: one.reason for one in found if one.is_loss == is_loss}
 
@@ -217,7 +217,7 @@ def test_versions_are_never_dropped_silently_with_the_settings_of_their_bucket(d
 
 def test_the_fingerprint_changes_with_the_content_alone(drive):
     def fingerprint():
-        return survey_volume(open_volume([drive]), MigrationReport()).fingerprint
+        return fingerprint_volume(open_volume([drive]), MigrationReport())
 
     seen = {fingerprint()}
     (drive / "made-by-hand").mkdir()
@@ -233,7 +233,7 @@ def test_a_stored_fingerprint_stays_valid_after_an_upgrade(tmp_path):
     """These values may change only when the samples are written anew."""
     for name, pinned in {"single": "fee7d8c03e4a3187", "gaps": "1b0b3c7d335abcff"}.items():
         volume = open_volume(unpack_sample(name, tmp_path / name))
-        assert survey_volume(volume, MigrationReport()).fingerprint.startswith(pinned)
+        assert fingerprint_volume(volume, MigrationReport()).startswith(pinned)
 
 
 def test_a_directory_is_the_same_when_it_is_read_in_several_passes(drives):

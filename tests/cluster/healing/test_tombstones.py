@@ -35,6 +35,16 @@ async def test_an_old_tombstone_is_purged_on_all_drives(autojump_clock):
         assert (await w.registers.read(w.ref())).state.live
 
 
+async def test_a_tombstone_stays_while_its_key_could_be_imported_again(autojump_clock):
+    async with world() as w:
+        await w.put()
+        await w.delete()
+        await trio.sleep(OLD_SECONDS)
+        for stage, purged in ("keys", 0), ("data", 1):
+            layout = replace(w.layout, import_stage=stage)
+            assert (await purge(w.copier, layout, w.drives[0], after_ms=AGE_MS)).rows == purged
+
+
 async def test_a_young_tombstone_stays(autojump_clock):
     async with world() as w:
         await w.put()

@@ -117,7 +117,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
     elsewhere = FEED_FAMILIES | GRPC_FAMILIES | LDAP_FAMILIES | MOVE_FAMILIES | ZONE_FAMILIES
     elsewhere |= {"kubernetes_evictions_refused"}  # see tests/kubernetes/test_evictions.py
     elsewhere |= {"uploads_waiting"}  # in test_admission.py
-    elsewhere |= {"minio_import_keys"}  # see tests/e2e/minio/test_import_at_start.py
+    elsewhere |= {"minio_import_keys", "minio_import_gaps"}  # see tests/e2e/minio/
     assert (
         METERS.keys() - metrics.checked - elsewhere
         == CLUSTER_FAMILIES

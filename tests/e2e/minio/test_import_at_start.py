@@ -2,106 +2,34 @@
 
 import json
 import os
-import re
 import shutil
 import signal
-import time
-from contextlib import closing, contextmanager, suppress
-from pathlib import Path
 
 import httpx2
 import pytest
 
+from cli.migrate.report import MigrationReport
+from cli.migrate.volume.fingerprint import fingerprint_volume
+from cli.migrate.volume.opening import open_volume
 from cli.s3_client import S3Refusal, send_s3
 from cli.serve.directories import launch_in
 from cluster.base.errors import ConfigError
 from tests.support.e2e.moves import mounted
-from tests.support.migrate.stores import connect
+from tests.support.migrate.stores import migrate
 from tests.support.migrate.volumes import (
-    contents,
-    expected_contents,
+    as_source,
     flip_byte,
-    unpack_sample,
-    write_file_mode,
 )
-from tests.support.minio.importing import ImportingServer
+from tests.support.minio.importing import (
+    advised_variable,
+    clone_key,
+    date_last_use,
+    server_on,
+    server_on_plain_files,
+)
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e
-LAST_STEP = "checking that it has stopped"
-
-
-def server_on(sample, directory):
-    server = ImportingServer(unpack_sample(sample, directory))
-    date_last_use(server, -3600)
-    return server
-
-
-def date_last_use(server, seconds_from_now):
-    """A time in the future makes an import wait for 17 seconds at its last step."""
-    for drive in server.drives:
-        for name in (".minio.sys", ".minio.sys/tmp"):
-            os.utime(drive / name, (0, time.time() + seconds_from_now))
-
-
-@contextmanager
-def worker_paused_at(text, server, process):
-    server.wait_for(text, process)
-    workers = []
-
-    def find_worker():
-        for thread in Path(f"/proc/{process.pid}/task").iterdir():
-            with suppress(OSError):
-                for child in (thread / "children").read_text().split():
-                    if "import-worker" in Path(f"/proc/{child}/cmdline").read_text():
-                        workers.append(int(child))
-        return workers
-
-    block_until(find_worker)
-    os.kill(workers[0], signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        os.kill(workers[0], signal.SIGCONT)
-
-
-def advised_variable(log):
-    return dict(re.findall(r"set (STORECTL_\w+)=(\w+)", log))
-
-
-def test_clients_wait_for_the_complete_import_and_a_restart_undoes_nothing(tmp_path):
-    server = server_on("single", tmp_path)
-    (data,) = server.drives
-    date_last_use(server, 3600)
-    with server.started() as process, worker_paused_at(LAST_STEP, server, process):
-        assert httpx2.get(f"{server.endpoint}/minio/health/live").status_code == 200
-        assert httpx2.get(f"{server.endpoint}/minio/health/ready").status_code == 503
-        with pytest.raises(S3Refusal, match="ServiceUnavailable"):
-            send_s3(data / ".storectl/storectl-state", "DELETE", "plain", "empty")
-        assert server.storectl("user", "add", "early").returncode == 6
-        status = json.loads(server.storectl("cluster", "status", "--json").stdout)
-        assert f"{server.imported_keys():.0f} keys are done" in status["warnings"][0]
-
-    date_last_use(server, -3600)
-    before = server.minio_files()
-    with server.serving("MinioImportProgress", MINIO_DEFAULT_BUCKETS="versioned:public"):
-        while (early := server.ask("GET", "/plain/SHA1", key="bob"))[0] == 503:
-            pass
-        assert early == (200, b"summed")
-        with closing(connect(server)) as s3:
-            assert contents(s3) == expected_contents(tmp_path)
-        assert server.ask("PUT", "/plain/SHA1", b"newer")[0] == 200
-        assert [server.ask("DELETE", path)[0] for path in ("/empty", "/plain/parts")] == [204, 204]
-    with server.serving():
-        assert "MinioImportProgress" not in server.log.read_text()
-        assert server.ask("GET", "/plain/SHA1") == (200, b"newer")
-        assert [server.ask("GET", path)[0] for path in ("/empty", "/plain/parts")] == [404, 404]
-        for options in ["--accept-loss"], ["--accept-missing=1"]:
-            assert "--accept-missing=2" in server.remove_minio("--yes", *options).stderr
-        assert server.minio_files() == before
-        done = server.remove_minio("--yes", "--accept-missing=2")
-        assert "note (2): The store does not have" in done.stdout, done.stderr
-        assert server.minio_files() == {}
 
 
 @pytest.mark.long
@@ -109,48 +37,119 @@ def test_gaps_stop_the_start_and_the_removal_until_they_are_accepted(tmp_path):
     server = server_on("gaps", tmp_path)
     log = server.refusal()
     assert "gaps/encrypted" in log
-    with server.serving(**advised_variable(log)):
+    with server.serving("MinioImported", **advised_variable(log)):
         assert server.ask("GET", "/gaps/readable") == (200, b"readable")
+        assert b"<Size>9000<" in server.ask("GET", "/gaps")[1]
+        assert server.metric("minio_import_gaps") == 2
     (notes := tmp_path / "data/gaps/notes.txt").write_text("MinIO never served this file")
     with server.serving():
+        assert "2 versions of MinIO's could not be imported" in server.warnings()
         assert "--accept-loss" in server.remove_minio("--yes").stderr
-        server.remove_minio("--yes", "--accept-loss").check_returncode()
+        assert "--accept-missing=2" in server.remove_minio("--yes", "--accept-loss").stderr
+        server.remove_minio("--yes", "--accept-loss", "--accept-missing=2").check_returncode()
     assert server.minio_files().keys() == {notes, notes.parent}
+    with server.serving():
+        status, body = server.ask("GET", "/gaps/encrypted")
+        assert (status, b"MinIO has encrypted this version" in body) == (500, True)
 
 
 @pytest.mark.long
-def test_damaged_data_is_a_gap(tmp_path):
+def test_what_is_removed_from_minio_after_a_refusal_is_not_imported(tmp_path):
     server = server_on("single", tmp_path)
-    (part,) = tmp_path.glob("data/plain/described/*/part.1")
-    part.write_bytes(part.read_bytes()[:-9] + bytes(9))
-    assert advised_variable(server.refusal()) == {"STORECTL_IMPORT_ACCEPTED_GAPS": "1"}
-    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="1"):
-        assert server.ask("GET", "/plain/described")[0] == 404
+    flip_byte(tmp_path / "data/versioned/history/xl.meta", 40)
+    assert "versioned/history" in server.refusal()
+    for path in (
+        "versioned",
+        ".minio.sys/config/iam/service-accounts/of-root",
+        ".minio.sys/config/iam/policydb/groups",
+    ):
+        shutil.rmtree(tmp_path / "data" / path)
+    with server.serving():
+        assert server.ask("GET", "/versioned")[0] == 404
+        statuses = [
+            server.ask("GET", "/plain/SHA1", key=key)[0] for key in ("ann", "bob", "of-root")
+        ]
+        assert statuses == [200, 403, 403]
 
 
 @pytest.mark.long
-def test_a_client_that_has_waited_for_long_gets_503_and_a_signal_stops_the_import(tmp_path):
+def test_clients_wait_while_files_that_minio_has_used_are_checked(tmp_path):
     server = server_on("single", tmp_path)
-    with server.started() as process, worker_paused_at("MinioImportProgress", server, process):
-        assert httpx2.get(f"{server.endpoint}/plain/described", timeout=60).status_code == 503
+    with server.serving("MinioImported"):
+        pass
+    date_last_use(server, 3600)
+    with server.started() as process:
+        server.wait_for("checked for changes", process)
+        assert httpx2.get(f"{server.endpoint}/minio/health/live").status_code == 200
+        assert httpx2.get(f"{server.endpoint}/minio/health/ready").status_code == 503
+        with pytest.raises(S3Refusal, match="ServiceUnavailable"):
+            send_s3(tmp_path / "data/.storectl/storectl-state", "DELETE", "plain", "empty")
+        assert server.storectl("user", "add", "early").returncode == 6
         process.send_signal(signal.SIGTERM)
         assert process.wait(60) == 0
+    with server.serving("checked for changes"):
+        while (early := server.ask("GET", "/plain/SHA1", key="bob"))[0] == 503:
+            pass
+        assert early == (200, b"summed")
 
 
 @pytest.mark.long
-def test_nothing_is_imported_again_after_the_loss_of_the_record(tmp_path):
+def test_a_deletion_by_minio_ahead_of_the_sweep_is_noticed_if_the_key_has_its_record(tmp_path):
     server = server_on("single", tmp_path)
+    server.pause_before_import()
     with server.serving():
-        server.ask("DELETE", "/plain/parts")
-    (tmp_path / "data/.storectl/import.json").write_bytes(bytes(99))
+        assert server.ask("HEAD", "/plain/SHA1")[0] == 200
+    shutil.rmtree(tmp_path / "data/plain/SHA1")
+    date_last_use(server, -1800)
+    with server.serving(**advised_variable(server.refusal())):
+        assert server.ask("GET", "/plain/SHA1")[0] == 500
+        server.storectl("heal", "resume")
+        assert "--accept-missing=1" in server.remove_minio("--yes", "--accept-loss").stderr
+        server.remove_minio("--yes", "--accept-loss", "--accept-missing=1").check_returncode()
+    assert server.minio_files() == {}
+
+
+@pytest.mark.long
+def test_nothing_is_imported_into_a_store_that_has_had_clients(tmp_path):
+    server = server_on("single", tmp_path)
+    with server.serving_without_minio():
+        server.ask("PUT", "/plain")
     with server.serving(**advised_variable(server.refusal())):
         assert server.ask("GET", "/plain/parts")[0] == 404
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("is_complete", [False, True])
+def test_a_copy_that_version_1_2_has_made_is_kept_only_if_it_is_complete(tmp_path, is_complete):
+    server = server_on("single", tmp_path)
+    with server.serving_without_minio():
+        migrate(as_source([tmp_path / "data/.aside"]), server, "--state", server.drives[0])
+        server.ask("DELETE", "/plain/SHA1")
+        cluster = json.loads(server.storectl("cluster", "status", "--json").stdout)["cluster"]
+    fingerprint = fingerprint_volume(open_volume(server.drives), MigrationReport())
+    record = {"cluster": cluster, "fingerprint": fingerprint, "is_complete": is_complete}
+    (tmp_path / "data/.storectl/import.json").write_text(json.dumps(record))
+    with server.serving():
+        assert server.ask("GET", "/plain/SHA1")[0] == (404 if is_complete else 200)
+        if is_complete:
+            flip_byte(next(tmp_path.glob("data/plain/described/*/part.1")), 1000)
+            assert "its original cannot" in server.remove_minio("--dry-run").stdout
+            files = (tmp_path / "data/.storectl/storectl-drive").rglob("*")
+            (shard,) = (file for file in files if file.stat().st_size >> 16 == 80)  # of 5 MiB
+            shard.write_bytes(bytes(shard.stat().st_size))
+            before = server.minio_files()
+            assert "plain/parts" in server.remove_minio("--yes", "--accept-missing=2").stdout
+            assert server.minio_files() == before
+            server.ask("DELETE", "/plain/parts")
+        server.remove_minio("--yes", f"--accept-missing={2 * is_complete}").check_returncode()
+    assert server.minio_files() == {}
+
+
+@pytest.mark.long
 def test_nothing_is_imported_again_after_the_loss_of_the_first_disk(tmp_path):
     server = server_on("erasure", tmp_path)
-    with server.serving():
+    with server.serving("MinioFilesRemain"):
+        assert "only in MinIO's files" not in server.warnings()
         server.ask("DELETE", "/plain/parts")
     shutil.rmtree(server.drives[0])
     server.drives[0].mkdir()
@@ -160,63 +159,18 @@ def test_nothing_is_imported_again_after_the_loss_of_the_first_disk(tmp_path):
 
 
 @pytest.mark.long
-def test_an_interrupted_removal_is_continued_unless_minio_has_run(tmp_path):
-    server = server_on("single", tmp_path)
-    (obstacle := tmp_path / "data/.minio.sys.removed").touch()
-    with server.serving():
-        before = server.minio_files()
-        assert server.remove_minio("--dry-run").returncode == 0
-        assert server.remove_minio().returncode == 2
-        assert server.minio_files() == before
-        assert server.remove_minio("--yes").returncode == 1
-    assert not (tmp_path / "data/plain").exists()
-    obstacle.unlink()
-    with server.serving():
-        temporary = tmp_path / "data/.minio.sys/tmp"
-        last_use = temporary.stat().st_mtime_ns
-        temporary.touch()
-        assert "has changed" in server.remove_minio("--yes").stderr
-        os.utime(temporary, ns=(0, last_use))
-        server.remove_minio().check_returncode()
-    assert server.minio_files() == {}
-    with server.serving(), closing(connect(server)) as s3:
-        assert contents(s3) == expected_contents(tmp_path)
-
-
-@pytest.mark.long
-def test_a_damaged_copy_prevents_the_removal(tmp_path):
-    server = server_on("single", tmp_path)
-    with server.serving():
-        before, drive = server.minio_files(), tmp_path / "data/.storectl/storectl-drive"
-        (shard,) = (one for one in drive.rglob("*") if one.stat().st_size >> 16 == 80)  # of 5 MiB
-        shard.write_bytes(bytes(shard.stat().st_size))
-        assert "plain/parts" in server.remove_minio("--yes", "--accept-loss").stdout
-        assert server.minio_files() == before
-
-
-@pytest.mark.long
-def test_space_is_checked_before_anything_is_copied(tmp_path):
-    for name in (".minio.sys", "bucket"):
-        (tmp_path / "data" / name).mkdir(parents=True)
-    plain_files = {"version": "1", "format": "fs", "id": "an-id", "fs": {"version": "2"}}
-    (tmp_path / "data/.minio.sys/format.json").write_text(json.dumps(plain_files))
-    with (tmp_path / "data/bucket/sparse").open("wb") as file:
-        file.truncate(shutil.disk_usage(tmp_path).total)
-    server = ImportingServer([tmp_path / "data"])
-    assert "Nothing was copied" in server.refusal()
-    assert "among MinIO's buckets" in server.refusal(STORECTL_NODE_STATE=f"{tmp_path}/data/keys")
-    os.truncate(tmp_path / "data/bucket/sparse", 3)
-    os.utime(tmp_path / "data/.minio.sys", (0, 0))
-    with server.serving():
-        server.remove_minio("--yes").check_returncode()
-        assert server.minio_files() == {}
-        assert server.ask("GET", "/bucket/sparse") == (200, bytes(3))
-
-
-def server_on_plain_files(directory):
-    write_file_mode(directory / "data")
-    os.utime(directory / "data/.minio.sys", (0, 0))
-    return ImportingServer([directory / "data"])
+@pytest.mark.mounts
+def test_a_volume_without_space_for_the_records_is_refused(tmp_path):
+    with mounted(tmp_path / "data", 128):
+        server = server_on("single", tmp_path)
+        clone_key(tmp_path / "data/plain/SHA1", tmp_path / "data/empty", map(str, range(8000)))
+        (tmp_path / "data/.filler").write_bytes(
+            bytes(shutil.disk_usage(tmp_path / "data").free - (14 << 20))
+        )
+        assert "Nothing was imported" in server.refusal(STORECTL_DRIVE_MIN_FREE_MIB="12")
+        assert "among MinIO's buckets" in server.refusal(
+            STORECTL_NODE_STATE=f"{tmp_path}/data/keys"
+        )
 
 
 @pytest.mark.long
@@ -233,50 +187,8 @@ def test_a_policy_gap_is_found_before_copying_and_the_diagnostics_policy_is_not_
         path.write_text(json.dumps(content))
     os.utime(tmp_path / "data/.minio.sys", (0, 0))
     assert advised_variable(server.refusal()) == {"STORECTL_IMPORT_ACCEPTED_GAPS": "1"}
-    assert not (tmp_path / "data/.storectl/import.json").exists()
     with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="1"):
         assert "admin:Profiling" in server.log.read_text()
-
-
-@pytest.mark.long
-def test_corruption_of_an_original_is_not_attributed_to_its_copy(tmp_path):
-    server = server_on("single", tmp_path)
-    with server.serving():
-        flip_byte(next(tmp_path.glob("data/plain/described/*/part.1")), 1000)
-        done = server.remove_minio("--dry-run")
-        assert (done.returncode, "its original cannot" in done.stdout) == (0, True)
-
-
-@pytest.mark.long
-def test_data_that_has_lost_its_metadata_is_not_removed(tmp_path):
-    server = server_on("single", tmp_path)
-    (tmp_path / "data/plain/described/xl.meta").unlink()
-    with server.serving():
-        server.remove_minio("--yes").check_returncode()
-    assert [one.name for one in server.minio_files() if one.is_file()] == ["part.1"]
-
-
-@pytest.mark.long
-def test_nothing_is_removed_from_a_volume_that_was_not_imported(tmp_path):
-    server, other = server_on_plain_files(tmp_path), server_on_plain_files(tmp_path / "other")
-    (other.drives[0] / ".minio.sys/format.json").write_text("of an unknown release")
-    before = other.minio_files()
-    with server.serving():
-        assert "has no record" in server.remove_minio(str(other.drives[0]), "--yes").stderr
-    assert other.minio_files() == before
-
-
-@pytest.mark.long
-def test_a_plain_file_that_came_after_the_verification_is_not_removed(tmp_path):
-    server = server_on_plain_files(tmp_path)
-    (obstacle := tmp_path / "data/.minio.sys.removed").touch()
-    with server.serving():
-        assert server.remove_minio("--yes").returncode == 1
-        obstacle.unlink()
-        (tmp_path / "data/files").mkdir()
-        (late := tmp_path / "data/files/late").write_text("the only copy")
-        assert "--accept-loss" in server.remove_minio("--yes").stderr
-    assert late.exists()
 
 
 @pytest.mark.long

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator
 import attrs
 from prometheus_client.parser import text_string_to_metric_families
 
-import cli.serve.minio_start  # noqa: F401 - registers the meters of the node
+import cli.minio.start
+import cli.minio.volume_import.service  # noqa: F401 - these register the meters of the node
 import ext.grpc.meters  # noqa: F401 - an extra, which not every node loads
 from cluster.base.meters import METERS, HistogramMeter
 from ext.loading import load_extensions

@@ -1,8 +1,11 @@
 """Runs `storectl server` on the volumes of a MinIO."""
 
 import contextlib
+import json
 import os
+import re
 import signal
+import time
 from pathlib import Path
 
 import attrs
@@ -12,7 +15,7 @@ from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
 from tests.support.e2e.forking import ForkedProcess, run_forked
 from tests.support.e2e.node import NO_RESERVE
-from tests.support.migrate.volumes import ROOT_USER, file_states
+from tests.support.migrate.volumes import ROOT_USER, file_states, unpack_sample, write_file_mode
 from tests.support.waiting import block_until
 
 
@@ -78,10 +81,38 @@ class ImportingServer:
         with contextlib.closing(Client(self.endpoint, *pair)) as client:
             return client.ask(*request)[::2]
 
-    def imported_keys(self):
+    def imported_keys(self, state="imported"):
+        return self.metric("minio_import_keys", f'state="{state}"')
+
+    def metric(self, name, label=""):
         lines = httpx2.get(f"{self.admin_url}/metrics", timeout=60).text.splitlines()
-        done = (one for one in lines if "minio_import_keys{" in one and '"done"' in one)
-        return sum(float(one.split()[-1]) for one in done)
+        found = (line for line in lines if line.startswith(f"storectl_{name}") and label in line)
+        return sum(float(line.split()[-1]) for line in found)
+
+    def warnings(self):
+        return "\n".join(
+            json.loads(self.storectl("cluster", "status", "--json").stdout)["warnings"]
+        )
+
+    @contextlib.contextmanager
+    def serving_without_minio(self):
+        """Forms the store, or serves it, while the node does not see that the volumes are MinIO's."""
+        for drive in self.drives:
+            (drive / ".storectl/storectl-drive").mkdir(parents=True, exist_ok=True)
+            (drive / ".aside").mkdir()
+            for entry in {*drive.iterdir()} - {drive / ".storectl", drive / ".aside"}:
+                entry.rename(drive / ".aside" / entry.name)
+        with self.serving():
+            yield
+        for drive in self.drives:
+            for entry in (drive / ".aside").iterdir():
+                entry.rename(drive / entry.name)
+            (drive / ".aside").rmdir()
+
+    def pause_before_import(self):
+        """Makes sure that only requests import keys, until `heal resume`."""
+        with self.serving_without_minio():
+            self.storectl("heal", "pause").check_returncode()
 
     def storectl(self, *arguments):
         return run_forked((*arguments, "--state", str(self.drives[0])), os.environ)
@@ -92,3 +123,34 @@ class ImportingServer:
     def minio_files(self):
         entries = (entry for drive in self.drives for entry in drive.iterdir())
         return file_states([entry for entry in entries if entry.name != ".storectl"])
+
+
+def server_on(sample, directory):
+    server = ImportingServer(unpack_sample(sample, directory))
+    date_last_use(server, -3600)
+    return server
+
+
+def server_on_plain_files(directory):
+    write_file_mode(directory / "data")
+    os.utime(directory / "data/.minio.sys", (0, 0))
+    return ImportingServer([directory / "data"])
+
+
+def date_last_use(server, seconds_from_now):
+    """After a time in the future, a node watches for 17 seconds whether MinIO still runs."""
+    for drive in server.drives:
+        for name in (".minio.sys", ".minio.sys/tmp"):
+            os.utime(drive / name, (0, time.time() + seconds_from_now))
+
+
+def advised_variable(log):
+    return dict(re.findall(r"set (STORECTL_\w+)=(\w+)", log))
+
+
+def clone_key(original, bucket, keys):
+    """Gives the small object in the directory `original` further keys, in the directory of a bucket."""
+    content = (original / "xl.meta").read_bytes()
+    for key in keys:
+        (path := bucket / re.sub("/$", "__XLDIR__", key)).mkdir(parents=True, exist_ok=True)
+        (path / "xl.meta").write_bytes(content)

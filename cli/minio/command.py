@@ -43,6 +43,6 @@ def _run(arguments: tuple[str, ...]) -> None:
     reserve_standard_streams()
     s3_sockets = open_port_early(line, os.environ)
     # Neither the port nor the help of the program, which imports every command, waits until a whole node is loaded.
-    from cli.serve.minio_start import start_as_minio  # noqa: PLC0415
+    from cli.minio.start import start_as_minio  # noqa: PLC0415
 
     start_as_minio(line, s3_sockets)

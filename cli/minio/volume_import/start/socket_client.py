@@ -15,7 +15,7 @@ from s3.remote import RemoteError, RemoteRequest, RemoteS3
 class SocketS3(RemoteS3):
     """The node whose admin socket is in a directory. Responses lack the headers that s3.browsers.inert renames.
 
-    If the node is full or fails, it counts as not answering. A migration then stops, and does not take the object for
+    If the node is full or fails, it counts as not answering. A migration then stops, and does not take the setting for
     one that cannot be carried over.
     """
 

@@ -4,6 +4,7 @@ MinIO takes no lock, and may be in another container. It was observed to replace
 each start, to pass each change through it, and to test the drive there every 15 seconds.
 """
 
+import os
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -13,10 +14,26 @@ from cluster.base.errors import ConfigError
 from cluster.engine.local.directory_calls import call_for_directories
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 
+DISCARDED_DIRECTORY = f"{MINIO_DIRECTORY}.removed"
+LOST_VOLUME = "unreadable"  # the value of `import.ignored_changes` that gives up the files
 _TEMPORARY = Path(MINIO_DIRECTORY, "tmp")
 _WRITTEN_AT_STOP = f"{MINIO_DIRECTORY}/buckets/.heal/mrf/list.bin"  # on one of the drives
 _QUIET_SECONDS = 17.0
 _POLL_SECONDS = 0.25
+
+
+def may_have_files(volumes: Sequence[Path]) -> bool:
+    """Returns False if all disks answer, and none has anything of MinIO's left to import or to remove."""
+    names = MINIO_DIRECTORY, DISCARDED_DIRECTORY
+    found = call_for_directories(
+        lambda volume: any(os.access(volume / name, os.F_OK) for name in names), volumes
+    )
+    return any(found.get(volume, True) for volume in volumes)
+
+
+def are_given_up() -> bool:
+    """Returns whether the operator wants volumes that cannot be opened to count as empty."""
+    return os.environ.get("STORECTL_IMPORT_IGNORED_CHANGES") == LOST_VOLUME
 
 
 def read_activity(volumes: Sequence[Path]) -> frozenset[int]:

@@ -1,4 +1,4 @@
-"""The command `node remove-minio-files`, and the hidden one with which a node starts its import worker."""
+"""The command `node remove-minio-files`."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,7 +16,7 @@ from cli.target import find_state_within, refuse_remote
     "--accept-loss",
     "accepts_loss",
     is_flag=True,
-    help="Also remove what was never imported: accepted gaps, and what MinIO has written since.",
+    help="Also remove what was never imported: gaps, and what MinIO has written since.",
 )
 @click.option(
     "--accept-missing",
@@ -26,19 +26,19 @@ from cli.target import find_state_within, refuse_remote
     metavar="N",
     help="With --yes, also remove up to N versions that the store does not have.",
 )
-@click.option("--dry-run", "is_dry_run", is_flag=True, help="Only verify.")
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="Only count and verify.")
 @YES
 @LOCAL_STATE
 def node_remove_minio_files(
     directories: Sequence[str], state: Path | None, accepted_missing: int, **options: bool
 ) -> None:
-    """Verify the import of MinIO's volumes, and then remove MinIO's files from them.
+    """Move the data from MinIO's files into the store, and remove these files.
 
-    DIR are the directories of `storectl server`, which must be running. Each version that the store still has is read
-    from both, and compared. The others are counted, and are removed only with your consent. Afterwards there is no
-    way back to MinIO. If the command is interrupted, run it again.
+    DIR are the directories of `storectl server`, which must be running. The versions that the store does not have are
+    counted first, and are removed only with your consent. From then on there is no way back to MinIO. The node copies,
+    verifies and removes one key after the other, and goes on if this command is interrupted.
     """
-    from cli.migrate.in_place.removal import remove_minio_files  # noqa: PLC0415 - the help need not wait for it
+    from cli.minio.volume_import.removal.dialogue import remove_minio_files  # noqa: PLC0415 - the help need not wait for it
     from cluster.state.config import expand_range  # noqa: PLC0415 - as above
 
     refuse_remote("it removes files on this machine")
@@ -47,11 +47,3 @@ def node_remove_minio_files(
         remove_minio_files(
             volumes, find_state_within(state or volumes[0]), accepted_missing, **options
         )
-
-
-@click.command("import-worker", hidden=True)
-def node_import_worker() -> None:
-    """Import MinIO's volumes for the node that has started this process."""
-    from cli.migrate.in_place.worker import run_import_worker  # noqa: PLC0415 - the help need not wait for it
-
-    run_import_worker()

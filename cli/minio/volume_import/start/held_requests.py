@@ -1,4 +1,4 @@
-"""Answers on the S3 port while the store is incomplete."""
+"""Answers on the S3 port until an import lets the node serve."""
 
 from collections.abc import Sequence
 

@@ -1,6 +1,7 @@
-"""Remembers how far an import has come. Everything here blocks.
+"""The file import.json, which a store has in each volume if it does not depend on MinIO's files there.
 
-Each volume has a copy of the record, because a second import would bring back what clients have deleted.
+Version 1.2 wrote it when it had copied them, at a feature level that has no register for an import. It is also written
+if the operator chooses to ignore files that the store never imported. Everything here blocks.
 """
 
 from collections.abc import Collection, Sequence
@@ -8,14 +9,15 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
+from cli.minio.volume_import.state import ImportPhase, ImportState
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.layout.document import Layout
 from cluster.state.directory import HIDDEN_HOME
 from cluster.state.durable_files import write_private
 
 _FILE = f"{HIDDEN_HOME}/import.json"
-REPORT_FILE = f"{HIDDEN_HOME}/import-report.jsonl"  # in the first volume
 
 
 class ImportRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,6 +41,21 @@ class ImportRecord(msgspec.Struct, frozen=True, kw_only=True):
     gaps: int = 0
     has_ignored_changes: bool = False
 
+    def as_state(self, *, is_copied: bool) -> ImportState:
+        """Returns the state for which a complete record stands."""
+        return ImportState(
+            phase=ImportPhase.RESTING, fingerprint=self.fingerprint, activity=self.activity,
+            accepted_gaps=self.gaps, has_ignored_changes=self.has_ignored_changes, is_copied=is_copied,
+        )  # fmt: skip
+
+    def following(self, state: ImportState) -> "ImportRecord":
+        """Returns the record with what it can hold of a later state."""
+        changed = replace(
+            self, fingerprint=state.fingerprint, activity=state.activity,
+            has_ignored_changes=state.has_ignored_changes,
+        )  # fmt: skip
+        return self if changed == self else replace(changed, sequence=self.sequence + 1)
+
 
 _decoder = msgspec.json.Decoder(ImportRecord)
 
@@ -55,19 +72,13 @@ def read_import_record(volumes: Sequence[Path], clusters: Collection[str]) -> Im
     return max(own, key=lambda copy: copy.sequence, default=None)
 
 
-def write_import_record(volumes: Sequence[Path], record: ImportRecord) -> None:
-    """Stores the record durably in each volume that lacks it. Raises OSError."""
-    for volume in volumes:
-        if _read_copy(volume) != record:
-            write_private(volume / _FILE, msgspec.json.encode(record))
-
-
 def spread_import_record(volumes: Sequence[Path], record: ImportRecord) -> None:
-    """Like `write_import_record`, but skips the disks that fail, hang or are full."""
+    """Stores the record durably in each volume that lacks it, but skips the disks that fail, hang or are full."""
 
     def write(volume: Path) -> None:
         with suppress(OSError):
-            write_import_record([volume], record)
+            if _read_copy(volume) != record:
+                write_private(volume / _FILE, msgspec.json.encode(record))
 
     call_for_directories(write, volumes)
 

@@ -14,11 +14,11 @@ from cli.declared.current import read_buckets
 from cli.declared.model import Declaration
 from cli.declared.planning import plan_declaration
 from cli.declared.steps import PlanStep
+from cli.minio.directories import NewDirectories
+from cli.minio.removals import plan_removals
+from cli.minio.volume_import.activity import are_given_up, may_have_files
 from cli.serve.directories import launch_in
-from cli.serve.launch import Planner
-from cli.serve.minio_directories import NewDirectories
-from cli.serve.minio_import import VolumeImport
-from cli.serve.minio_removals import plan_removals
+from cli.serve.launch import Launch, Planner
 from cli.serve.start import start_node
 from cluster.base.errors import ConfigError
 from cluster.state.config import Config
@@ -27,6 +27,8 @@ from ext.minio.launch.command_line import CommandLine
 from ext.minio.launch.declarations import Provision
 from ext.minio.launch.translation import MinioServer, translate_server
 from ext.minio.launch.volumes import refuse_within_buckets
+
+_IMPORTED_RESERVE_MIB = 8
 
 
 def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> None:
@@ -52,22 +54,30 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
         adjust=adjust,
         extensions={"minio-console": server.console, "minio-directories": directories},
         planners=planners,
-        volume_import=None if plain.directories == volumes else _make_import(server, volumes),
         events=server.events,
         adopts_root=True,  # MinIO stores no root password, so its users change it in the environment
         greets=not (line.quiet or line.json),
         prints_api_line=True,
         s3_sockets=s3_sockets,
     )
+    if plain.directories != volumes:
+        # The usual reserve is a tenth of a small volume, which may be all that MinIO has left free.
+        os.environ.setdefault("STORECTL_DRIVE_MIN_FREE_MIB", str(_IMPORTED_RESERVE_MIB))
+        if may_have_files(volumes) or are_given_up():
+            launch = _add_import(launch, server, volumes)
     start_node(
         None, {}, bootstrap=None, seeds=server.seeds, token_file=None, secret_file=None, launch=launch
     )  # fmt: skip
 
 
-def _make_import(server: MinioServer, volumes: Sequence[Path]) -> VolumeImport:
+def _add_import(launch: Launch, server: MinioServer, volumes: Sequence[Path]) -> Launch:
+    from cli.minio.volume_import.service import MinioVolumeImport  # noqa: PLC0415 - other nodes need not load it
+
     root_user = server.environment.get("STORECTL_ROOT_ACCESS_KEY", "minioadmin")
     needed = (one for one in server.provisions if one.subject.startswith(("ldap", "target ")))
-    return VolumeImport(volumes, root_user, [partial(_plan, one) for one in needed])
+    volume_import = MinioVolumeImport(volumes, root_user, [partial(_plan, one) for one in needed])
+    extensions = {**launch.extensions, "minio-import": volume_import.extension}
+    return attrs.evolve(launch, volume_import=volume_import, extensions=extensions)
 
 
 def _plan(provision: Provision, state: Path) -> list[PlanStep]:

@@ -1,0 +1,1 @@
+"""Runs a node in the place of MinIO: the command `server`, and the import of its volumes."""

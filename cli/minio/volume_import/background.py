@@ -1,0 +1,207 @@
+"""Takes an import through its phases while the node serves, and says how far it has come."""
+
+import math
+from collections.abc import Sequence
+from functools import partial
+
+import trio
+
+from cli.migrate.output import describe_subject
+from cli.migrate.report import FindingGroup
+from cli.minio.volume_import import events
+from cli.minio.volume_import.activity import read_activity, require_unused
+from cli.minio.volume_import.removal import unlinking
+from cli.minio.volume_import.removal.api import MinioImportStatus, RemovalSurvey
+from cli.minio.volume_import.removal.move import copy_data, move_data
+from cli.minio.volume_import.removal.survey import survey_removal
+from cli.minio.volume_import.run import ImportRun
+from cli.minio.volume_import.state import ImportPhase
+from cli.minio.volume_import.sweep import sweep_keys
+from cli.output.text import format_size, plural
+from cluster.base.errors import ClusterError, ConfigError
+from cluster.objects.buffers import as_background_work
+
+_RETRY_SECONDS = 5.0
+_RETRY_FACTOR, _MAX_RETRY_SECONDS = 10, 600.0  # of the time that a move has taken before it stalled
+_WATCH_SECONDS = 10.0
+_REMOVAL = "`storectl node remove-minio-files DIR...`"
+
+
+class BackgroundImport:
+    """The work of an opened import."""
+
+    def __init__(self, run: ImportRun) -> None:
+        self._run = run
+        self._has_ended = self._is_surveying = False
+        self._survey: RemovalSurvey | None = None
+        self._surveyed_activity = self._activity = run.state.activity
+        self._left: Sequence[FindingGroup] = ()
+        self._is_due = trio.Event()
+
+    async def work(self) -> None:
+        """Returns when the import has ended."""
+        while not self._has_ended:
+            self._is_due = trio.Event()
+            try:
+                with as_background_work():
+                    pause = await self._take_step()
+            except (ClusterError, OSError) as error:
+                self._stall(str(error) or type(error).__name__)
+                pause = _RETRY_SECONDS
+            with trio.move_on_after(pause):
+                await self._is_due.wait()
+
+    async def watch(self) -> None:
+        """Logs the progress, and notices if MinIO is started or its files vanish. Returns when the import has ended."""
+        run, logged = self._run, ""
+        while not self._has_ended:
+            self._activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
+            if run.state.phase is not ImportPhase.RESTING and logged != self._describe_progress():
+                run.emit(events.MinioImportProgress(logged := self._describe_progress()))
+            await trio.sleep(_WATCH_SECONDS)
+
+    def request_survey(self) -> None:
+        """See SurveyMinioFiles."""
+        self._is_surveying = not self._has_ended
+        self._is_due.set()
+
+    async def begin_removal(self, begun_ms: int) -> None:
+        """See RemoveMinioFiles. Raises ClusterError."""
+        run, survey, activity = self._run, self._survey, self._surveyed_activity
+        await trio.to_thread.run_sync(require_unused, run.originals.paths, activity)
+        if self._is_surveying or survey is None or survey.begun_ms != begun_ms or survey.failure:
+            raise ConfigError("that survey is out of date, so nothing was removed: try again")
+        await run.save(
+            phase=ImportPhase.MOVING,
+            activity=activity,
+            surveyed_ms=begun_ms,
+            accepted_stranded=survey.stranded,
+        )
+        run.problem = ""
+        self._is_due.set()
+
+    def describe(self) -> MinioImportStatus:
+        """See GetMinioImport."""
+        run, survey, progress = self._run, self._survey, self._describe_progress()
+        if self._is_surveying and survey is not None:
+            progress = f"{survey.external + survey.equal + survey.missing:,} versions are surveyed"
+        return MinioImportStatus(
+            volumes=[str(path) for path in run.originals.paths],
+            phase=ImportPhase.ENDED
+            if self._has_ended
+            else min(run.state.phase, ImportPhase.CLEARING),
+            progress=progress,
+            problem=run.problem,
+            findings=self._left,
+            is_surveying=self._is_surveying,
+            survey=survey,
+        )
+
+    def list_warnings(self) -> list[str]:
+        """Returns the lines for the status and the console."""
+        run, state = self._run, self._run.state
+        if self._has_ended:
+            return []
+        is_spare = state.phase is ImportPhase.RESTING and state.is_copied
+        warnings = [] if is_spare else [self._describe_progress()]
+        if run.problem:
+            warnings.append(f"the import from MinIO has stalled, and keeps trying: {run.problem}")
+        if state.gaps:
+            warnings.append(
+                f"{plural(state.gaps, 'version')} of MinIO's could not be imported, and a GET of one fails until it "
+                f"is migrated or replaced: see {run.originals.paths[0] / events.REPORT_FILE}"
+            )
+        if state.is_copied:
+            return warnings
+        if not self._activity:
+            warnings.append(
+                f"MinIO's files are missing, so imported objects cannot be read: restore them, or give them up with {_REMOVAL}"
+            )
+        elif not self._activity <= state.activity:
+            warnings.append(
+                "MinIO seems to have been started on these volumes. What it deletes or replaces is lost here, too, and "
+                "what it stores may not be served: stop it, and restart this node"
+            )
+        return warnings
+
+    async def _take_step(self) -> float:
+        """Does the work of the present phase, and returns the seconds until the next step."""
+        run, originals = self._run, self._run.originals
+        await run.publish_stage()
+        match run.state.phase:
+            case ImportPhase.SWEEPING:
+                await sweep_keys(run)
+            case ImportPhase.COPYING:
+                await copy_data(run)
+            case ImportPhase.RESTING | ImportPhase.MOVING if self._is_surveying:
+                await self._take_survey()
+                # A stalled move gives the operator time to answer.
+                return math.inf if run.state.phase is ImportPhase.RESTING else _MAX_RETRY_SECONDS
+            case ImportPhase.RESTING:
+                run.problem = ""
+                run.emit(events.MinioFilesRemain(self._describe_progress()))
+                return math.inf
+            case ImportPhase.MOVING:
+                return await self._move()
+            case ImportPhase.CLEARING:
+                await originals.run(partial(unlinking.discard_own_directories, originals.paths))
+                await run.save(phase=ImportPhase.ENDED)
+            case _:
+                await originals.run(partial(unlinking.remove_discarded, originals.paths))
+                run.emit(events.MinioFilesRemoved(run.state.moved_keys))
+                self._has_ended, self._is_surveying = True, False
+        return 0.0
+
+    async def _take_survey(self) -> None:
+        run = self._run
+        self._survey = survey = RemovalSurvey(run.node.core.runtime.wall_ms())
+        self._surveyed_activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
+        try:
+            await survey_removal(run, survey, self._surveyed_activity)
+        except ClusterError as error:
+            survey.failure = str(error) or type(error).__name__
+        self._is_surveying = False
+
+    async def _move(self) -> float:
+        begun = trio.current_time()
+        self._left = list((await move_data(self._run)).groups.values())
+        if not self._left:
+            return 0.0
+        count, first = sum(group.count for group in self._left), self._left[0]
+        example = describe_subject(first.examples[0])
+        self._stall(f"{plural(count, 'object')} cannot be moved, such as {example}: {first.reason}")
+        return min(
+            _RETRY_SECONDS + _RETRY_FACTOR * (trio.current_time() - begun), _MAX_RETRY_SECONDS
+        )
+
+    def _stall(self, problem: str) -> None:
+        if problem != self._run.problem:
+            self._run.problem = problem
+            self._run.emit(events.MinioImportStalled(problem))
+
+    def _describe_progress(self) -> str:
+        state = self._run.state
+        number = max(1, sum(name <= state.position.bucket for name in state.buckets))
+        place = f"bucket {number} of {max(number, len(state.buckets))}"
+        paused = " (paused)" if self._run.node.core.background.switch.is_paused else ""
+        match state.phase:
+            case ImportPhase.SWEEPING:
+                return (
+                    f"MinIO's objects are being imported{paused}, and all are served meanwhile: {state.keys:,} keys "
+                    f"({format_size(state.data_bytes)}) are done, and the sweep is in {place}"
+                )
+            case ImportPhase.COPYING:
+                return f"MinIO's data is being copied to the drives{paused}, and the copy is in {place}"
+            case ImportPhase.RESTING if state.is_copied:
+                return (
+                    "MinIO can still be started on these volumes, without the changes since the import; "
+                    f"{_REMOVAL} frees their space"
+                )
+            case ImportPhase.RESTING:
+                return (
+                    "the data of the imported objects is only in MinIO's files, where it is neither scrubbed nor "
+                    f"repaired: do not delete them. {_REMOVAL} moves it, and gives up the way back"
+                )
+            case _:
+                total = f" of {state.keys:,}" if state.keys >= state.moved_keys else ""
+                return f"MinIO's files are being moved to the drives{paused}: {state.moved_keys:,}{total} keys are done"

@@ -1,0 +1,115 @@
+"""Gives a node's tasks access to MinIO's volumes. All reads run in threads that nothing else waits for."""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import TypeVar
+
+import trio
+
+from cli.migrate.volume.base import Volume, VolumeKey
+from cli.migrate.volume.buckets import VolumeBucket, read_volume_bucket
+from cli.migrate.volume.erasure_mode import ErasureVolume
+from cli.migrate.volume.files import KeyRange
+from cli.migrate.volume.gaps import GapError, may_pass
+from cli.migrate.volume.opening import open_volume
+from cli.minio.volume_import.records import limit_history
+from cli.minio.volume_import.state import WalkPosition
+from cluster.base.errors import ConfigError, NotImportedError, UnavailableError
+
+_T = TypeVar("_T")
+BATCH_VERSIONS = 128
+_READ_THREADS, _WALK_THREADS = 16, 4
+_READ_SECONDS = 60.0  # for one key or one block; a disk that takes longer hangs
+
+
+class Originals:
+    """The volumes as one process sees them. If they `may_be_lost` and cannot be opened, they count as empty.
+
+    The methods raise UnavailableError for a failure that may pass, because a record must never be based on one.
+    """
+
+    def __init__(self, paths: Sequence[Path], *, may_be_lost: bool) -> None:
+        self.paths, self._may_be_lost = paths, may_be_lost
+        self._buckets: dict[str, VolumeBucket] = {}
+        self._reads = trio.CapacityLimiter(_READ_THREADS)
+        self._walks = trio.CapacityLimiter(_WALK_THREADS)
+
+    @cached_property
+    def volume(self) -> Volume:
+        """The opened drives. The first access blocks."""
+        try:
+            return open_volume(self.paths)
+        except ConfigError as error:
+            if not self._may_be_lost:
+                raise UnavailableError(str(error)) from error
+            return ErasureVolume("", [])
+
+    async def find(self, bucket: str, key: str) -> VolumeKey:
+        """Reads the metadata of one key."""
+        return await self.read(lambda: _make_importable(self._open_bucket(bucket).find(key)))
+
+    async def read(self, work: Callable[[], _T]) -> _T:
+        """Runs a short read. Raises NotImportedError for a gap."""
+        with trio.move_on_after(_READ_SECONDS):
+            return await _run_in_thread(work, self._reads)
+        raise UnavailableError("the disk with MinIO's files does not answer")
+
+    async def run(self, work: Callable[[], _T]) -> _T:
+        """Like `read`, for work that may take long."""
+        return await _run_in_thread(work, self._walks)
+
+    async def take(
+        self, walk: Iterator[VolumeKey], versions: int = BATCH_VERSIONS
+    ) -> list[VolumeKey]:
+        """Returns the next keys of a walk, with about so many versions. The list is empty only at the end."""
+
+        def collect() -> list[VolumeKey]:
+            batch, count = [], 0
+            while count < versions and (found := next(walk, None)):
+                batch.append(found)
+                count += len(found.history) or 1
+            return batch
+
+        return await self.run(collect)
+
+    def walk(self, bucket: str, keys: KeyRange) -> Iterator[VolumeKey]:
+        """Yields keys of one bucket in order. Each step blocks."""
+        yield from map(_make_importable, self._open_bucket(bucket).walk(keys))
+
+    def walk_all(self, start: WalkPosition | None = None) -> Iterator[VolumeKey]:
+        """Yields the keys of all buckets in order. Each step blocks."""
+        first, key = start or WalkPosition()
+        for bucket in self.volume.bucket_names():
+            if bucket >= first:
+                yield from self.walk(bucket, KeyRange(key if bucket == first else ""))
+
+    def _open_bucket(self, name: str) -> VolumeBucket:
+        if name not in self._buckets:
+            bucket = read_volume_bucket(self.volume, name)
+            if may_pass(bucket.gap):
+                raise UnavailableError(f"MinIO's settings of the bucket {name}: {bucket.gap}")
+            self._buckets[name] = bucket
+        return self._buckets[name]
+
+
+def position_behind(batch: Sequence[VolumeKey], before: WalkPosition) -> WalkPosition:
+    """Returns where a walk continues after a batch."""
+    last = next((found for found in reversed(batch) if found.history), None)
+    return before if last is None else WalkPosition(last.bucket, last.key + "\0")
+
+
+def _make_importable(found: VolumeKey) -> VolumeKey:
+    for finding in found.findings:
+        if may_pass(finding.reason):
+            raise UnavailableError(f"MinIO's {found.bucket}/{found.key}: {finding.reason}")
+    return limit_history(found)
+
+
+async def _run_in_thread(work: Callable[[], _T], limiter: trio.CapacityLimiter) -> _T:
+    try:
+        return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=limiter)
+    except GapError as error:
+        raise (UnavailableError if may_pass(str(error)) else NotImportedError)(
+            str(error)
+        ) from error

@@ -1,0 +1,198 @@
+"""Reads the data of external versions from MinIO's files, and verifies it where that is cheap.
+
+MinIO's own checksum is too slow in Python (ADR 94), so the ETag has to do. A small version is verified before its first
+byte, and a larger one before its last block if all of it is read. A range of a larger one is not verified, and neither
+is a plain file, which may have been edited.
+"""
+
+import hashlib
+import re
+from collections import deque
+from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
+from itertools import accumulate
+
+import attrs
+import trio
+
+from cli.migrate.volume.data import PlainData, StripedData
+from cli.migrate.volume.gaps import GAP_DATA
+from cli.migrate.volume.versions import VolumeVersion
+from cli.minio.volume_import.originals import Originals
+from cli.minio.volume_import.records import is_original_of
+from cluster.base.errors import NotImportedError
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Reader
+from cluster.register.records import Version
+
+BLOCK_BYTES = 1 << 20
+STRANDED = (
+    "MinIO's files no longer have this version. Restore them from a backup, or delete the version."
+)
+
+
+@attrs.frozen
+class OriginalData:
+    """Implements ExternalData."""
+
+    _originals: Originals
+    _context: StoreContext
+
+    async def open(self, bucket: str, key: bytes, version: Version, span: range) -> Reader:
+        """See ExternalData."""
+        original = await self.find(bucket, key, version)
+        if original is None:
+            raise NotImportedError(STRANDED)
+        data = original.content.data
+        # The ETag of a replica may be that of other parts.
+        is_md5 = re.fullmatch(f"[0-9a-f]{{32}}(-{len(data.part_sizes)})?", original.etag)
+        etag = original.etag if is_md5 or original.size <= BLOCK_BYTES else None
+        reader = OriginalReader(self._originals, self._context, data, span, etag)
+        try:
+            reader.give_back(list(await reader.next() or ()))
+        except BaseException:
+            reader.close()
+            raise
+        return reader
+
+    async def find(self, bucket: str, key: bytes, version: Version) -> VolumeVersion | None:
+        """Returns the original of an external version, if the volume has it. Raises UnavailableError."""
+        for original in reversed((await self._originals.find(bucket, key.decode())).history):
+            if isinstance(original, VolumeVersion) and is_original_of(original, version):
+                return original
+        return None
+
+    def read(self, original: VolumeVersion) -> "OriginalReader":
+        """Returns a reader for a whole version, which fails unless the ETag confirms it."""
+        data, span = original.content.data, range(original.size)
+        return OriginalReader(self._originals, self._context, data, span, original.etag)
+
+    async def read_carefully(self, original: VolumeVersion) -> "OriginalReader":
+        """Returns a reader for a whole version that MinIO's checksums confirm, which is slow. Raises CorruptError."""
+        data = original.content.data
+        if isinstance(data, StripedData):
+            verify = partial(data.verified, original.etag, trio.from_thread.check_cancelled)
+            data = await self._originals.run(verify)
+        return OriginalReader(self._originals, self._context, data, range(original.size), None)
+
+
+class _RunningETag:
+    """The MD5s of the parts within the first `size` bytes."""
+
+    def __init__(self, part_sizes: Sequence[int]) -> None:
+        self.size = 0
+        self._ends = deque(accumulate(part_sizes))
+        self._part, self._digests = hashlib.md5(usedforsecurity=False), bytearray()
+
+    def update(self, block: bytes) -> None:
+        """Adds the next block, which lies within one part."""
+        self._part.update(block)
+        self.size += len(block)
+        while self._ends and self._ends[0] == self.size:
+            self._ends.popleft()
+            self._digests += self._part.digest()
+            self._part = hashlib.md5(usedforsecurity=False)
+
+    def contradicts(self, etag: str) -> bool:
+        """Returns whether all parts have been added, and yield this ETag neither for a PUT nor for an upload."""
+        if self._ends:
+            return False
+        of_parts = hashlib.md5(self._digests, usedforsecurity=False).hexdigest()
+        return etag.partition("-")[0] not in {self._digests.hex(), of_parts}
+
+
+class OriginalReader:
+    """A model.Reader that holds one block and no file. Without an `etag`, it verifies nothing.
+
+    Each block is read by a task of its own, so that a caller with a short timeout still gets it in the end.
+    """
+
+    def __init__(
+        self,
+        originals: Originals,
+        context: StoreContext,
+        data: PlainData | StripedData,
+        span: range,
+        etag: str | None,
+    ) -> None:
+        self._originals, self._pool, self._nursery = originals, context.buffers, context.nursery
+        self._data, self._etag, self._running = data, etag, _RunningETag(data.part_sizes)
+        self._at, self._stop, self._size = span.start, span.stop, sum(data.part_sizes)
+        self._given: list[memoryview] = []
+        self._unsent: list[memoryview] = []
+        self._reserved = 0
+        self._loaded: trio.Event | None = None  # while a block is being read
+        self._scope = trio.CancelScope()
+        self._error: Exception | None = None
+
+    async def next(self) -> Sequence[memoryview] | None:
+        """See Reader."""
+        self._pool.withdraw(self)
+        if self._loaded is None and not self._unsent:
+            self._release()
+            if self._at >= self._stop:
+                return None
+            await self._pool.reserve(size := min(self._size, BLOCK_BYTES))
+            self._reserved, self._loaded, self._scope = size, trio.Event(), trio.CancelScope()
+            self._nursery.start_soon(self._load, self._loaded)
+        if self._loaded is not None:
+            await self._loaded.wait()
+        if self._error is not None:
+            raise self._error
+        self._given, self._unsent, self._loaded = self._unsent, [], None
+        return self._given
+
+    def give_back(self, unsent: list[memoryview]) -> None:
+        """See Reader."""
+        self._unsent = unsent
+        self._pool.offer(self, self._release)
+
+    async def aclose(self) -> None:
+        """See Reader."""
+        self.close()
+
+    def close(self) -> None:
+        """Releases the block."""
+        self._scope.cancel()
+        self._pool.withdraw(self)
+        self._release()
+
+    def _release(self) -> None:
+        self._at -= sum(map(len, self._unsent))
+        self._given.clear()
+        self._pool.unreserve(self._reserved)
+        self._unsent, self._reserved = [], 0
+
+    async def _load(self, loaded: trio.Event) -> None:
+        with self._scope:
+            try:
+                block = await self._originals.read(self._read_block)
+                await self._check_etag()
+                self._at, self._unsent = self._at + len(block), [memoryview(block)]
+            except Exception as error:  # noqa: BLE001 - the caller of `next` must get every error
+                self._error = error
+        loaded.set()
+
+    def _read_block(self) -> bytes:
+        """Returns the next bytes, up to the end of their block. It blocks. Raises GapError."""
+        data, is_hashed = self._data, False
+        if self._etag is not None and isinstance(data, StripedData):
+            if self._size <= BLOCK_BYTES:
+                data = data.verified(self._etag)
+            else:  # a block that the pool has reclaimed is read twice
+                is_hashed = (self._at, self._stop) == (self._running.size, self._size)
+        with closing(data.read(range(self._at, self._stop))) as blocks:
+            block = next(blocks)
+        if is_hashed:
+            self._running.update(block)
+        return block
+
+    async def _check_etag(self) -> None:
+        data, etag = self._data, self._etag
+        if etag is not None and isinstance(data, StripedData) and self._running.contradicts(etag):
+            # After `minio --no-compat`, the ETag of intact data is random, and looks like that of an upload of one part.
+            verify = partial(data.verified, etag, trio.from_thread.check_cancelled)
+            if not etag.endswith("-1") or await self._originals.run(verify) is not data:
+                raise NotImportedError(GAP_DATA)
+            self._etag = None

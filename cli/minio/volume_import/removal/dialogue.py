@@ -1,0 +1,132 @@
+"""Implements `node remove-minio-files`: asks the operator, and follows the work of the node. Everything here blocks."""
+
+import os
+import sys
+import time
+from collections.abc import Callable, Sequence
+from itertools import count
+from pathlib import Path
+
+from cli.client import call_node, send_request
+from cli.commands.options import confirm
+from cli.migrate.output import print_findings
+from cli.migrate.report import FindingGroup, MigrationReport
+from cli.minio.volume_import.activity import may_have_files
+from cli.minio.volume_import.removal import api
+from cli.minio.volume_import.state import ImportPhase
+from cli.output.console import paragraph
+from cli.output.text import format_size, plural
+from cluster.admin.api.base import AdminError
+from cluster.base.errors import ConfigError
+
+_POLL_SECONDS, _POLLS_PER_LINE = 0.25, 40
+
+
+def remove_minio_files(
+    volumes: Sequence[Path],
+    state: Path,
+    accepted_missing: int,
+    *,
+    accepts_loss: bool,
+    is_dry_run: bool,
+    yes: bool,
+) -> None:
+    """Raises ConfigError if the removal is refused, and OSError if it has stalled."""
+    if not _is_importing(volumes, state):
+        paragraph("These directories hold no files of MinIO's.")
+        return
+    status = call_node(state, api.GetMinioImport())
+    is_stalled = status.phase is ImportPhase.MOVING and status.problem
+    if status.phase < ImportPhase.MOVING or is_stalled:
+        call_node(state, api.SurveyMinioFiles())
+        survey = _follow(state, lambda status: not status.is_surveying).survey
+        if survey is None:
+            raise OSError("the node has gone on without the survey: run the command again")
+        _judge(survey, accepts_loss=accepts_loss)
+        if is_dry_run:
+            paragraph("Nothing was removed.")
+            return
+        if survey.missing > accepted_missing:
+            _confirm_missing(survey.missing, can_ask=not yes)
+        paragraph("MinIO's files will be removed, and with them the way back to MinIO.")
+        confirm(yes=yes)
+        call_node(state, api.RemoveMinioFiles(survey.begun_ms))
+    elif is_dry_run and status.phase < ImportPhase.ENDED:
+        paragraph(f"The removal was confirmed earlier: {status.progress}.")
+        return
+    _follow(state, lambda status: status.phase is ImportPhase.ENDED)
+    paragraph("MinIO's files are removed.")
+
+
+def _is_importing(volumes: Sequence[Path], state: Path) -> bool:
+    """Raises ConfigError if there are files, but the node imports other volumes or none."""
+    try:
+        own = send_request(state, api.GetMinioImport()).volumes
+    except (AdminError, OSError) as error:
+        if not (isinstance(error, AdminError) and error.status == 404):
+            return True  # the next request explains it
+        if not may_have_files(volumes):
+            return False
+        own = []
+    if {*map(os.path.realpath, volumes)} != {*map(os.path.realpath, own)}:
+        raise ConfigError(
+            f"the node at {state} imports {', '.join(own) or 'no volume of MinIO'}: name exactly the directories of "
+            "its `storectl server`"
+        )
+    return True
+
+
+def _follow(state: Path, is_done: Callable[[api.MinioImportStatus], bool]) -> api.MinioImportStatus:
+    polls = count(1)
+    while not is_done(status := call_node(state, api.GetMinioImport())):
+        if status.problem and not (status.is_surveying and status.phase >= ImportPhase.RESTING):
+            _print_groups(status.findings)
+            raise OSError(f"the import has stalled, and the node keeps trying: {status.problem}")
+        if next(polls) % _POLLS_PER_LINE == 0:
+            print(status.progress, file=sys.stderr, flush=True)
+        time.sleep(_POLL_SECONDS)  # noqa: TID251 - no event loop runs
+    return status
+
+
+def _judge(survey: api.RemovalSurvey, *, accepts_loss: bool) -> None:
+    if survey.failure:
+        raise ConfigError(f"nothing was removed: {survey.failure}")
+    paragraph(
+        f"To be moved: {plural(survey.external, 'version')} ({format_size(survey.external_bytes)}). "
+        f"Equal in both: {plural(survey.equal, 'version')} ({format_size(survey.equal_bytes)}). "
+        f"Missing in the store: {plural(survey.missing, 'version')}."
+    )
+    _print_groups(survey.findings)
+    if survey.damaged:
+        raise ConfigError(
+            "some copies are damaged or differ, so nothing was removed. Download those that can be read, since the "
+            "original may be the damaged one. Then delete them from the store, and run `storectl migrate`"
+        )
+    problems = {
+        f"the import had {plural(survey.accepted_gaps, 'gap')} at its start": survey.accepted_gaps,
+        f"{plural(survey.gaps, 'version')} could not be imported": survey.gaps,
+        f"the data of {plural(survey.stranded, 'version')} is gone": survey.stranded,
+        "MinIO's data has changed since the import": survey.is_changed,
+    }
+    if any(problems.values()) and not accepts_loss:
+        raise ConfigError(
+            f"{', and '.join(filter(problems.get, problems))}, so MinIO's files may hold the only copy of something. "
+            "Nothing was removed. Save what you need, and then use --accept-loss"
+        )
+
+
+def _confirm_missing(missing: int, *, can_ask: bool) -> None:
+    risk = f"MinIO's files may hold the only copy of {plural(missing, 'version')} that the store does not have"
+    if not can_ask:
+        raise ConfigError(
+            f"{risk}, so nothing was removed. If that fits what was deleted, replaced or left out on purpose, use "
+            f"--accept-missing={missing}"
+        )
+    paragraph(f"{risk}. That data will be lost.")
+    confirm(yes=False)
+
+
+def _print_groups(groups: Sequence[FindingGroup]) -> None:
+    print_findings(
+        MigrationReport(groups={(group.reason, group.is_loss): group for group in groups})
+    )

@@ -1,0 +1,56 @@
+"""Finds what has become of each of a key's versions on the volume. Pure."""
+
+from collections import defaultdict, deque
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from cli.migrate.volume.versions import UnreadableVersion, VolumeVersion
+from cli.minio.volume_import.records import is_original_of
+from cluster.objects.model import Version, version_text
+from ext.remotes.listing import ListedVersion
+
+
+class VersionPair(NamedTuple):
+    """A version on the volume, and the same version in the store, if it has that."""
+
+    original: ListedVersion
+    stored: Version | None
+
+
+def pair_versions(history: Sequence[ListedVersion], stored: Sequence[Version]) -> list[VersionPair]:
+    """Pairs two lists of versions, oldest first. A gap in the store counts as no version.
+
+    Version 1.2 and migrations to it did not keep the ids, so their copies are recognized by their times.
+    """
+    by_id = {version_text(version.version_id): version for version in stored if not version.is_gap}
+    pairs = []
+    for original in history:
+        twin = by_id.get(original.version_id)
+        is_kept = twin is not None and (is_original_of(original, twin) or _is_copy(original, twin))
+        pairs.append(VersionPair(original, by_id.pop(original.version_id) if is_kept else None))
+    by_second = defaultdict[int, deque[Version]](deque)
+    for version in by_id.values():
+        if not version.foreign_id:
+            by_second[version.mtime_ms // 1000].append(version)
+    # A gap would fit any copy from its second, so the versions that can be read choose first.
+    for at in sorted(range(len(pairs)), key=lambda at: isinstance(history[at], UnreadableVersion)):
+        original, candidates = history[at], by_second[history[at].second]
+        if pairs[at].stored is None:
+            copy = next((version for version in candidates if _is_copy(original, version)), None)
+            if copy is not None:
+                candidates.remove(copy)
+                pairs[at] = VersionPair(original, copy)
+    return pairs
+
+
+def _is_copy(original: ListedVersion, version: Version) -> bool:
+    if version.external is not None or not version.is_imported:
+        return False
+    if version.delete_marker != original.is_marker:
+        return False
+    if isinstance(original, VolumeVersion) and (
+        version.size != original.size or (original.keeps_etag and version.etag != original.etag)
+    ):
+        return False
+    # The metadata of a gap may not even show its time.
+    return version.mtime_ms // 1000 == original.second or not original.mtime_ms

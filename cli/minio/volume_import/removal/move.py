@@ -1,0 +1,154 @@
+"""Moves the data from MinIO's files to the drives, version by version: copy, sync, read back, commit, unlink.
+
+The files that are left are all the progress there is, so the move needs no position, and can be repeated at any point.
+"""
+
+from collections import Counter
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import trio
+
+from cli.migrate.report import Finding, MigrationReport
+from cli.migrate.volume.base import VolumeKey
+from cli.migrate.volume.data import StripedData
+from cli.migrate.volume.file_mode import FileVolume
+from cli.migrate.volume.versions import VolumeVersion
+from cli.minio.volume_import.changes import count_external
+from cli.minio.volume_import.originals import position_behind
+from cli.minio.volume_import.reading import BLOCK_BYTES, STRANDED
+from cli.minio.volume_import.removal import unlinking
+from cli.minio.volume_import.removal.stored_key import StoredKey
+from cli.minio.volume_import.run import ImportRun
+from cli.minio.volume_import.state import ImportPhase
+from cluster.base.errors import ClusterError, NotImportedError, StorageFullError
+from cluster.base.supervision import run_for_each
+from cluster.objects.model import Version
+from ext.remotes.listing import ListedVersion
+
+_KEYS_AT_ONCE = 16
+_MEASURED_SECONDS = 3.0  # after which the drives know of the space that was freed
+_NO_SPACE = (
+    "There is no space for a second copy of this version. Free some, or download the version, delete it, and upload "
+    "it when the move has ended."
+)
+_UNSURVEYED = (
+    "The store lacks a version of this key, whose file has changed since the removal was confirmed. Run `storectl node "
+    "remove-minio-files` again."
+)
+
+
+async def copy_data(run: ImportRun) -> None:
+    """Copies all data but removes nothing, and enters the phase RESTING. Raises ClusterError."""
+    mover = _Mover(run)
+    async for batch in run.walk(run.state.position):
+        try:
+            await run_for_each(batch, mover.copy_key, _KEYS_AT_ONCE)
+        except StorageFullError:
+            break
+        await run.advance(position=position_behind(batch, run.state.position))
+    await run.save(
+        phase=ImportPhase.RESTING, is_copied=not await count_external(run, MigrationReport())
+    )
+
+
+async def move_data(run: ImportRun) -> MigrationReport:
+    """Enters the phase CLEARING, or else reports what is left. Raises ClusterError, and OSError if a file stays."""
+    while True:
+        mover = _Mover(run)
+        async for batch in run.walk():
+            await run_for_each(batch, mover.move_key, _KEYS_AT_ONCE)
+        if mover.left.is_complete:
+            break
+        if not mover.has_moved:
+            return mover.left
+        await trio.sleep(_MEASURED_SECONDS)
+    # No record may be left behind, whatever the walk has missed.
+    if (
+        not run.state.is_copied
+        and await count_external(run, mover.left) > run.state.accepted_stranded
+    ):
+        return mover.left
+    await run.originals.run(partial(unlinking.remove_empty_buckets, run.originals.volume))
+    await run.save(phase=ImportPhase.CLEARING, is_copied=True)
+    return MigrationReport()
+
+
+@attrs.define
+class _Mover:
+    """One pass over the volume. `left` has the keys whose files must stay."""
+
+    _run: ImportRun
+    left: MigrationReport = attrs.field(factory=MigrationReport)
+    has_moved: bool = False
+    _large: trio.Lock = attrs.field(
+        factory=trio.Lock
+    )  # so that one spare copy is all that needs space
+
+    async def copy_key(self, found: VolumeKey) -> None:
+        key = await StoredKey.read(self._run, found)
+        for original, stored in key.pairs:
+            if stored is not None and stored.external is not None:
+                with suppress(NotImportedError):  # it stays external, and the removal reports it
+                    await self._copy(key, original, stored)
+
+    async def move_key(self, found: VolumeKey) -> None:
+        run = self._run
+        if not found.history and isinstance(run.originals.volume, FileVolume):
+            return  # it is a link, or has no valid name
+        try:
+            reason = await self._move_versions(found)
+        except StorageFullError:
+            reason = _NO_SPACE
+        except NotImportedError as error:
+            reason = f"{error} To do without it, delete it."
+        except ClusterError as error:
+            reason = f"This key could not be moved: {error}."
+        if reason:
+            self.left.add(Finding(is_loss=True, reason=reason, bucket=found.bucket, key=found.key))
+        elif await run.originals.read(partial(unlinking.unlink_key, run.originals.volume, found)):
+            self.has_moved = True
+            await run.advance(moved_keys=run.state.moved_keys + 1)
+
+    async def _move_versions(self, found: VolumeKey) -> str:
+        """Returns why the key's files must stay, or an empty string."""
+        originals, key = self._run.originals, await StoredKey.read(self._run, found)
+        if key.is_stranded and not self._run.state.accepted_stranded:
+            return STRANDED  # a drive may be missing, which would complete what is left
+        if not key.pairs or any(pair.stored is None for pair in key.pairs):
+            changed_ms = await originals.read(
+                partial(unlinking.find_change_ms, originals.volume, found)
+            )
+            if changed_ms > self._run.state.surveyed_ms:
+                return _UNSURVEYED
+        # A version that was copied onto itself shares its directory. What was deleted goes first, to make space.
+        users = Counter(_directory_of(original) for original, _ in key.pairs)
+        for original, stored in sorted(key.pairs, key=lambda pair: pair.stored is not None):
+            if stored is not None and stored.external is not None:
+                await self._copy(key, original, stored)
+            elif stored is not None:
+                await key.compare(original, stored)
+            users[directory := _directory_of(original)] -= 1
+            if len(key.pairs) > 1 and directory and not users[directory]:
+                await originals.read(
+                    partial(unlinking.unlink_data, originals.volume, found, directory)
+                )
+        return ""
+
+    async def _copy(self, key: StoredKey, original: ListedVersion, stored: Version) -> None:
+        if stored.size <= BLOCK_BYTES:
+            await key.copy(original, stored)
+        else:
+            async with self._large:
+                await self._run.node.core.background.switch.wait_running()
+                # A copy that fails in its last part would have taken the space of the clients.
+                if stored.size > (await self._run.measure_space())[1]:
+                    raise StorageFullError(_NO_SPACE)
+                await key.copy(original, stored)
+        self.has_moved = True
+
+
+def _directory_of(original: ListedVersion) -> str:
+    data = original.content.data if isinstance(original, VolumeVersion) else None
+    return data.layout.directory if isinstance(data, StripedData) else ""

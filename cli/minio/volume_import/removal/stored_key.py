@@ -1,0 +1,198 @@
+"""Compares and copies the versions of one key."""
+
+import hashlib
+from collections.abc import Sequence
+from contextlib import aclosing, suppress
+from functools import partial
+
+import attrs
+import xxhash
+from msgspec.structs import replace
+
+from cli.migrate.volume.base import VolumeKey
+from cli.migrate.volume.versions import VolumeVersion
+from cli.minio.volume_import.removal.matching import VersionPair, pair_versions
+from cli.minio.volume_import.run import ImportRun
+from cluster.base.clock import Ballot
+from cluster.base.errors import (
+    CorruptError,
+    NotFoundError,
+    NotImportedError,
+    SupersededError,
+    UnavailableError,
+)
+from cluster.base.ids import data_id_hlc
+from cluster.base.path_sizes import INLINE_LIMIT
+from cluster.healing.settings import healing_ref
+from cluster.metadata.register_client import RegisterRef
+from cluster.objects.model import NULL_VERSION, BodySummary, Bucket, PutRequest, Reader
+from cluster.objects.read.source import ObjectSource, body_source
+from cluster.objects.spill.registers import change_version, locate_version
+from cluster.objects.write.moved_shards import require_in_place
+from cluster.objects.write.refused import CommitWatch, give_up_body
+from cluster.objects.write.sharded_put import note_commit, store_shards
+from cluster.register.age_rule import MAX_PUT_MS
+from cluster.register.external import AdoptData
+from cluster.register.keys import MAX_OBJECT_KEY
+from cluster.register.mutations import find_version
+from cluster.register.records import PARTS_IN_RECORD, BodyId, BodyRef, Part, Version, make_part_list
+from cluster.register.spill import MOST_VERSIONS
+from cluster.register.tiering import LocalData
+from ext.remotes.listing import ListedVersion
+from s3.ops.objects import read_body
+
+_PAGE_VERSIONS = 10_000
+
+
+@attrs.frozen
+class StoredKey:
+    """A key of the volume, and its versions in the store. The methods raise ClusterError."""
+
+    _run: ImportRun
+    _bucket: Bucket | None
+    _key: bytes
+    pairs: Sequence[VersionPair]
+    is_stranded: bool  # an external version has no original that can be read now
+
+    @classmethod
+    async def read(cls, run: ImportRun, found: VolumeKey) -> "StoredKey":
+        """Looks the key up in the store."""
+        bucket, key = await run.find_bucket(found.bucket), found.key.encode()
+        stored: list[Version] = []
+        while bucket is not None and len(key) <= MAX_OBJECT_KEY:
+            behind = stored[-1].order if stored else None
+            stored += (
+                page := await run.node.store.versions_of(bucket, key, behind, _PAGE_VERSIONS)
+            )
+            if len(page) < _PAGE_VERSIONS:
+                break
+        pairs = pair_versions(found.history, stored[::-1])
+        external = sum(version.external is not None and not version.is_gap for version in stored)
+        paired = sum(version is not None and version.external is not None for _, version in pairs)
+        return cls(run, bucket, key, pairs, external > paired)
+
+    async def compare(self, original: ListedVersion, copy: Version) -> str:
+        """Reads a version that the drives have. Raises CorruptError if it is damaged, or differs from its original.
+
+        Returns why the original cannot be read, if that is so.
+        """
+        assert self._bucket is not None
+        try:
+            found = await self._run.node.store.get(
+                self._bucket, self._key, copy.version_id or NULL_VERSION
+            )
+            if found.version.version_ballot != copy.version_ballot:
+                return ""
+            digest = await _digest(await found.open(0, copy.size))
+        except (
+            NotFoundError,
+            SupersededError,
+        ):  # it is a delete marker, or a client has just deleted it
+            return ""
+        try:
+            if isinstance(original, VolumeVersion) and digest != await _digest(
+                self._run.data.read(original)
+            ):
+                raise CorruptError("it has other data than its original")
+        except NotImportedError as error:
+            return str(error)
+        return ""
+
+    async def copy(self, original: ListedVersion, version: Version) -> None:
+        """Returns once an external version has its data durably on the drives, or no longer exists.
+
+        Raises NotImportedError if the original is damaged.
+        """
+        assert isinstance(original, VolumeVersion)
+        data = self._run.data
+        with suppress(NotImportedError):
+            return await self._copy_from(data.read(original), version)
+        return await self._copy_from(await data.read_carefully(original), version)
+
+    async def _copy_from(self, reader: Reader, version: Version) -> None:
+        assert self._bucket is not None
+        assert version.external is not None
+        context, watch = self._run.node.store.context, CommitWatch()
+        own, begun = context.key_ref(self._bucket, self._key), context.layout()
+        ref, first_id = healing_ref(own.row, own.set_id), context.draw_data_id()
+        members, parts = context.registers.members_for(ref), list[Part]()
+        members.require_free_space()
+        # The bodies of a register must fit into one message, and it may have thousands of versions.
+        is_inline = version.size <= INLINE_LIMIT and len(self.pairs) <= MOST_VERSIONS
+        try:
+            async with aclosing(reader):
+                if is_inline and members.takes_bodies and version.upload_id is None:
+                    data = await read_body(reader, version.size)
+                    body = BodyRef(BodyId(first_id), len(data), xxhash.xxh3_128_digest(data))
+                    local, bodies = LocalData(body), {body.id: data}
+                else:
+                    for size in version.external.part_sizes or [version.size]:
+                        await self._add_part(
+                            ref, _PartSource(ObjectSource(None, reader), size), parts
+                        )
+                    context.clock.advance_past(version.version_ballot)
+                    local, bodies = _describe_parts(parts, context.clock.tick())
+            until_ms = data_id_hlc(first_id) + MAX_PUT_MS
+            mutation = AdoptData(
+                version_ballot=version.version_ballot, local=local, until_ms=until_ms
+            )
+            commit = partial(
+                change_version, context.registers, ref, version.version_id, mutation, (), bodies=bodies,
+                revise=partial(require_in_place, context, ref.row, begun, parts),
+            )  # fmt: skip
+            with watch:
+                done = watch.note(await commit())
+        finally:
+            for part in parts:
+                (note_commit if watch.may_have_written else give_up_body)(context, ref, part)
+        if not done.wrote:
+            _, state = await locate_version(context.registers, ref, version.version_id)
+            if (current := find_version(state, version.version_id)) and current.external:
+                raise UnavailableError("the copy took too long to be committed")
+
+    async def _add_part(self, ref: RegisterRef, source: "_PartSource", parts: list[Part]) -> None:
+        """Stores the next part durably, and reads it back."""
+        context = self._run.node.store.context
+        md5, written = hashlib.md5(usedforsecurity=False), xxhash.xxh3_128()
+        request = PutRequest(
+            source=source,
+            digests=[md5, written],
+            summarize=lambda _: BodySummary(etag=md5.hexdigest(), attributes=b""),
+        )
+        part, _ = await store_shards(context, ref, request, bytearray(), len(parts) + 1)
+        parts.append(part)
+        digest = await _digest((await body_source(context, ref, part)).reader)
+        if (part.size, digest) != (source.size_hint, written.digest()):
+            raise CorruptError("a drive has returned other data than was written")
+
+
+@attrs.define
+class _PartSource:
+    """A Source over the next `size_hint` bytes of another."""
+
+    _whole: ObjectSource
+    size_hint: int
+    _taken: int = 0
+
+    async def readinto(self, buffer: memoryview) -> int:
+        left = self.size_hint - self._taken
+        count = await self._whole.readinto(buffer[:left]) if left else 0
+        self._taken += count
+        return count
+
+
+def _describe_parts(parts: Sequence[Part], intro: Ballot) -> tuple[LocalData, dict[BodyId, bytes]]:
+    listed = tuple(replace(part, intro=intro) for part in parts)
+    if len(listed) <= PARTS_IN_RECORD:
+        return LocalData(parts=listed), {}
+    body, bodies = make_part_list(listed)
+    return LocalData(body), bodies
+
+
+async def _digest(reader: Reader) -> bytes:
+    digest = xxhash.xxh3_128()
+    async with aclosing(reader):
+        while buffers := await reader.next():
+            for buffer in buffers:
+                digest.update(buffer)
+    return digest.digest()

@@ -1,0 +1,118 @@
+"""What all steps of an import in the storage process share."""
+
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import attrs
+import trio
+from msgspec.structs import replace
+
+from cli.migrate.volume.base import VolumeKey
+from cli.minio.volume_import.events import IMPORT_GAPS, IMPORTED_KEYS
+from cli.minio.volume_import.originals import Originals
+from cli.minio.volume_import.reading import OriginalData
+from cli.minio.volume_import.record_file import ImportRecord, spread_import_record
+from cli.minio.volume_import.state import ImportState, WalkPosition, import_document
+from cluster.base.errors import NotFoundError
+from cluster.base.supervision import Emit
+from cluster.drives.shared_space import divide_shared_space
+from cluster.node.running import Node
+from cluster.objects.model import Bucket
+from cluster.topology.changes.positions import next_epoch
+
+_SAVE_SECONDS = 1.0
+_MAX_DELAY_SECONDS = 1.0
+
+
+@attrs.define
+class ImportRun:
+    """The node, the volumes and the progress. The methods raise ClusterError.
+
+    Attributes:
+        state: Its counts and its position may be ahead of the stored ones, but its phase is not.
+        record: Only a store that this version has not imported has it, and keeps `state` in memory.
+        problem: Why the last attempt has failed, until the next one makes progress.
+    """
+
+    node: Node
+    originals: Originals
+    emit: Emit
+    state: ImportState = attrs.field(factory=ImportState)
+    record: ImportRecord | None = None
+    problem: str = ""
+    _saved_at: float = 0.0
+    _saving: trio.Lock = attrs.field(factory=trio.Lock)
+
+    @property
+    def data(self) -> OriginalData:
+        """The data of MinIO's versions."""
+        return OriginalData(self.originals, self.node.store.context)
+
+    async def save(self, **changes: Any) -> None:
+        """Changes the state durably."""
+        self._saved_at = trio.current_time()
+        async with self._saving:
+            state = replace(self.state, **changes)
+            if (
+                state.phase < self.state.phase
+            ):  # a second command has confirmed the removal too late
+                return
+            if self.record is None:
+                await import_document(self.node.registers).update(lambda _: state)
+            else:
+                self.record = self.record.following(state)
+                await trio.to_thread.run_sync(
+                    spread_import_record, self.originals.paths, self.record
+                )
+            self.state = replace(self.state, **changes)
+        self.measure()
+
+    async def advance(self, **changes: Any) -> None:
+        """Records progress that may be lost in a crash, because its work can be repeated."""
+        self.state, self.problem = replace(self.state, **changes), ""
+        if trio.current_time() > self._saved_at + _SAVE_SECONDS:
+            await self.save()
+
+    def measure(self) -> None:
+        """Updates the metrics."""
+        IMPORTED_KEYS.set(self.state.keys, ("imported",))
+        IMPORTED_KEYS.set(self.state.moved_keys, ("moved",))
+        IMPORT_GAPS.set(self.state.gaps)
+
+    async def publish_stage(self) -> None:
+        """Makes the layout follow the stored phase."""
+        if self.node.layout.import_stage != self.state.stage:
+            change = partial(next_epoch, import_stage=self.state.stage)
+            await self.node.core.agreement.propose(self.node.registers, change)
+
+    async def walk(self, start: WalkPosition | None = None) -> AsyncIterator[list[VolumeKey]]:
+        """Yields all keys in batches, as background work: it can be paused, and takes half the time of a busy node."""
+        switch, walk = self.node.core.background.switch, self.originals.walk_all(start)
+        while True:
+            await switch.wait_running()
+            begun = trio.current_time()
+            if not (batch := await self.originals.take(walk)):
+                return
+            yield batch
+            worked = min(trio.current_time() - begun, _MAX_DELAY_SECONDS)
+            await trio.sleep(worked * min(switch.count_waiting(), 1.0))
+
+    async def find_bucket(self, name: str) -> Bucket | None:
+        """Returns the bucket that has this name now, if any."""
+        with suppress(NotFoundError):
+            return await self.node.store.get_bucket(name)
+        return None
+
+    async def measure_space(self) -> tuple[int, int]:
+        """Returns how many bytes of records, and how many of data, fit until the first drive reaches its reserve."""
+        drives, layout = (
+            divide_shared_space(await self.node.core.drive_statuses()),
+            self.node.layout,
+        )
+        shares = [drive.usage.available for drive in drives if drive.usage is not None]
+        records = (
+            min(shares, default=0) * max(len(shares), layout.k + layout.m) // (layout.k + layout.m)
+        )
+        return records, records * layout.k

@@ -1,0 +1,1 @@
+"""What an import does before the node serves clients."""

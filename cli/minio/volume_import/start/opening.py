@@ -1,0 +1,100 @@
+"""Decides at each start what the volumes and the store have to do with each other, or refuses to serve."""
+
+import shlex
+from functools import partial
+
+import trio
+from msgspec.structs import replace
+
+from cli.minio.volume_import.activity import LOST_VOLUME, read_activity, require_stopped
+from cli.minio.volume_import.changes import find_changes
+from cli.minio.volume_import.events import MinioImportProgress
+from cli.minio.volume_import.record_file import ImportRecord, lineage_of, read_import_record
+from cli.minio.volume_import.run import ImportRun
+from cli.minio.volume_import.start.preparation import Preparation
+from cli.minio.volume_import.state import ImportPhase, import_document
+from cluster.base.errors import ConfigError, UnavailableError
+from cluster.state.directory import HIDDEN_HOME
+
+
+async def open_import(run: ImportRun, preparation: Preparation, ignored_changes: str) -> None:
+    """Loads the state, and returns when the node may serve clients. Raises ClusterError and OSError."""
+    activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
+    await _load_state(run, activity)
+    if run.state.phase < ImportPhase.SWEEPING:
+        _hold_clients(run, "MinIO's identities and buckets are imported")
+        await preparation.carry_out(run, activity)
+    elif run.state.phase < ImportPhase.MOVING and not activity <= run.state.activity:
+        _hold_clients(run, "MinIO's files, which were used or copied, are checked for changes")
+        await _check_for_changes(run, activity, ignored_changes)
+    elif run.record is not None:
+        await run.save()  # a volume may have been replaced
+    await run.publish_stage()
+
+
+async def _load_state(run: ImportRun, activity: frozenset[int]) -> None:
+    node, layout = run.node, run.node.layout
+    record = await trio.to_thread.run_sync(
+        read_import_record, run.originals.paths, lineage_of(layout)
+    )
+    is_complete = record is not None and record.is_complete
+    if layout.import_stage or not is_complete:
+        run.state = await import_document(node.registers).read()
+    if run.state.phase is ImportPhase.ENDED:
+        if activity <= run.state.activity:
+            return
+    elif run.state.phase is not ImportPhase.UNBEGUN:
+        return
+    elif record is not None and not is_complete:
+        run.state = replace(run.state, phase=ImportPhase.PREPARING)
+        return
+    elif record is None and len(layout.nodes) == 1 and not await node.store.list_buckets(limit=1):
+        return
+    if record is None or not is_complete:  # the store has had clients, but not from these files
+        record = ImportRecord(cluster=layout.cluster.hex(), fingerprint="", is_complete=True)
+    run.record, run.state = record, record.as_state(is_copied=not layout.import_stage)
+    if not activity and run.state.is_copied:
+        run.state = replace(run.state, phase=ImportPhase.ENDED)
+
+
+def _hold_clients(run: ImportRun, step: str) -> None:
+    run.node.import_status = f"clients are not served until {step}"
+    run.emit(MinioImportProgress(run.node.import_status))
+
+
+async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: str) -> None:
+    originals, now_ms = run.originals, run.node.core.runtime.wall_ms()
+    try:
+        await originals.run(lambda: originals.volume)
+    except UnavailableError as error:
+        raise ConfigError(f"{error} {_describe_changes(run, LOST_VOLUME)}") from error
+    changes = await find_changes(run)
+    await originals.run(partial(require_stopped, originals.paths, activity))
+    if changes is None:
+        await run.save(activity=activity)
+    elif changes.consent == ignored:
+        await run.save(
+            activity=activity,
+            fingerprint=changes.fingerprint,
+            checked_ms=now_ms,
+            has_ignored_changes=True,
+        )
+    else:
+        raise ConfigError(_describe_changes(run, changes.consent))
+
+
+def _describe_changes(run: ImportRun, consent: str) -> str:
+    paths, state = run.originals.paths, run.state
+    what = "has changed since it was imported" if state.fingerprint else "may not be in this store"
+    loss = (
+        ""
+        if state.is_copied
+        else " Versions that MinIO has deleted or replaced cannot be read then."
+    )
+    homes = shlex.join(str(path / HIDDEN_HOME) for path in paths)
+    return (
+        f"MinIO's data in {paths[0]} {what}. To serve this store as it is, set "
+        f"STORECTL_IMPORT_IGNORED_CHANGES={consent}; `storectl migrate` can then add what it lacks.{loss} To import "
+        f"MinIO's data anew, without anything that clients have written to storectl, rename {homes} (and the state "
+        f"directory, if you have put it elsewhere) to {HIDDEN_HOME}.old"
+    )

@@ -1,0 +1,73 @@
+"""Looks at the first keys of each bucket, to refuse a volume early. Everything here blocks.
+
+Compression, encryption and old formats rarely concern only a few objects, so a sample finds them. The sweep finds the
+other gaps.
+"""
+
+import os
+import time
+from itertools import islice
+
+import msgspec
+
+from cli.migrate.report import MigrationReport
+from cli.migrate.volume.base import Volume, VolumeKey
+from cli.migrate.volume.file_mode import FileVolume
+from cli.migrate.volume.files import KeyRange
+from cli.minio.volume_import.originals import Originals
+from cli.minio.volume_import.records import make_versions
+from cli.output.text import format_size
+from cluster.base.clock import MAX_HLC, Ballot
+from cluster.base.errors import ConfigError
+
+_SAMPLE_KEYS, _SAMPLE_SECONDS = 2000, 2.0
+_TURN_KEYS = 20
+_ROW_BYTES = 100  # of a row of the index, besides its key and its versions
+_GROWTH = 2.0  # from the bytes of rows to those on a drive, as measured
+_FILE_BYTES = 4096  # the least that a file takes
+_LONGEST_BALLOT = Ballot(MAX_HLC, 0, 1 << 63)
+
+
+def sample_keys(originals: Originals, report: MigrationReport, room: int) -> None:
+    """Reports the gaps in the sample. Raises ConfigError if all records take more than `room` bytes.
+
+    All keys are read only if the number of files on the file system leaves that in doubt.
+    """
+    names, sizes = originals.volume.bucket_names(), list[int]()
+    walks = [originals.walk(name, KeyRange(names_at_once=_SAMPLE_KEYS)) for name in names]
+    deadline = time.monotonic() + _SAMPLE_SECONDS  # noqa: TID251 - no event loop runs in this thread
+    while walks and len(sizes) < _SAMPLE_KEYS and time.monotonic() < deadline:  # noqa: TID251
+        walk = walks.pop(0)
+        if turn := list(islice(walk, _TURN_KEYS)):
+            walks.append(walk)
+        sizes += map(_estimate_record, turn)
+        for finding in (finding for found in turn for finding in found.findings if finding.is_loss):
+            report.add(finding)
+    needed = sum(sizes)
+    if walks and needed * _bound_keys(originals.volume) > room * len(sizes):
+        needed = sum(map(_estimate_record, originals.walk_all()))
+    if needed > room:
+        raise ConfigError(
+            f"the records of MinIO's objects take about {format_size(needed)}, but only {format_size(room)} is free "
+            "beyond the reserve (drive.min_free_mib). Nothing was imported, and MinIO's files are unchanged. Free some "
+            "space or enlarge the volumes, or start a node on others and copy the data with `storectl migrate`"
+        )
+
+
+def _estimate_record(found: VolumeKey) -> int:
+    if not found.history:
+        return 0
+    versions = msgspec.msgpack.encode(make_versions(found.history, lambda: _LONGEST_BALLOT))
+    return int(_GROWTH * (_ROW_BYTES + len(found.key) + len(versions)))
+
+
+def _bound_keys(volume: Volume) -> int:
+    """Returns how many keys the volume would have if its file systems held nothing else."""
+    inodes_per_key, keys = 1 if isinstance(volume, FileVolume) else 2, 0
+    for erasure_set in volume.sets:
+        usage = os.statvfs(next(iter(erasure_set.drives)))
+        by_size = (usage.f_blocks - usage.f_bfree) * usage.f_frsize // _FILE_BYTES
+        keys += (
+            usage.f_files - usage.f_ffree
+        ) // inodes_per_key or by_size  # Btrfs counts no inodes
+    return keys

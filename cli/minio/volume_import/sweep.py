@@ -1,0 +1,78 @@
+"""Imports all keys that no request has touched, in their order, so that one position says where to resume."""
+
+from collections.abc import Sequence
+from functools import partial, reduce
+from itertools import groupby
+
+import msgspec
+
+from cli.migrate.attributes import describe_dropped
+from cli.migrate.report import Finding, MigrationReport
+from cli.migrate.volume.base import VolumeKey
+from cli.migrate.volume.fingerprint import extend_fingerprint
+from cli.migrate.volume.versions import VolumeVersion
+from cli.minio.volume_import.events import (
+    REPORT_FILE,
+    MinioImported,
+    append_to_report,
+    describe_findings,
+)
+from cli.minio.volume_import.keys import BucketImport
+from cli.minio.volume_import.originals import position_behind
+from cli.minio.volume_import.run import ImportRun
+from cli.minio.volume_import.state import ImportPhase, WalkPosition
+from cluster.objects.spill.registers import finish_move
+
+
+async def sweep_keys(run: ImportRun) -> None:
+    """Continues the sweep to its end, and enters the next phase. Raises ClusterError."""
+    report, first = MigrationReport(), run.originals.paths[0]
+    async for batch in run.walk(run.state.position):
+        for name, keys in groupby(batch, lambda found: found.bucket):
+            await _import_keys(run, name, list(keys))
+        if findings := [finding for found in batch for finding in _list_findings(found)]:
+            lines = msgspec.json.Encoder().encode_lines(findings)
+            await run.originals.run(partial(append_to_report, first, lines))
+        for finding in findings:
+            report.add(finding)
+        state, versions = run.state, [version for found in batch for version in found.versions]
+        await run.advance(
+            position=position_behind(batch, state.position),
+            fingerprint=reduce(extend_fingerprint, batch, state.fingerprint),
+            keys=state.keys + sum(bool(found.history) for found in batch),
+            versions=state.versions + len(versions),
+            data_bytes=state.data_bytes + sum(version.size for version in versions),
+            gaps=state.gaps + sum(finding.is_loss for finding in findings),
+        )
+    state, (_, room) = run.state, await run.measure_space()
+    # Nothing rebuilds MinIO's shards after the loss of a drive. The copy must leave the clients some space, though.
+    copies = len(run.originals.volume.drives) > 1 and state.data_bytes < room * 3 // 4
+    await run.save(
+        phase=ImportPhase.COPYING if copies else ImportPhase.RESTING, position=WalkPosition()
+    )
+    await run.publish_stage()
+    for event in describe_findings(report):
+        run.emit(event)
+    gaps = state.gaps + state.accepted_gaps
+    run.emit(
+        MinioImported(
+            len(state.buckets), state.versions, state.data_bytes, gaps, str(first / REPORT_FILE)
+        )
+    )
+
+
+def _list_findings(found: VolumeKey) -> list[Finding]:
+    for version in found.versions:
+        if isinstance(version, VolumeVersion):
+            for note in describe_dropped(version.content.attributes.headers):
+                found.report(note, version.version_id, is_loss=False)
+    return found.findings
+
+
+async def _import_keys(run: ImportRun, name: str, batch: Sequence[VolumeKey]) -> None:
+    bucket = await run.find_bucket(name)
+    if bucket is not None and bucket.bucket_id == run.state.buckets.get(name):
+        keys = BucketImport(run.node.store.context, run.originals, bucket)
+        for key, record in (await keys.import_batch(batch)).items():
+            if record.spilled is not None:
+                await finish_move(run.node.registers, keys.locate(key))

@@ -1,0 +1,130 @@
+"""`node remove-minio-files` needs little space, and never removes the only copy of anything without consent."""
+
+import json
+import os
+import random
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from tests.support.e2e.forking import run_forked
+from tests.support.e2e.moves import mounted
+from tests.support.migrate.stores import connect
+from tests.support.minio.importing import advised_variable, server_on, server_on_plain_files
+from tests.support.waiting import block_until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+
+@pytest.mark.mounts
+def test_a_full_volume_is_moved_except_for_what_is_larger_than_its_free_space(tmp_path):
+    with mounted(tmp_path / "data", 256):
+        server, data = server_on_plain_files(tmp_path), random.randbytes(4 << 20)
+        (tmp_path / "data/files/large").write_bytes(data * 8)
+        for number in range(49):
+            (tmp_path / f"data/files/{number}").write_bytes(data)
+        assert shutil.disk_usage(tmp_path / "data").free < 25 << 20
+        with server.serving(STORECTL_DRIVE_MIN_FREE_MIB="8"):
+            assert "no space for a second copy" in server.remove_minio("--yes").stdout
+            assert [path.name for path in tmp_path.glob("data/files/*")] == ["large"]
+            assert server.ask("PUT", "/files/new", data)[0] == 200
+            assert server.ask("GET", "/files/large") == (200, data * 8)
+            server.ask("DELETE", "/files/large")
+            server.remove_minio("--yes", "--accept-missing=1").check_returncode()
+            assert all(server.ask("GET", f"/files/{number}")[1] == data for number in range(49))
+
+
+def test_a_download_of_many_parts_outlasts_the_move_of_its_data(tmp_path):
+    server, data = server_on_plain_files(tmp_path), random.randbytes(40 << 20)
+    (tmp_path / "data/files/parts").write_bytes(data)
+    sidecar = {"meta": {"etag": "0" * 32 + "-20"}, "parts": [{"size": 2 << 20}] * 20}
+    (tmp_path / "data/.minio.sys/buckets/files/parts/fs.json").write_text(json.dumps(sidecar))
+    with server.serving(), closing(connect(server)) as s3:
+        body = s3.get_object(Bucket="files", Key="parts")["Body"]
+        first = body.read(1000)
+        server.remove_minio("--yes").check_returncode()
+        assert (server.minio_files(), first + body.read() == data) == ({}, True)
+        assert server.ask("GET", "/files/parts", b"", "partNumber=20") == (206, data[-2 << 20 :])
+
+
+def test_a_store_that_needs_the_files_is_not_separated_from_them(tmp_path):
+    server = server_on("single", tmp_path)
+    with server.serving("MinioImported"):
+        (drive,) = json.loads(server.storectl("cluster", "status", "--json").stdout)["drives"]
+        assert (
+            "remove-minio-files"
+            in server.storectl("drive", "retire", drive["path"], "--yes").stderr
+        )
+    keys = {
+        "STORECTL_ROOT_ACCESS_KEY": server.access_key,
+        "STORECTL_ROOT_SECRET_KEY": server.secret_key,
+    }
+    plain = run_forked(("node", "start", f"{tmp_path}/data/.storectl"), os.environ | keys)
+    assert (plain.returncode, "only in MinIO's files" in plain.stderr) == (3, True)
+    salvage = run_forked(
+        ("salvage", "--drives", drive["path"], "--to", f"{tmp_path}/out"), os.environ
+    )
+    assert salvage.returncode == 1
+    assert "only in MinIO's files" in (tmp_path / "out/manifest.jsonl").read_text()
+
+
+def test_files_that_were_deleted_by_hand_can_be_given_up(tmp_path):
+    server = server_on_plain_files(tmp_path)
+    with server.serving("MinioImported"):
+        server.ask("PUT", "/files/own", b"own")
+    for name in ".minio.sys", "files":
+        shutil.rmtree(tmp_path / "data" / name)
+    with server.serving(**advised_variable(server.refusal())):
+        assert "--accept-missing=3" in server.remove_minio("--yes", "--accept-loss").stderr
+        server.remove_minio("--yes", "--accept-loss", "--accept-missing=3").check_returncode()
+    with server.serving():
+        assert [server.ask("GET", f"/files/{key}")[0] for key in ("own", "parts")] == [200, 500]
+
+
+def test_an_interrupted_removal_goes_on_by_itself(tmp_path):
+    server = server_on("single", tmp_path)
+    (obstacle := tmp_path / "data/.minio.sys.removed").touch()
+    with server.serving():
+        before = server.minio_files()
+        assert server.remove_minio("--dry-run").returncode == 0
+        assert server.remove_minio().returncode == 2
+        assert server.minio_files() == before
+        assert server.remove_minio("--yes").returncode == 1
+    obstacle.unlink()
+    with server.serving("MinioFilesRemoved"):
+        assert server.minio_files() == {}
+    with server.serving():
+        assert "MinioImport" not in server.log.read_text()
+        server.remove_minio().check_returncode()
+
+
+def test_data_that_has_lost_its_metadata_is_not_removed(tmp_path):
+    server = server_on("single", tmp_path)
+    (tmp_path / "data/plain/described/xl.meta").unlink()
+    with server.serving():
+        server.remove_minio("--yes").check_returncode()
+    assert [path.name for path in server.minio_files() if path.is_file()] == ["part.1"]
+
+
+def test_nothing_is_removed_from_a_volume_that_was_not_imported(tmp_path):
+    server, other = server_on_plain_files(tmp_path), server_on_plain_files(tmp_path / "other")
+    before = other.minio_files()
+    with server.serving():
+        assert "name exactly" in server.remove_minio(str(other.drives[0]), "--yes").stderr
+    assert other.minio_files() == before
+
+
+def test_a_file_that_came_after_the_consent_is_not_removed(tmp_path):
+    server = server_on_plain_files(tmp_path)
+    with ThreadPoolExecutor() as threads, server.serving("MinioImported"):
+        server.storectl("heal", "pause").check_returncode()
+        removal = threads.submit(server.remove_minio, "--yes")
+        block_until(lambda: "are being moved" in server.warnings())
+        (late := tmp_path / "data/files/late").write_text("the only copy")
+        os.utime(late, (0, 0))
+        server.storectl("heal", "resume").check_returncode()
+        assert "files/late" in removal.result().stdout
+        assert "--accept-missing=1" in server.remove_minio("--yes").stderr
+    assert late.exists()
