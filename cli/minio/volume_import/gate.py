@@ -58,7 +58,9 @@ class _Gate:
             if frontier == AFTER_KEYS or end_of_page(page) < frontier:
                 return page
         for attempt in range(_MAX_TRIES):
-            imported: PageImport = PageImport(keys, attrs.evolve(query, limit=query.limit + attempt), frontier)
+            imported: PageImport = PageImport(
+                keys, attrs.evolve(query, limit=query.limit + attempt), frontier
+            )
             try:
                 with self._context.waits:
                     await imported.advance()

@@ -25,6 +25,7 @@ from cluster.base.ids import data_id_hlc
 from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.healing.settings import healing_ref
 from cluster.metadata.register_client import RegisterRef
+from cluster.objects.listing import list_key_versions
 from cluster.objects.model import NULL_VERSION, BodySummary, Bucket, PutRequest, Reader
 from cluster.objects.read.source import ObjectSource, body_source
 from cluster.objects.spill.registers import change_version, locate_version
@@ -32,6 +33,7 @@ from cluster.objects.write.moved_shards import require_in_place
 from cluster.objects.write.refused import CommitWatch, give_up_body
 from cluster.objects.write.sharded_put import note_commit, store_shards
 from cluster.register.age_rule import MAX_PUT_MS
+from cluster.register.eras import ANY_EPOCH
 from cluster.register.external import AdoptData
 from cluster.register.keys import MAX_OBJECT_KEY
 from cluster.register.mutations import find_version
@@ -61,9 +63,10 @@ class StoredKey:
         stored: list[Version] = []
         while bucket is not None and len(key) <= MAX_OBJECT_KEY:
             behind = stored[-1].order if stored else None
-            stored += (
-                page := await run.node.store.versions_of(bucket, key, behind, _PAGE_VERSIONS)
-            )
+            # Through the store, this would count as a waiting client, and the move would yield to itself.
+            context, unfenced = run.node.store.context, replace(bucket, epoch=ANY_EPOCH)
+            page = await list_key_versions(context, unfenced, key, behind, _PAGE_VERSIONS)
+            stored += page
             if len(page) < _PAGE_VERSIONS:
                 break
         pairs = pair_versions(found.history, stored[::-1])

@@ -83,7 +83,7 @@ DEVIATIONS = (
 # The files that have no row, by the reason for that.
 NOT_SWEPT = {
     "They have no content.": ("lock", "admin.sock", "import", "written-by-root"),
-    "They exist only beside the files of an imported MinIO.": ("import.json", "import-report.jsonl", "removal.json"),
+    "They exist only beside the files of an imported MinIO.": ("import.json", "import-report.jsonl"),
     "They are another name, or another copy, of a file in the table.": ("meta.db-log", "format.json.1"),
     "The node never reads them.": ("damaged", "node-key.old", "former", "former-2"),
     "It exists only for a moment, to test a disk that has failed already.": ("probe",),
