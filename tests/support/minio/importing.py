@@ -33,9 +33,8 @@ class ImportingServer:
     def log(self):
         return self.drives[0].parent / "storectl.log"
 
-    @contextlib.contextmanager
-    def started(self, **variables):
-        """Yields the process at once, and kills it in the end."""
+    @property
+    def environment(self):
         settings = {
             "MINIO_ROOT_USER": self.access_key,
             "MINIO_ROOT_PASSWORD": self.secret_key,
@@ -45,8 +44,13 @@ class ImportingServer:
             "STORECTL_NODE_WORKERS": "1",
             "XDG_STATE_HOME": os.devnull,
         }
+        return os.environ | NO_RESERVE | settings
+
+    @contextlib.contextmanager
+    def started(self, **variables):
+        """Yields the process at once, and kills it in the end."""
         self.log.write_text("")
-        environment = os.environ | NO_RESERVE | settings | variables
+        environment = self.environment | variables
         process = ForkedProcess(("server", *map(str, self.drives)), environment, self.log, self.log)
         try:
             yield process
