@@ -18,6 +18,7 @@ from cluster.admin.api.drives import ReadmitDrives, ReadmittedDrive
 from cluster.base.errors import ConfigError
 from cluster.state.directory import NODE_FILE, StateDirectory
 from cluster.state.locations import is_url, parse_location
+from cluster.state.ownership import require_own_directory
 
 _SHORTEST_ID = 4  # hexadecimal digits by which a drive may be named
 _NOT_ANSWERING = (
@@ -102,11 +103,7 @@ def _verify_stopped(state: Path, drives: Sequence[str]) -> list[ReadmittedDrive]
 
     from cluster.drive_lifecycle.readmission import readmit_stopped  # noqa: PLC0415
 
-    if (owner := state.stat().st_uid) != os.geteuid():
-        raise ConfigError(
-            f"{state} belongs to user {owner}, who could not use the files that this command writes: run it as "
-            "that user"
-        )
+    require_own_directory(state)
     os.umask(0o077)
     problems: list[Any] = []
     results = trio.run(readmit_stopped, StateDirectory(state), drives, problems.append)

@@ -52,6 +52,7 @@ from cluster.state.fork_identity import ForkIdentity, read_fork_identity, write_
 from cluster.state.key_shares import combine_shares
 from cluster.state.locations import only_directories
 from cluster.state.mirror import write_mirrored
+from cluster.state.ownership import require_own_directory
 from cluster.topology.agreement import read_copy
 from cluster.transport.tls.identity import Authority
 
@@ -283,11 +284,7 @@ def open_copied_node(
     """
     formats = _read_formats(paths)
     for path in (*paths, *([state.path] if state.path.exists() else [])):
-        if (owner := path.stat().st_uid) != os.geteuid():
-            raise ConfigError(
-                f"{path} belongs to user {owner}, who could not use the files that this command writes: run it as "
-                "that user"
-            )
+        require_own_directory(path)
     with ExitStack() as stack:
         indexes = {path: _find_own_index(path, index_directories) for path in paths}
         for path in dict.fromkeys((*paths, *indexes.values())):

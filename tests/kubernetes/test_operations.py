@@ -68,6 +68,22 @@ def test_broken_pods_take_corrected_values_and_offline_commands(release, tmp_pat
         release.wait_ready()
 
 
+def test_a_single_idle_pod_is_salvaged_and_forked(release):
+    bucket = release.start("--set replicas=1")
+    cluster = release.storectl(0, "cluster status").split()[1]
+    release.upgrade("--set 'idle={0}'")
+    run("kubectl delete pod storectl-0")
+    release.wait_running(0)
+    drives = "--drives '/drives/{1...2}'"
+    release.storectl(0, f"salvage {drives} --to /tmp/salvaged")
+    salvaged = run("kubectl exec storectl-0 -- ls /tmp/salvaged/objects/photos")
+    assert set(salvaged.split()) == set(bucket.keys)
+    release.storectl(0, f"cluster fork {drives} --state /state --same-paths --confirm {cluster}")
+    release.upgrade("--set-json 'idle=[]'")
+    release.wait_ready()
+    bucket.verify()
+
+
 def test_pods_return_without_single_volumes_and_with_another_root_password(release):
     bucket = release.start()
     with bucket.in_use():
