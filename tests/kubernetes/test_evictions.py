@@ -2,9 +2,18 @@
 
 import json
 
-from tests.support.kubernetes.programs import run
+from tests.support.kubernetes.programs import attempt, run
 
 METRICS = "kubectl exec storectl-0 -- curl --silent localhost:9001/metrics"
+READINESS = "kubectl exec storectl-2 -- curl --silent localhost:9000/-/ready"
+BUDGETS = (
+    "kubectl get pdb --output "
+    "jsonpath='{range .items[*]}{.metadata.name} {.status.expectedPods} {.status.disruptionsAllowed},{end}'"
+)
+
+
+def fail_disk(release, claim):
+    run(f"xfs_io -x -c shutdown {release.find_disk(claim)}")  # ext4 has the same ioctl
 
 
 def test_only_the_new_pod_can_be_evicted_during_its_rebuild(release):
@@ -28,12 +37,47 @@ def test_only_the_new_pod_can_be_evicted_during_its_rebuild(release):
         release.wait_evictable(0, 1, 2)
 
 
+def test_a_failed_drive_closes_the_budget_and_all_pods_keep_serving(release):
+    with release.start().in_use():
+        release.wait(lambda: run(BUDGETS) == "storectl 3 1,storectl-needed 0 0,")
+        fail_disk(release, "drive1-storectl-1")
+        release.wait_evictable(1)
+        release.wait(lambda: run(BUDGETS) == "storectl 0 0,storectl-needed 3 0,")
+        assert release.list_ready() == {0, 1, 2}
+
+
+def test_a_container_that_restarts_with_empty_disks_does_not_open_the_budget(release):
+    """No guard can withdraw the permits, so the pod still has the one of its former node."""
+
+    def has_returned():
+        assert release.list_evictable() <= {2}
+        return "preventing evictions" in attempt(READINESS).stdout
+
+    bucket = release.start()
+    release.wait_evictable(0, 1, 2)
+    release.storectl(0, "heal pause")
+    run("kubectl delete rolebinding storectl")
+    process = run(
+        f"pgrep --oldest --full 'storectl node star[t].*=storectl-2.*{release.namespace}'"
+    )
+    run(f"kill -STOP {process}")
+    for volume in "state", "drive1", "drive2":
+        run(f"find {release.find_disk(f'{volume}-storectl-2')} -mindepth 1 -delete")
+    run(f"kill -KILL {process}")
+    release.wait_evictable(2)
+    release.wait(has_returned)
+    release.storectl(0, "heal resume")
+    release.wait_evictable(0, 1, 2)
+    release.delete_pod(0, "state", "drive1", "drive2")
+    bucket.verify()
+
+
 def test_guards_without_the_api_server_close_the_budget_by_readiness(release):
     bucket = release.start()
     release.wait_evictable(0, 1, 2)
     run("kubectl delete rolebinding storectl")
     with bucket.in_use():
-        run(f"xfs_io -x -c shutdown {release.find_disk('drive1-storectl-1')}")  # also for ext4
+        fail_disk(release, "drive1-storectl-1")
         release.wait(lambda: (release.list_evictable(), release.list_ready()) == ({1}, {0, 2}))
         assert release.pod(0)["metadata"]["labels"]["storectl/evictable"] == "in-turn"
         run(

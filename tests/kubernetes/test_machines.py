@@ -34,6 +34,7 @@ def test_the_store_grows_and_shrinks(kubernetes, release):
         machine = kubernetes.machines.add("south")
         try:
             release.upgrade("--set replicas=4")
+            release.wait_ready()
             release.wait_evictable(0, 1, 2, 3)
             release.storectl(0, "node retire storectl-3 --yes")
             release.upgrade("--set replicas=3")

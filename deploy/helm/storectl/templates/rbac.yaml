@@ -20,6 +20,10 @@ metadata:
   labels: {{- include "storectl.labels" . | nindent 4 }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [get], resourceNames: [{{ $name }}]}
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets/status]
+    verbs: [get, patch]
+    resourceNames: [{{ $name }}, {{ $name }}-needed]
   - apiGroups: [""]
     resources: [pods]
     verbs: [get{{ if include "storectl.hasGuard" . }}, patch{{ end }}]
