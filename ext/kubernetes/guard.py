@@ -102,7 +102,8 @@ class EvictionGuard:
     async def _guard_by_readiness(self) -> None:
         """Closes the budget without the API server, if it is open and should not be."""
         is_open = await read_own_permit() == "in-turn"
-        must_leave = is_open and self._name in await self._verdicts.choose_unready()
+        unready = [self._name] if self._node.readiness_veto else []
+        must_leave = is_open and self._name in await self._verdicts.choose_unready(unready)
         reason = "preventing evictions, because the API server cannot be told to refuse them"
         self._node.readiness_veto = reason if must_leave else ""
 

@@ -45,7 +45,8 @@ def test_a_node_that_is_down_can_be_spared_only_while_the_others_suffice():
         world.crash(world.nodes[1])
         await trio.sleep(15)
         assert await verdicts.find_spare(names) is None
-        assert await verdicts.choose_unready() == sorted(names[1:])
+        assert await verdicts.choose_unready() == names[1:]
+        assert names[0] in await verdicts.choose_unready([names[0]])
 
     run(work, THREE)
 
