@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,7 @@ import httpx2
 from tests.kubernetes.clients import Bucket
 from tests.support.kubernetes.images import REPOSITORY
 from tests.support.kubernetes.programs import PATIENCE_SECONDS, attempt, run
-from tests.support.waiting import block_until
+from tests.support.waiting import block_until, eventually
 
 CHART = "deploy/helm/storectl"
 # All pods share the processors of one host.
@@ -47,8 +48,7 @@ class Release:
         return self.connect().fill()
 
     def connect(self) -> Bucket:
-        address = self.get(f"services/{self.name}")["spec"]["clusterIP"]
-        return Bucket(f"http://{address}:9000", "root", self.password)
+        return Bucket(f"http://{self._find_address()}:9000", "root", self.password)
 
     def get(self, path: str) -> Any:
         """Returns an object of the core API, such as "pods/storectl-0", or None if it does not exist."""
@@ -121,6 +121,8 @@ class Release:
             )
 
         self.wait(is_rolled_out)
+        # kube-proxy follows a moment later.
+        eventually(lambda: socket.create_connection((self._find_address(), 9000)).close())
 
     def describe(self) -> str:
         return attempt("""
@@ -135,6 +137,9 @@ class Release:
             kubectl delete pods --all --grace-period=1 --wait=false
             kubectl delete namespace {self.namespace} --wait=false
         """)
+
+    def _find_address(self) -> str:
+        return self.get(f"services/{self.name}")["spec"]["clusterIP"]
 
     def _read_set(self) -> Any:
         path = f"/apis/apps/v1/namespaces/{self.namespace}/statefulsets/{self.name}"
