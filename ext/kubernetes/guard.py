@@ -14,6 +14,7 @@ from cluster.base.supervision import Emit
 from cluster.node.running import Node
 from ext.kubernetes.budgets import reset_empty_budgets
 from ext.kubernetes.client import KubernetesClient, KubernetesError, open_client
+from ext.kubernetes.fence import ReadinessFence
 from ext.kubernetes.pods import (
     Pod,
     grant_permits,
@@ -44,6 +45,7 @@ class EvictionGuard:
     def __init__(self, node: Node, name: str, stateful_set: str, emit: Emit) -> None:
         self._node, self._name, self._stateful_set, self._emit = node, name, stateful_set, emit
         self._verdicts = Verdicts(node.core)
+        self._fence = ReadinessFence(name)
         self._down: set[DriveId] = set()  # when the last round began
 
     async def run(self) -> None:
@@ -51,6 +53,7 @@ class EvictionGuard:
         # A container may restart with empty disks in a pod that has a permit. Its readiness would open the budget.
         if await read_own_permit() == "in-turn":
             self._node.readiness_veto = "checking whether pods may be evicted"
+            self._fence = ReadinessFence(self._name, stays_out=True)
         while True:
             try:
                 async with open_client() as client:
@@ -70,7 +73,7 @@ class EvictionGuard:
             await withdraw_permits(client, pods)
             self._report(doubt)
             pods = await read_pods(client, self._stateful_set)
-        self._node.readiness_veto = ""
+        self._lift_fence()
         await reset_empty_budgets(client, self._stateful_set, pods)
         if all(pod.permit == "in-turn" for pod in pods):
             self._report("")
@@ -101,11 +104,17 @@ class EvictionGuard:
 
     async def _guard_by_readiness(self) -> None:
         """Closes the budget without the API server, if it is open and should not be."""
-        is_open = await read_own_permit() == "in-turn"
-        unready = [self._name] if self._node.readiness_veto else []
-        must_leave = is_open and self._name in await self._verdicts.choose_unready(unready)
+        verdicts, names = self._verdicts, self._verdicts.list_names()
+        if await read_own_permit() != "in-turn" or not await verdicts.explain_need(names, names):
+            self._lift_fence()
+            return
+        spare = await verdicts.find_spare(names)
+        must_leave = self._fence.must_be_unready(names, spare, trio.current_time())
         reason = "preventing evictions, because the API server cannot be told to refuse them"
         self._node.readiness_veto = reason if must_leave else ""
+
+    def _lift_fence(self) -> None:
+        self._fence, self._node.readiness_veto = ReadinessFence(self._name), ""
 
     async def _pause(self, least_seconds: float = 0) -> None:
         """Waits for the next round, which begins at once if a drive has failed or returned."""

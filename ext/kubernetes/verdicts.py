@@ -56,21 +56,11 @@ class Verdicts:
                 return name
         return None
 
-    async def choose_unready(self, unready: Sequence[str] = ()) -> list[str]:
-        """Returns the pods that must not be ready, so that a budget with outdated permits protects the store.
-
-        One unready pod closes the budget for the others, and can itself be evicted. Two close it for all. Those in
-        `unready` stay so while the cause may be that this node has just started, and does not reach all others yet.
-        """
+    def list_names(self) -> list[str]:
+        """Returns the pods that the layout knows, those that are down first."""
         core = self._core
         up = {entry.name for entry in core.layout.nodes if core.is_up(entry.node)}
-        names = [*sorted({entry.name for entry in core.layout.nodes} - up), *sorted(up)]
-        if not await self.explain_need(names, names):
-            return []
-        if spare := await self.find_spare(names):
-            return [spare]
-        chosen = names[: min(2, len(names) - 1)]
-        return chosen if up.issuperset(names) else [*chosen, *unready]
+        return [*sorted({entry.name for entry in core.layout.nodes} - up), *sorted(up)]
 
     async def _explain_shortfall(self, names: Collection[str], outlooks: Outlooks) -> str:
         for name in names:

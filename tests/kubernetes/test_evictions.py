@@ -69,6 +69,7 @@ def test_a_container_that_restarts_with_empty_disks_does_not_open_the_budget(rel
     release.storectl(0, "heal resume")
     release.wait_evictable(0, 1, 2)
     release.delete_pod(0, "state", "drive1", "drive2")
+    release.wait_running(0)
     bucket.verify()
 
 

@@ -34,19 +34,16 @@ def test_a_node_that_is_down_can_be_spared_only_while_the_others_suffice():
         assert "not a member" in await verdicts.explain_refusal(
             [Pod(name="new", is_ready=True)], []
         )
-        assert await verdicts.choose_unready() == []
 
         world.crash(world.nodes[2])
         await trio.sleep(15)
         assert "too few drives" in await verdicts.explain_refusal(pods, names)
         assert await verdicts.find_spare(names) == names[2]
-        assert await verdicts.choose_unready() == [names[2]]
+        assert verdicts.list_names()[0] == names[2]
 
         world.crash(world.nodes[1])
         await trio.sleep(15)
         assert await verdicts.find_spare(names) is None
-        assert await verdicts.choose_unready() == names[1:]
-        assert names[0] in await verdicts.choose_unready([names[0]])
 
     run(work, THREE)
 
