@@ -263,6 +263,13 @@ def check_preconditions(conditions: tuple[Precondition, ...], base: KeyState) ->
     return None
 
 
+def requires_object(conditions: tuple[Precondition, ...]) -> bool:
+    """Returns whether one of the conditions can hold only for an object that exists."""
+    return any(
+        isinstance(condition, Present | ETagIn | SizeIs | ModifiedAt) for condition in conditions
+    )
+
+
 def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None:
     """Returns a refusal if the mutation targets a version that is in, or is moving to, another register.
 

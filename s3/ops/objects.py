@@ -382,7 +382,7 @@ async def parse_delete_object(_context: Context, request: S3Request) -> DeleteOb
 
 
 async def delete_object(context: Context, request: S3Request, parsed: DeleteObject) -> Response:
-    """DeleteObject. It also succeeds if the key or version does not exist."""
+    """DeleteObject. Without conditions, it also succeeds if the key or version does not exist."""
     version_id = request.target.version_id
     bucket = await find_bucket(request)
     if parsed.origin is None:

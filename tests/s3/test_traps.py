@@ -93,7 +93,7 @@ WRITES = [
     Row("DELETE", "k", {"x-amz-if-match-size": "4"}, "412 PreconditionFailed", {"Condition": "x-amz-if-match-size"}),
     Row("DELETE", "k", {"x-amz-if-match-last-modified-time": "soon"}, "400 InvalidArgument"),
     Row("DELETE", "k", {"x-amz-if-match-last-modified-time": "Sun, 06 Nov 1994 08:49:37 GMT"}, "412 PreconditionFailed"),
-    Row("DELETE", "new", {"x-amz-if-match-size": "4"}, "204 "),
+    Row("DELETE", "new", {"x-amz-if-match-size": "4"}, "404 NoSuchKey"),
     Row("PUT", "new", {"x-amz-checksum-crc32": "AAAAAA==", "x-amz-checksum-sha1": "x"}, "400 InvalidRequest"),
     Row("PUT", "new", {"x-amz-checksum-crc32": "AAAAAA==", "x-amz-trailer": "x-amz-checksum-crc32"}, "400 InvalidRequest"),
     Row("PUT", "new", {"x-amz-checksum-md4": "AAAAAA=="}, "400 InvalidRequest"),
@@ -112,7 +112,7 @@ WRITES = [
     Row("DELETE", f"k?versionId={UNKNOWN}", {}, "204 ", {"x-amz-version-id": UNKNOWN}),
     Row("DELETE", "k?versionId=other", {}, "400 InvalidArgument", {"ArgumentValue": "other"}),
     Row("DELETE", "k?versionId=", {}, "400 InvalidArgument", {"ArgumentName": "versionId"}),
-    Row("DELETE", "absent", {"If-Match": '"x"'}, "204 "),
+    Row("DELETE", "absent", {"If-Match": '"x"'}, "404 NoSuchKey"),
     Row("DELETE", "k", {"If-Match": '"x"'}, "412 PreconditionFailed"),
 ]  # fmt: skip
 DELETE = "<Delete>{}<Object><Key>absent</Key></Object></Delete>"
@@ -156,7 +156,7 @@ VERSIONS = [
     Row("PUT", "gone", {"If-None-Match": "*"}, "200 "),
     Row("PUT", "k", {"If-Match": TAG}, "412 PreconditionFailed"),  # the older version's
     Row("PUT", "k", {SOURCE: "bkt/gone?versionId={marker}"}, "400 InvalidRequest"),
-    Row("DELETE", "gone", {"If-Match": '"x"'}, "204 ", {"x-amz-delete-marker": None}),
+    Row("DELETE", "gone", {"If-Match": '"x"'}, "404 NoSuchKey", {"x-amz-delete-marker": None}),
     Row("DELETE", "never", {}, "204 ", {"x-amz-delete-marker": "true"}),
     Row("DELETE", "gone?versionId={marker}", {}, "204 ", {"x-amz-delete-marker": "true", "x-amz-version-id": "{marker}"}),
     Row("DELETE", "k?versionId=null", {}, "204 ", {"x-amz-delete-marker": None, "x-amz-version-id": "null"}),

@@ -148,8 +148,8 @@ class Objects(Protocol):
         """Deletes the version `version_id`, or the object if that is None.
 
         In a versioned bucket, deleting the object inserts a delete marker. `expect` is checked against the current
-        version. If there is none, the call succeeds without effect, as in S3, unless `version_id` names an existing
-        version. `imported` describes a marker that is imported from another store.
+        version. If there is nothing to delete, the call succeeds without effect, unless `expect` requires an
+        object. `imported` describes a marker that is imported from another store.
 
         Returns:
             The inserted marker or the removed version. None if nothing was removed, or if a retried proposal found that

@@ -27,6 +27,7 @@ from cluster.register.mutations import (
     Present,
     PutVersion,
     find_version,
+    requires_object,
 )
 from cluster.register.proposer import Committed
 from cluster.register.records import Version
@@ -54,13 +55,13 @@ async def delete_key(
         )
         done = await context.quotas.commit(bucket, key, mutation, write)
     except PreconditionError as error:
-        if not error.absent:
-            raise
-        if version_id is not None:
+        if error.absent and version_id is not None:
             _, state = await locate_version(context.registers, ref, mutation.version_id)
             if find_version(state, mutation.version_id) is not None:
                 raise PreconditionError("the current version is a delete marker") from None
-        return None
+        raise
+    if not done.wrote and requires_object(expect):
+        raise PreconditionError("the version does not exist", absent=True)
     if (removed := removed_version(done, mutation.version_id)) is not None:
         await remove_alias(context.registers, ref, removed)
     return removed

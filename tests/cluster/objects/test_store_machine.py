@@ -123,7 +123,7 @@ class StoreMachine(RuleBasedStateMachine):
     @rule(key=KEYS, matching=st.booleans())
     def delete(self, key: bytes, matching: bool) -> None:
         expect = (ETagIn(etags=("other",)),) if not matching else ()
-        if expect and key in self.objects:
+        if expect:
             with pytest.raises(PreconditionError):
                 self.host.call(self.store.delete, self.bucket, key, expect)
             return

@@ -60,7 +60,8 @@ async def test_overwrite_and_delete(tmp_path: Path) -> None:
         with pytest.raises(NotFoundError):
             await store.get(bucket, b"key")
         await store.delete(bucket, b"key")
-        await store.delete(bucket, b"key", (ETagIn(etags=("other",)),))
+        with pytest.raises(PreconditionError):
+            await store.delete(bucket, b"key", (ETagIn(etags=("other",)),))
 
 
 async def test_listing_with_prefix_delimiter_and_pages(tmp_path: Path) -> None:

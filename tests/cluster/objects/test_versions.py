@@ -178,7 +178,8 @@ async def test_preconditions_apply_to_the_current_version(opening: Opening) -> N
         await store.delete(bucket, b"key")
         # A delete marker counts as no object, both for a conditional delete and for a conditional
         # create.
-        assert await store.delete(bucket, b"key", (ETagIn(etags=("x",)),)) is None
+        with pytest.raises(PreconditionError):
+            await store.delete(bucket, b"key", (ETagIn(etags=("x",)),))
         await store.put(bucket, b"key", put_request(b"again", expect=(Absent(),)))
         assert await content(store, bucket, b"key") == b"again"
 
@@ -196,7 +197,21 @@ async def test_a_conditional_deletion_by_id_is_not_acknowledged_while_the_versio
                 await store.delete(bucket, b"key", expect, version_id=version.version_id)
             assert not refused.value.absent
             await store.delete(bucket, b"key", version_id=version.version_id)
-            assert await store.delete(bucket, b"key", expect, version_id=version.version_id) is None
+            with pytest.raises(PreconditionError) as refused:
+                await store.delete(bucket, b"key", expect, version_id=version.version_id)
+            assert refused.value.absent
+
+
+async def test_a_conditional_deletion_by_id_succeeds_only_once(opening: Opening) -> None:
+    async with opening() as store:
+        bucket = await store.create_bucket("bucket", "me", b"", ENABLED)
+        made = [await store.put(bucket, b"key", put_request(b"x")) for _ in range(4)]
+        expect = (ETagIn(etags=(made[0].etag,)),)  # it matches every version
+        for version in made:
+            await store.delete(bucket, b"key", expect, version_id=version.version_id)
+            with pytest.raises(PreconditionError) as refused:
+                await store.delete(bucket, b"key", expect, version_id=version.version_id)
+            assert refused.value.absent
 
 
 async def test_deleting_a_key_that_never_existed_inserts_a_marker(opening: Opening) -> None:

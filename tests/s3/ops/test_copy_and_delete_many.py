@@ -160,9 +160,9 @@ async def test_each_key_has_its_own_outcome(client: Client) -> None:
     long = "k" * 1025
     body = listing("a", "b", "c", long, inner=f"<ETag>{etag(b'x')}</ETag>")
     done = await client("POST", "/bkt", "delete", body=body, headers=md5_header(body))
-    assert done.texts("Deleted/Key") == ["a", "c"]
-    assert done.texts("Error/Key") == ["b", long]
-    assert done.texts("Error/Code") == ["PreconditionFailed", "KeyTooLongError"]
+    assert done.texts("Deleted/Key") == ["a"]
+    assert done.texts("Error/Key") == ["b", "c", long]
+    assert done.texts("Error/Code") == ["PreconditionFailed", "NoSuchKey", "KeyTooLongError"]
 
 
 async def test_a_condition_that_is_not_known_deletes_nothing(client: Client) -> None:

@@ -172,7 +172,6 @@ async def test_conditions_of_writes(client: Client) -> None:
 
 async def test_deletes(client: Client) -> None:
     assert (await client("DELETE", "/bkt/missing")).status == 204
-    assert (await client("DELETE", "/bkt/missing", headers={"If-Match": '"x"'})).status == 204
     assert (await client.refused("DELETE", "/nosuch/k")).code == "NoSuchBucket"
     await client("PUT", "/bkt/k", body=b"1")
     assert (

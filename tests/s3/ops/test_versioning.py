@@ -160,6 +160,27 @@ async def test_conditions_apply_to_the_current_version(client: Client) -> None:
     assert error.code == "PreconditionFailed"
 
 
+@pytest.mark.parametrize("key", ["k", "never"])
+@pytest.mark.parametrize("tag", ["*", '"x"'])
+async def test_no_operation_matches_a_marker_or_a_missing_key(
+    client: Client, key: str, tag: str
+) -> None:
+    await client("DELETE", "/bkt/k")
+    await client.put("/bkt/source", b"x")
+    before, path, match = (await versions(client)).body, f"/bkt/{key}", {"If-Match": tag}
+    for method, target, query, headers in [
+        *((method, path, "", match) for method in ("GET", "HEAD", "PUT", "DELETE")),
+        ("POST", path, "uploads", match),
+        ("PUT", path, "", match | {"x-amz-copy-source": "/bkt/source"}),
+        ("PUT", "/bkt/copy", "", {"x-amz-copy-source": path, "x-amz-copy-source-if-match": tag}),
+    ]:
+        assert (await client.refused(method, target, query, headers=headers)).code == "NoSuchKey"
+    body = f"<Delete><Object><Key>{key}</Key><ETag>{tag}</ETag></Object></Delete>".encode()
+    answer = await client("POST", "/bkt", "delete", body=body, headers=md5_header(body))
+    assert b"<Code>NoSuchKey</Code>" in answer.body
+    assert (await versions(client)).body == before
+
+
 async def test_a_version_is_copied_and_restored(client: Client) -> None:
     old = (await client.put("/bkt/k", b"old", x_amz_meta_age="old")).headers[VERSION]
     new = (await client.put("/bkt/k", b"new")).headers[VERSION]

@@ -61,6 +61,7 @@ from cluster.register.mutations import (
     check_preconditions,
     find_upload,
     find_version,
+    requires_object,
 )
 from cluster.register.order import find_inserted, was_deleted
 from cluster.register.records import CompletedUpload, KeyState, Part, Version
@@ -308,10 +309,12 @@ class FakeObjects:
         base, now = self._state(bucket, key), self._now(bucket)
         version_id = self._resolve(bucket, key, version_id)
         refused = check_preconditions(expect, base)
+        is_named = version_id is not None
+        is_found = is_named and find_version(base, version_id or None) is not None
         if refused is not None and refused.reason == "absent":
-            if version_id is not None and find_version(base, version_id or None) is not None:
-                raise PreconditionError
-            return None
+            raise PreconditionError(absent=not is_found)
+        if refused is None and is_named and not is_found and requires_object(expect):
+            raise PreconditionError(absent=True)
         if version_id is None and now.versioning is not Versioning.UNVERSIONED:
             summary = BodySummary(etag="", attributes=b"", imported=imported)
             marker = replace(self._version(summary, 0), delete_marker=True)

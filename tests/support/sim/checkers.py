@@ -52,7 +52,7 @@ def step(value: Any, op: Op) -> tuple[bool, Any]:
     if op.kind == "seal":
         return held is None, SEALED
     if op.kind == "remove":
-        refused = held not in {None, op.expected}
+        refused = held is None or held != op.expected
         return not known or refused == (op.outcome == "refused"), value if refused else (
             SEALED if value == SEALED else None
         )
