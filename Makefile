@@ -56,16 +56,16 @@ $(STAMP): requirements-dev.txt .venv/.runtime
 clients: $(CLIENT_STAMPS)
 
 # The only step that needs root. Without root, the tests that need these programs are skipped and listed.
+# It uses sudo only if SUDO=sudo is given, or CI is set. A temporary policy-rc.d keeps services from starting.
+SUDO = $(if $(CI),sudo --non-interactive)
 debian-packages:
 	@for package in $(DEBIAN_PACKAGES); do \
 	  PATH=$$PATH:/usr/sbin command -v $${package%-light} >/dev/null || ls /usr/lib/$$package/*/bin/initdb >/dev/null 2>&1 \
 	    || dpkg-query --status $$package 2>/dev/null | grep -q 'ok installed' || missing="$$missing $$package"; \
 	done; \
 	[ -n "$$missing" ] || exit 0; \
-	[ "$$(id -u)" = 0 ] || sudo="sudo --non-interactive"; \
-	echo "installing Debian packages:$$missing"; \
-	$$sudo sh -c "apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install --yes --no-install-recommends $$missing" >/dev/null \
-	  || echo "could not install them; to run all tests, do that as root: apt-get install$$missing"
+	[ "$$(id -u)" = 0 ] || { sudo="$(SUDO)"; [ -n "$$sudo" ]; } && $$sudo sh tests/support/install-packages.sh $$missing \
+	  || echo "missing Debian packages:$$missing. To install them with apt-get, run make again with SUDO=sudo."
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
 # would recompile all its modules.

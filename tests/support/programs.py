@@ -18,7 +18,7 @@ def require(program: str) -> str:
     path = shutil.which(program, path=_SEARCH_PATH)
     if path is None:
         report = pytest.fail if os.environ.get("CI") else pytest.skip
-        report(f"the program {program} is not installed: run `make debian-packages`")
+        report(f"the program {program} is not installed: run `make debian-packages SUDO=sudo`")
     return path
 
 
