@@ -8,6 +8,7 @@ import attrs
 import trio
 
 from cluster.base.errors import ConfigError
+from cluster.base.extras import advise_extra
 from ext.api import Extension
 from ext.grpc.status import grpc_status_operation
 from ext.site import ListenerSite
@@ -36,9 +37,7 @@ class _Listener:
 def setup_grpc() -> Extension:
     """Returns the extension. Raises ConfigError if its libraries are not installed."""
     if not all(map(find_spec, ("grpc", "grpc_health", "grpc_reflection"))):
-        raise ConfigError(
-            "grpc.listen needs gRPC's libraries: install storectl with `pip install 'storectl[grpc]'`"
-        )
+        raise ConfigError(f"grpc.listen needs gRPC's libraries: {advise_extra('grpc')}")
     listener = _Listener()
     return Extension(
         listener=listener.serve, admin_operations=[grpc_status_operation(lambda: listener.url)]

@@ -15,6 +15,7 @@ import trio
 
 from cluster.access.registries import EntryKind, RegistryEntry
 from cluster.base.errors import ConfigError
+from cluster.base.extras import advise_extra
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.node.coordinator import Coordinator
 from cluster.objects.model import Bucket
@@ -140,7 +141,7 @@ def _construct_sender(access: TargetAccess) -> Sender:
 
 
 def _explain_missing_library(kind: TargetKind) -> str:
-    return f"the client library is not installed: run `pip install 'storectl[{kind}]'` on all nodes"
+    return f"the client library is not installed: {advise_extra(kind)} on all nodes"
 
 
 def _has_valid_ports(settings: TargetSettings) -> bool:

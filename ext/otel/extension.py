@@ -5,6 +5,7 @@ from typing import Annotated
 import msgspec
 
 from cluster.base.errors import ConfigError
+from cluster.base.extras import advise_extra
 from ext.api import Extension
 from s3.answered import Answered
 
@@ -34,7 +35,7 @@ def setup_otel(settings: OtelSettings) -> Extension:
         from ext.otel.traces import RequestSpans  # noqa: PLC0415 - optional
     except ModuleNotFoundError as error:
         raise ConfigError(
-            f"the extension 'otel' needs {error.name}: install storectl with `pip install 'storectl[otel]'`"
+            f"the extension 'otel' needs {error.name}: {advise_extra('otel')}"
         ) from error
     spans = RequestSpans(settings.url_for("traces"), settings.sample_ratio)
     if not settings.metrics_seconds:

@@ -15,6 +15,7 @@ import trio
 from cluster.access.registries import EntryKind
 from cluster.admin.api.ldap import LdapSettings
 from cluster.base.errors import ConfigError, SealedError
+from cluster.base.extras import advise_extra
 from cluster.node.coordinator import Coordinator
 from ext.identity.ldap.errors import DirectoryDownError
 from ext.identity.ldap.searches import DirectorySearch
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
 DIRECTORIES = EntryKind("directory", LdapSettings)
 ENTRY_NAME = "ldap"  # there is one directory
 NO_DIRECTORY = "the store has no LDAP directory: connect one with `storectl ldap set`"
-_NO_LIBRARY = "the LDAP library is not installed: run `pip install 'storectl[ldap]'` on all nodes"
 _THREADS = 12  # more than the sign-ins that run at a time
 _T = TypeVar("_T")
 
@@ -85,7 +85,9 @@ class LdapClient:
 
     def _run(self, access: LdapAccess, work: Callable[[DirectorySearch], _T], now_ms: int) -> _T:
         if find_spec("ldap3") is None:
-            raise DirectoryDownError(_NO_LIBRARY)
+            raise DirectoryDownError(
+                f"the LDAP library is not installed: {advise_extra('ldap')} on all nodes"
+            )
         if access.password is None:
             raise DirectoryDownError(
                 "its password cannot be decrypted: run `storectl ldap set` again"
@@ -113,7 +115,7 @@ def _connect(url: str, settings: LdapSettings) -> "LdapConnection":
 
 def _check_settings(settings: LdapSettings) -> None:
     if find_spec("ldap3") is None:
-        raise ConfigError(_NO_LIBRARY)
+        raise ConfigError(f"the LDAP library is not installed: {advise_extra('ldap')} on all nodes")
     from ext.identity.ldap.connection import check_settings  # noqa: PLC0415
 
     check_settings(settings)

@@ -9,6 +9,7 @@ from importlib.metadata import entry_points
 from typing import Protocol
 
 from cluster.base.errors import ConfigError
+from cluster.base.extras import advise_extra
 from cluster.base.ids import DriveId
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.storage import DriveOpening
@@ -57,11 +58,9 @@ def _load(scheme: str) -> DriveKind:
     try:
         kind: DriveKind = entry_point.load()()
     except ImportError as error:
-        extras = ",".join(entry_point.extras)
-        advice = (
-            f": run `pip install '{entry_point.dist.name}[{extras}]'`"
-            if extras and entry_point.dist
-            else ""
+        package = entry_point.dist
+        advice = "".join(
+            f"; {advise_extra(extra, package.name)}" for extra in entry_point.extras if package
         )
         raise ConfigError(
             f"drives at {scheme}:// need a library that is missing ({error}){advice}"

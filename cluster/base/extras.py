@@ -1,0 +1,39 @@
+"""Advice on installing the libraries of an optional feature."""
+
+import functools
+import importlib.metadata
+import re
+import shlex
+import sys
+from pathlib import Path
+
+
+@functools.cache
+def advise_extra(extra: str, distribution: str = "storectl", prefix: str = sys.prefix) -> str:
+    """Returns a clause with the command that adds an extra to the Python environment in `prefix`.
+
+    The command names the libraries themselves. It therefore needs no clone, keeps the other extras, and never asks an
+    index for the name storectl, which is not ours on PyPI.
+    """
+    try:
+        package = importlib.metadata.distribution(distribution)
+    except importlib.metadata.PackageNotFoundError:
+        return f"install the extra `{extra}`, as the installation guide explains"
+    marker = re.compile(rf"""extra *== *['"]{re.escape(extra)}['"]""")
+    libraries = [
+        line.partition(";")[0].strip() for line in package.requires or () if marker.search(line)
+    ]
+    root = Path(prefix)
+    python = str(root / "bin/python3")
+    if (root / "pipx_metadata.json").exists():
+        command = ["pipx", "inject", root.name]
+    elif (root / "uv-receipt.toml").exists() or _was_installed_by_uv(package):
+        command = ["uv", "pip", "install", "--python", python]
+    else:
+        command = [python, "-m", "pip", "install"]
+    return f"install the extra `{extra}` with `{shlex.join([*command, *libraries])}`"
+
+
+def _was_installed_by_uv(package: importlib.metadata.Distribution) -> bool:
+    """The environments that uv creates have no pip."""
+    return (package.read_text("INSTALLER") or "").strip() == "uv"
