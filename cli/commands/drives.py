@@ -149,7 +149,7 @@ def drive_add(
 ) -> None:
     """Add empty directories to a node as drives.
 
-    The node remembers them across restarts. From feature level 2 on, they get their share of the data by
+    The node remembers them across restarts. They get their share of the data by
     themselves, or after `layout apply` if the store has no parity.
     """
     if any(map(is_url, directories)):

@@ -122,9 +122,12 @@ def _format_fork(fork: ForkState) -> str:
 
 def _describe_versions(status: ClusterStatus) -> str:
     versions = sorted({node.version for node in status.nodes if not node.is_excluded})
-    line = f"storectl {' and '.join(versions)} at feature level {status.feature_level}"
+    line = f"storectl {' and '.join(versions)}"
     if status.supported_level > status.feature_level:
-        return f"{line}; `storectl cluster upgrade` raises it to {status.supported_level}"
+        return (
+            f"{line} at feature level {status.feature_level}; `storectl cluster upgrade` raises it to "
+            f"{status.supported_level}"
+        )
     return line
 
 
@@ -255,7 +258,7 @@ def print_object(found: ObjectPlacement) -> None:
         storage = (
             f"{'restored from' if found.parts else 'on'} tier {version.tier} as {version.copy}"
         )
-    paragraph(f"ballot {list(found.ballot)}   {storage}")
+    paragraph(f"storage: {storage}")
     if version.copy_state is not None:
         paragraph(f"the copy on the tier is {version.copy_state}")
     for part in found.parts:
@@ -264,7 +267,7 @@ def print_object(found: ObjectPlacement) -> None:
             + (", shared" if part.shared else "")
         )
         shards = [
-            (one.position, short_id(one.drive), "staged" if one.staged_at_commit else "missing", one.state)
+            (one.position, short_id(one.drive), "written" if one.staged_at_commit else "missing", one.state)
             for one in part.shards
         ]  # fmt: skip
-        table(("pos", "drive", "at commit", "now"), shards)
+        table(("pos", "drive", "at upload", "now"), shards)

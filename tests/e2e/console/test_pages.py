@@ -206,7 +206,7 @@ def test_the_scrub_window_is_set_and_removed(console, node):
 def test_the_table_of_nodes_shows_versions(console, node):
     console.sign_in(node)
     console.visit("/nodes?view=nodes")
-    expect(console.page.get_by_role("row", name=__version__)).to_contain_text("Feature level")
+    expect(console.page.get_by_role("row", name=__version__)).to_be_visible()
 
 
 def test_the_keyboard_is_enough_and_updates_keep_the_focus(console, node):

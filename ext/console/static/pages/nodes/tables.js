@@ -81,7 +81,7 @@ export function nodeTable({ status }) {
 
 function describeLevel(node, status) {
   const more = node.supported_level > status.feature_level;
-  return `Feature level ${status.feature_level}${more ? `, supports ${node.supported_level}` : ""}`;
+  return more ? `Feature level ${status.feature_level}, supports ${node.supported_level}` : "";
 }
 
 function countErrors(errors) {
