@@ -25,6 +25,15 @@ def fail(message: str, status: int) -> NoReturn:
     sys.exit(status)
 
 
+def require_linux() -> None:
+    """Ends a command that runs a node or opens its drives, unless the system is Linux."""
+    if not sys.platform.startswith("linux"):
+        fail(
+            'a node and its drives need Linux, so run this in the container image (see "Try it" in the README)',
+            CONFIG,
+        )
+
+
 @contextmanager
 def exit_on_error() -> Iterator[None]:
     """Ends the process with a message if a starting node raises an error that the operator has to resolve."""

@@ -15,7 +15,7 @@ from cli import exits
 from cli.chaos import faults
 from cli.client import call_node, require_state
 from cli.commands.options import JSON, NAMED_STATE
-from cli.exits import fail
+from cli.exits import fail, require_linux
 from cli.output.console import show
 from cli.target import refuse_remote
 from cluster.admin.api.base import AdminError
@@ -68,6 +68,7 @@ def chaos(
     refuse_remote(_ONLY_LOCAL)
     if context.invoked_subcommand is not None:
         return
+    require_linux()
     from cli.chaos import report  # noqa: PLC0415 - slow to load
     from cli.chaos.run import ChaosRun  # noqa: PLC0415
     from cli.chaos.scenarios import SCENARIOS  # noqa: PLC0415

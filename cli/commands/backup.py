@@ -14,7 +14,7 @@ from msgspec.structs import asdict
 from cli import exits
 from cli.client import call_node, require_state
 from cli.commands.options import JSON, NAMED_STATE, STATE, YES
-from cli.exits import fail
+from cli.exits import fail, require_linux
 from cli.output.console import show, warn
 from cli.output.text import escaped
 from cli.target import announce_found_node
@@ -130,6 +130,7 @@ def new_authority(drive: str, state: Path | None) -> None:
     state directories of all other nodes. If any node still has its state directory, use `storectl cluster backup` and
     `restore` instead: that also keeps the master key, and with it the access keys and the encrypted objects.
     """
+    require_linux()
     from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
     from cluster.drive_lifecycle.start_plan import inspect_directories  # noqa: PLC0415 - slow to load
     from cluster.state.backup import create_authority  # noqa: PLC0415 - slow to load

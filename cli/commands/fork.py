@@ -11,7 +11,7 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.backup import PASSPHRASE, read_backup
 from cli.commands.options import INDEX_DIRECTORIES, JSON, STATE, YES, confirm
-from cli.exits import fail
+from cli.exits import fail, require_linux
 from cli.output.console import paragraph, print_warning, show
 from cli.target import refuse_remote
 from cluster.admin.api.forks import PromoteStore
@@ -92,6 +92,7 @@ def fork(
     from cluster.offline.fork import open_copied_node  # noqa: PLC0415 - slow to load
 
     refuse_remote("it changes the drives of a stopped node")
+    require_linux()
     if identity and write_identity:
         fail("give --write-identity for the first node, and --identity for the others", exits.USAGE)
     os.umask(0o077)

@@ -6,7 +6,7 @@ import click
 
 from cli import exits
 from cli.commands.options import LOCAL_STATE
-from cli.exits import exit_on_error, fail
+from cli.exits import exit_on_error, fail, require_linux
 from cli.output.console import paragraph
 from cli.target import find_state_within, refuse_remote
 from cluster.state.directory import StateDirectory
@@ -24,6 +24,7 @@ def node_move_state(*, new: Path, state: Path | None) -> None:
     again.
     """
     refuse_remote("it moves the files of a stopped node")
+    require_linux()
     if state is None:
         fail("name the node's state directory with --state DIR or STORECTL_STATE", exits.USAGE)
     old, new = find_state_within(state).resolve(), new.resolve()

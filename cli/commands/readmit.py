@@ -11,7 +11,7 @@ from msgspec.structs import asdict
 from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, STATE, TARGET_NODE, absolute_drive
-from cli.exits import fail
+from cli.exits import fail, require_linux
 from cli.output.console import paragraph, show
 from cli.output.drives import name_drive
 from cluster.admin.api.drives import ReadmitDrives, ReadmittedDrive
@@ -99,6 +99,7 @@ def _select(state: Path, names: Sequence[str]) -> list[str]:
 
 
 def _verify_stopped(state: Path, drives: Sequence[str]) -> list[ReadmittedDrive]:
+    require_linux()
     import trio  # noqa: PLC0415 - other commands do not wait for the imports of a node
 
     from cluster.drive_lifecycle.readmission import readmit_stopped  # noqa: PLC0415

@@ -10,7 +10,7 @@ from click.core import ParameterSource
 
 from cli import exits
 from cli.commands.options import CONFIG_FILE, LOCAL_STATE
-from cli.exits import exit_on_error, fail
+from cli.exits import exit_on_error, fail, require_linux
 from cli.target import refuse_remote
 
 
@@ -140,6 +140,7 @@ def node_start(
     --bootstrap nor --seed, but accepts them.
     """
     refuse_remote("it starts a node on this machine")
+    require_linux()
     flags = {
         "drives": drives or None,
         "name": name,
@@ -198,6 +199,7 @@ def node_start(
 @click.argument("listen")
 def node_temporary(directory: Path, listen: str) -> None:
     """Run the node of `storectl.testing` until standard input is closed, and then remove DIRECTORY."""
+    require_linux()
     from cli.serve.temporary_node import run_temporary_node  # noqa: PLC0415 - slow to load
 
     run_temporary_node(directory, listen)

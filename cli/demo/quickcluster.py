@@ -9,6 +9,7 @@ from pathlib import Path
 from cli.demo.administrator import ensure_administrator
 from cli.demo.local_cluster import CODE, DRIVES, LocalNode, StartError, start_cluster, stop_cluster
 from cli.demo.quickstart import make_demo_directory, read_admin_url, write_environment
+from cli.exits import require_linux
 from cli.serve.launch import ADMIN_PORT, console_address
 from cluster.state.directory import CREDENTIALS_FILE, StateDirectory
 
@@ -19,6 +20,7 @@ _POLL_SECONDS = 0.1
 
 def main() -> int:
     """Starts the nodes, prints what to try, and waits until they exit. Returns the exit status."""
+    require_linux()
     s3 = int(os.environ.get("STORECTL_FIRST_PORT", "9001"))
     peers = int(os.environ.get("STORECTL_FIRST_PEER_PORT", "4001"))
     admin = int(os.environ.get("STORECTL_FIRST_ADMIN_PORT", ADMIN_PORT + 1))

@@ -14,6 +14,7 @@ from pathlib import Path
 from cli import exits
 from cli.client import send_request
 from cli.demo.administrator import ensure_administrator
+from cli.exits import require_linux
 from cli.serve.launch import console_address
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.drives import ListDrives
@@ -28,6 +29,7 @@ _START_SECONDS = 60.0
 
 def main() -> int:
     """Starts the node, prints what to try once it listens, and waits until it exits. Returns its exit status."""
+    require_linux()
     root = _DIRECTORY.absolute()
     state = Path(os.environ.get("STORECTL_NODE_STATE") or root / DEFAULT_STATE).absolute()
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")

@@ -5,6 +5,7 @@ import os
 import click
 
 from cli import exits
+from cli.exits import require_linux
 from cli.serve.standard_streams import reserve_standard_streams
 from cli.target import refuse_remote
 from ext.minio.launch.addresses import open_port_early
@@ -36,6 +37,7 @@ def minio(arguments: tuple[str, ...]) -> None:
 
 def _run(arguments: tuple[str, ...]) -> None:
     refuse_remote("it starts a node on this machine")
+    require_linux()
     try:
         line = parse_command_line(arguments)
     except UsageError as error:

@@ -13,7 +13,7 @@ import click
 from cli import exits
 from cli.commands.backup import PASSPHRASE, read_backup
 from cli.commands.options import INDEX_DIRECTORIES, JSON, LOCAL_STATE
-from cli.exits import fail
+from cli.exits import fail, require_linux
 from cli.output.console import paragraph
 from cli.output.text import escaped, format_size
 from cli.salvage.output import MANIFEST_FILE, read_manifest
@@ -85,6 +85,7 @@ def salvage_command(
     from cli.serve.runtime import raise_open_file_limit  # noqa: PLC0415 - slow to load
 
     refuse_remote("it reads the drives of a stopped store")
+    require_linux()
     os.umask(0o077)  # the objects are written decrypted
     raise_open_file_limit()
     try:

@@ -9,13 +9,17 @@ holds the GIL while it computes, so callers pass one stripe at a time.
 """
 
 import functools
+import sys
 from collections.abc import Mapping, Sequence
-
-from pyeclib.ec_iface import ECDriver, ECDriverError
+from typing import TYPE_CHECKING
 
 from cluster.base.errors import CorruptError
 from cluster.base.meters import CounterMeter
 from cluster.erasure.rotation import shard_positions, split_codec
+
+# PyECLib is installed only on Linux. Commands such as `apply` import this module on any system, but code nothing.
+if TYPE_CHECKING or sys.platform == "linux":
+    from pyeclib.ec_iface import ECDriver, ECDriverError
 
 CODEC = "isa_l_rs_cauchy/8"
 _HEADER_BYTES = 80
@@ -110,7 +114,7 @@ class Codec:
 
 
 @functools.lru_cache(maxsize=64)
-def _driver_for(k: int, m: int) -> ECDriver:
+def _driver_for(k: int, m: int) -> "ECDriver":
     """Creating a driver takes a few milliseconds, so all rotations of a code share one."""
     return ECDriver(k=k, m=m, ec_type="isa_l_rs_cauchy")
 

@@ -9,7 +9,8 @@ from pathlib import Path
 
 # File systems report metadata that fails its verification as EUCLEAN or EBADMSG.
 _DISK_ERRORS = frozenset({
-    errno.EIO, errno.ENODATA, errno.EUCLEAN, errno.EBADMSG, errno.EROFS, errno.ENOSPC, errno.EDQUOT,
+    errno.EIO, errno.ENODATA, errno.EBADMSG, errno.EROFS, errno.ENOSPC, errno.EDQUOT,
+    getattr(errno, "EUCLEAN", errno.EIO),  # only Linux has it
 })  # fmt: skip
 
 

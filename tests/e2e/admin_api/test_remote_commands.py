@@ -17,6 +17,16 @@ from cli.main import main
 from tests.support.e2e.callers import as_root, change, run_storectl
 
 pytestmark = pytest.mark.e2e
+# An imitation of macOS. The libraries that adapt to the system are imported first, because they run on the real one.
+WITHOUT_LINUX = """
+import errno, mmap, os, socket, sys, sysconfig, time, trio, truststore, urllib.request
+sysconfig.get_config_vars()
+sys.platform, sys.modules["pyeclib"] = "darwin", None
+del os.O_DIRECT, os.O_NOATIME, os.O_PATH, os.RWF_NOWAIT, os.fdatasync, os.posix_fadvise, os.posix_fallocate
+del os.sched_getaffinity, time.CLOCK_BOOTTIME, mmap.MAP_POPULATE, socket.SO_PEERCRED, errno.EUCLEAN
+from storectl.__main__ import main
+main()
+"""
 
 
 @pytest.fixture
@@ -42,6 +52,26 @@ def test_a_remote_command_prints_what_a_local_one_does(node, remote):
     assert remote("heal", "pause").returncode == 0
     assert "paused" in remote("scrub", "start", "--wait").stderr
     assert remote("heal", "resume").returncode == 0
+
+
+def test_another_system_administers_a_store_but_runs_no_node(node, certificates, tmp_path):
+    environment = {
+        "HOME": str(tmp_path),
+        "STORECTL_ENDPOINT": node.admin_url,
+        "STORECTL_CA_FILE": str(certificates / "cert.pem"),
+        "AWS_ACCESS_KEY_ID": node.access_key,
+        "AWS_SECRET_ACCESS_KEY": node.secret_key,
+    }
+
+    def run(*words):
+        command = [sys.executable, "-c", WITHOUT_LINUX, *words]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+    for words in ("cluster", "status"), ("export",):
+        done = run(*words)
+        assert done.returncode == 0, done.stderr
+    refused = run("node", "start", str(tmp_path / "store"))
+    assert (refused.returncode, "container" in refused.stderr) == (exits.CONFIG, True)
 
 
 def test_failures_have_their_exit_status_and_advice(node, remote):

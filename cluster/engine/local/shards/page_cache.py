@@ -8,6 +8,7 @@ import ctypes
 import errno
 import os
 import struct
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -17,9 +18,10 @@ _OPENAT2: Final = 437  # the same on all architectures but Alpha and MIPS
 _AT_FDCWD: Final = -100
 _RESOLVE_CACHED: Final = 0x20
 _OPEN_HOW = struct.Struct("QQQ")  # flags, mode, resolve
-# Updating the access time could wait for the journal.
-_FOR_READING = _OPEN_HOW.pack(os.O_RDONLY | os.O_CLOEXEC | os.O_NOATIME, 0, _RESOLVE_CACHED)
-_FOR_LOOKUP = _OPEN_HOW.pack(os.O_PATH | os.O_CLOEXEC, 0, _RESOLVE_CACHED)
+if sys.platform == "linux":  # commands such as `apply` import this module on any system
+    # Updating the access time could wait for the journal.
+    _FOR_READING = _OPEN_HOW.pack(os.O_RDONLY | os.O_CLOEXEC | os.O_NOATIME, 0, _RESOLVE_CACHED)
+    _FOR_LOOKUP = _OPEN_HOW.pack(os.O_PATH | os.O_CLOEXEC, 0, _RESOLVE_CACHED)
 # The flags of a read, by file system. tmpfs has no disk, and refuses RWF_NOWAIT.
 _READ_FLAGS = {"tmpfs": 0}
 if hasattr(
