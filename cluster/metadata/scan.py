@@ -50,6 +50,7 @@ _RESOLVED_AT_ONCE = 64
 # of them then ignore that the page is truncated.
 _SHORTEST_PAGE = 10
 _SLICE_ROWS = 64  # to request at least, after the drives have cut a page short
+_FIRST_UPLOADS = 4  # rows in the first page of a scan of the uploads below a prefix
 _FLAGS = (1 << TAG_SHIFT) - 1
 
 
@@ -121,12 +122,17 @@ class Scanner:
         start: bytes,
         limit: int,
         *,
+        prefix: bytes = b"",
         skips_corrupt: bool = False,
     ) -> tuple[list[ScannedRow], RowKey | None]:
-        """Returns object rows with open uploads, with their chosen states, in order of keys. See Span.skips_corrupt."""
+        """Returns object rows with open uploads, with their chosen states, in order of keys. See Span.skips_corrupt.
+
+        The request to the drives names no end. With a `prefix`, their pages therefore begin short, and then grow.
+        """
+        stop = end_of(object_row(bucket, prefix))
         span = Span(
-            start=object_row(bucket, start),
-            stop=None,
+            start=object_row(bucket, max(start, prefix)),
+            stop=stop,
             bucket_epoch=bucket_epoch,
             skips_corrupt=skips_corrupt,
         )
@@ -134,10 +140,16 @@ class Scanner:
         async def scan_set(set_id: int, rows: int) -> _Rows:
             found: list[ScannedRow] = []
             cursor: RowKey | None = span.start
+            page = min(rows, _FIRST_UPLOADS) if prefix else rows
             while cursor is not None and len(found) < rows:
-                ask = partial(_scan_uploads, set_id, bucket, bucket_epoch, cursor, rows)
+                ask = partial(_scan_uploads, set_id, bucket, bucket_epoch, cursor, page)
                 cursor, merged_rows = _complete_rows(await self._query(set_id, ask))
+                page = min(rows, 4 * page)
+                if cursor is not None and cursor >= stop:
+                    cursor = None
                 for merged in merged_rows:
+                    if merged.row >= stop:
+                        return found, None
                     if self._is_due(found):
                         return found, merged.row
                     item = await self._read_row(set_id, span, merged, only_live=False)

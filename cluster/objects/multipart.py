@@ -205,13 +205,11 @@ async def list_uploads(
 ) -> tuple[Sequence[UploadInfo], bool]:
     """Returns open uploads by key and creation time, and whether more follow."""
     found, cursor = await Scanner(context.registers, deadline).scan_uploads(
-        bucket.placement_sets, bucket.bucket_id, bucket.epoch, max(start, prefix), limit, skips_corrupt=skips_corrupt
+        bucket.placement_sets, bucket.bucket_id, bucket.epoch, start, limit, prefix=prefix, skips_corrupt=skips_corrupt
     )  # fmt: skip
     infos: list[UploadInfo] = []
     for item in found:
         key = object_key(item.row)
-        if not key.startswith(prefix):
-            return infos, False
         if infos and len(infos) >= limit:
             return infos, True
         state = item.state
