@@ -1,7 +1,7 @@
 """The two arguments of every S3 operation: the authenticated request, and the server's shared context."""
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -9,6 +9,7 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.cache import MIB, SizedCache
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Object, Objects
@@ -190,6 +191,10 @@ class Context:
     small_copies: trio.CapacityLimiter = attrs.field(factory=_slots(SMALL_COPIES))
     tier_copies: defaultdict[str, trio.CapacityLimiter] = attrs.field(
         factory=lambda: defaultdict(_slots(COPIES_PER_TIER))
+    )
+    # For encrypted objects with many parts, where these begin in the plaintext and in the ciphertext.
+    encrypted_offsets: SizedCache[Hashable, tuple[Sequence[int], Sequence[int]]] = attrs.field(
+        factory=lambda: SizedCache(4 * MIB)
     )
 
     def contributed(self, kind: type[_T]) -> list[_T]:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
+from cluster.base.cache import SizedCache
 from cluster.base.clock import HybridClock
 from cluster.base.ids import DataId, NodeId, PartitionId, RowKey, new_data_id
 from cluster.base.runtime import Runtime
@@ -22,6 +23,7 @@ from cluster.objects.hedging import ReadTimes
 from cluster.objects.import_source import ImportSource
 from cluster.objects.model import Bucket
 from cluster.objects.quotas.enforcement import Quotas
+from cluster.objects.read.part_index import INDEX_CACHE_BYTES, PartIndex
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
@@ -30,6 +32,7 @@ from cluster.objects.write_monitor import WriteMonitor
 from cluster.register.changes import Announcement, Cause
 from cluster.register.keys import object_row
 from cluster.register.partitions import partition_of
+from cluster.register.records import BodyId
 
 
 class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,6 +59,9 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     waits: ClientWaits = msgspec.field(default_factory=ClientWaits)
     tiers: Tiers = msgspec.field(default_factory=Tiers)
     imports: ImportSource = msgspec.field(default_factory=ImportSource)
+    part_indexes: SizedCache[tuple[RowKey, BodyId], PartIndex] = msgspec.field(
+        default_factory=lambda: SizedCache(INDEX_CACHE_BYTES)
+    )
     # By the name of a bucket, a function that gets each change that this process commits to it. It must not raise.
     observers: dict[str, Callable[[ObjectChange], None]] = {}
 

@@ -3,9 +3,12 @@
 The operations see only plaintext, and the store sees only ciphertext.
 """
 
+import sys
+from array import array
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
+from itertools import accumulate
 
 import attrs
 from msgspec.structs import replace
@@ -22,6 +25,7 @@ from cluster.objects.model import (
     Source,
     Version,
 )
+from cluster.objects.read.part_index import MANY_PARTS, find_touched
 from s3.encryption.customer_keys import CustomerKey, customer_key, has_customer_key
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.encryption.segments import (
@@ -312,17 +316,21 @@ async def decrypted(
         await find_key()  # rejects a wrong key before any data is read
     codec = await codec_to_read(context, bucket, [found.version.etag])
     version = replace(codec.shown(key, found.version), size=encryption.size)
-    return _DecryptedObject(found, version, find_key)
+    return _DecryptedObject(context, found, version, find_key)
 
 
 class _DecryptedObject:
     """An Object that presents the plaintext of an encrypted one."""
 
     def __init__(
-        self, found: Object, version: Version, find_key: Callable[[], Awaitable[bytes]]
+        self,
+        context: Context,
+        found: Object,
+        version: Version,
+        find_key: Callable[[], Awaitable[bytes]],
     ) -> None:
         self.version = version
-        self._found, self._find_key = found, find_key
+        self._context, self._found, self._find_key = context, found, find_key
 
     async def parts(self) -> tuple[PartOutline, ...]:
         """See Object."""
@@ -331,10 +339,29 @@ class _DecryptedObject:
     async def open(self, start: int, stop: int) -> Reader:
         """See Object."""
         key = await self._find_key()
-        parts = await self._found.parts() if self.version.upload_id is not None else None
+        parts, plain, stored = None, 0, 0  # the parts in the range, and the bytes before them
+        if self.version.upload_id is not None:
+            parts = await self._found.parts()
+            plain_offsets, stored_offsets = self._find_offsets(parts)
+            touched = find_touched(plain_offsets, start, stop)
+            plain, stored = plain_offsets[touched.start], stored_offsets[touched.start]
+            parts = parts[touched.start : touched.stop]
         regions = find_regions(key, self.version.size, parts)
-        span, segments = find_segments(regions, start, stop)
-        return _DecryptingReader(await self._found.open(span.start, span.stop), segments)
+        span, segments = find_segments(regions, start - plain, stop - plain)
+        reader = await self._found.open(stored + span.start, stored + span.stop)
+        return _DecryptingReader(reader, segments)
+
+    def _find_offsets(self, parts: Sequence[PartOutline]) -> tuple[Sequence[int], Sequence[int]]:
+        """Returns where each part begins in the plaintext and in the ciphertext."""
+        cache = self._context.encrypted_offsets
+        name = self.version.upload_id, self.version.version_ballot
+        offsets = cache.get(name)
+        if offsets is None:
+            sizes = [0, *map(part_size, parts)]
+            offsets = array("q", accumulate(sizes)), array("q", accumulate(map(stored_size, sizes)))
+            if len(parts) > MANY_PARTS:
+                cache.put(name, offsets, sum(map(sys.getsizeof, offsets)))
+        return offsets
 
 
 def find_regions(key: bytes, size: int, parts: Sequence[PartOutline] | None) -> list[Region]:

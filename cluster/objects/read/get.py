@@ -5,6 +5,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import accumulate
+from operator import attrgetter
 
 import msgspec
 import trio
@@ -29,6 +31,7 @@ from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, decode_small
 from cluster.objects.read.external import ExternalObject
 from cluster.objects.read.fallback import FallbackReader
+from cluster.objects.read.part_index import MANY_PARTS, PartIndex, find_touched
 from cluster.objects.read.tiered import ColdObject, open_copy
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref
@@ -39,6 +42,8 @@ from cluster.register.mutations import find_version
 from cluster.register.records import BodyId, KeyState, Part, Version, decode_parts
 
 _MAX_READS = 4
+_DECODED_PART_BYTES = 600  # the memory of a part beyond its encoding
+_SIZE_OF = attrgetter("size")
 # One more run is read ahead for each such part of the round-trip time. It is about the time that a chunk takes to send.
 _RUN_SECONDS = 0.005
 _MAX_RUNS_AHEAD = 4
@@ -109,7 +114,7 @@ class StoredObject:
         """Wraps a version from the register `ref`. `bodies` and `shards` were read along with it (see Reading)."""
         self._context, self._ref, self.version = context, ref, version
         self._bodies, self._shards = bodies, shards
-        self._parts = version.parts if version.body is None else None
+        self._index: PartIndex | None = None
 
     def as_cold(self) -> ColdObject:
         """Returns the object through which a cold version is read."""
@@ -135,11 +140,21 @@ class StoredObject:
 
     async def parts(self) -> tuple[Part, ...]:
         """See Object."""
-        if self._parts is None:
-            body = self.version.body
-            assert body is not None
-            self._parts = decode_parts(await self._body()) if body.count else ()
-        return self._parts
+        return (await self._index_parts()).parts
+
+    async def _index_parts(self) -> PartIndex:
+        """A part list never changes, so a long one is decoded once for all requests."""
+        body, parts, cache = self.version.body, self.version.parts, self._context.part_indexes
+        if self._index is None and body is not None:
+            self._index = cache.get((self._ref.row, body.id))
+        if self._index is None:
+            if body is not None and body.count:
+                parts = decode_parts(await self._body())
+            self._index = PartIndex(parts, [0, *accumulate(map(_SIZE_OF, parts))])
+            if body is not None and body.count > MANY_PARTS:
+                size = body.size + body.count * _DECODED_PART_BYTES
+                cache.put((self._ref.row, body.id), self._index, size)
+        return self._index
 
     async def open(self, start: int, stop: int) -> Reader:
         """See Object."""
@@ -171,12 +186,13 @@ class StoredObject:
 
         All references are resolved now, because only the shards of a deleted body have a grace period.
         """
-        context, ranges, offset = self._context, list[tuple[Part, int, int]](), 0
-        for part in await self.parts():
+        context, ranges = self._context, list[tuple[Part, int, int]]()
+        parts, offsets = await self._index_parts()
+        for index in find_touched(offsets, start, stop):
+            part, offset = parts[index], offsets[index]
             low, high = max(start - offset, 0), min(stop - offset, part.size)
             if low < high:
                 ranges.append((part, low, high))
-            offset += part.size
         references = [part for part, _, _ in ranges if part.shared is not None]
         shared = await read_shared_parts(context, references) if references else {}
         pieces = [
