@@ -53,6 +53,7 @@ from cluster.objects.stop_notices import StopNotices
 from cluster.objects.write.attributes import (
     change_attributes,
     choose_by_order,
+    overwrite_attributes,
 )
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
@@ -332,6 +333,21 @@ class ObjectStore:
             lambda version: change(version.attributes),
             cause,
             choose_version,
+        )
+
+    async def overwrite_attributes(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version: Version,
+        attributes: bytes,
+        expect: tuple[Precondition, ...] = (),
+        *,
+        cause: Cause = NO_CAUSE,
+    ) -> int | None:
+        """See Objects."""
+        return await self._run(
+            overwrite_attributes, bucket, key, version, attributes, expect, cause
         )
 
     async def merge_attributes(

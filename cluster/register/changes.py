@@ -173,7 +173,7 @@ def _find_difference(base: KeyState, new: KeyState) -> tuple[ChangeKind, Version
     updated = None
     for version in new.versions:
         old = left.pop(version.version_ballot, None)
-        if old is None:
+        if old is None or old.mtime_ms != version.mtime_ms:
             return ChangeKind.MARKER if version.delete_marker else ChangeKind.CREATED, version
         if old != version:
             updated = version

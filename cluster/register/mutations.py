@@ -153,10 +153,14 @@ class DeleteVersion(_Data, frozen=True):
 
 
 class SetAttributes(_Data, frozen=True):
-    """Replaces the attributes of the version with this ballot, without creating a new version."""
+    """Replaces the attributes of the version with this ballot, without creating a new version.
+
+    With a new `mtime_ms`, clients and subscribers see the version as written again.
+    """
 
     version_ballot: Ballot
     attributes: bytes
+    mtime_ms: int | None = None
 
 
 class ReplacePart(_Data, frozen=True):
@@ -369,7 +373,9 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return note_deletion(base, order)
         case SetAttributes(version_ballot=version_ballot, attributes=attributes):
             versions = (
-                replace(v, attributes=attributes) if v.version_ballot == version_ballot else v
+                replace(v, attributes=attributes, mtime_ms=mutation.mtime_ms or v.mtime_ms)
+                if v.version_ballot == version_ballot
+                else v
                 for v in base.versions
             )
             return replace(base, versions=tuple(versions))

@@ -27,7 +27,14 @@ from s3.bodies.decoding import MAX_PUT_BYTES
 from s3.buckets.settings import protected_by, settings_of
 from s3.errors import S3Error, invalid_argument
 from s3.objects.causes import CauseName, caused_by
-from s3.objects.encrypted import decrypted, encrypted_part, part_etag, store_object, with_key
+from s3.objects.encrypted import (
+    decrypted,
+    digest_cipher,
+    encrypted_part,
+    part_etag,
+    store_object,
+    with_key,
+)
 from s3.objects.etags import stored_conditions
 from s3.objects.metadata import (
     WEBSITE_REDIRECT,
@@ -37,6 +44,7 @@ from s3.objects.metadata import (
     copied_headers,
     decode,
     decode_part,
+    decrypt_checksum,
     encode,
     encryption_headers,
     part_checksum_xml,
@@ -200,6 +208,7 @@ class CopyObject(Parsed, frozen=True):
     source: Object
     meta: ObjectMeta
     expect: tuple[Precondition, ...]
+    is_onto_itself: bool
 
 
 async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
@@ -221,7 +230,7 @@ async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
         _refuse_pointless_copy(request.headers, source_bucket, old, meta)
     arguments = source.arguments | ({"s3:x-amz-metadata-directive": metadata} if metadata else {})
     needs = replace(new, meta=meta).needs_to_commit(request.target, expect, arguments)
-    return CopyObject(source_bucket, found, meta, expect, needs=needs)
+    return CopyObject(source_bucket, found, meta, expect, is_same, needs=needs)
 
 
 async def copy_object(context: Context, request: S3Request, parsed: CopyObject) -> Response:
@@ -250,7 +259,17 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta, is_new=True)]
     await request.keep_client_waiting(known, makes_version=bucket.names_versions)
     algorithm, cause = named_algorithm(request.headers), caused_by(CauseName.COPY, request)
-    version = await share_object(
+    kept = _keep_data(bucket, found.version, meta, algorithm) if parsed.is_onto_itself else None
+    version = None
+    if kept is not None:
+        cipher = await digest_cipher(context, old.encryption, request.headers)
+        mtime_ms = await context.objects.overwrite_attributes(
+            bucket, request.key, found.version, kept, expect, cause=cause
+        )
+        if mtime_ms is not None:
+            version = replace(found.version, attributes=kept, mtime_ms=mtime_ms)
+            old = decrypt_checksum(old, cipher)
+    version = version or await share_object(
         context, bucket, request.key, found, meta, algorithm=algorithm, expect=expect, cause=cause
     )
     if version is not None:
@@ -266,6 +285,25 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     response.headers += known + version_headers(bucket, version)
     response.headers += expiry_headers(bucket, request.key, version)
     return response
+
+
+def _keep_data(
+    bucket: Bucket, version: Version, meta: ObjectMeta, algorithm: Algorithm | None
+) -> bytes | None:
+    """Returns the attributes for a copy onto itself that keeps its data, or None if that must be written again.
+
+    Clients also use such a copy to change the key or the checksum, to leave a tier, or to have the data deduplicated.
+    """
+    old = decode(version.attributes)
+    encryption = replace(meta.encryption, wrapped=old.encryption.wrapped, size=old.encryption.size)
+    if encryption != old.encryption or (algorithm is not None and algorithm.name != old.checksum):
+        return None
+    if version.size <= MEDIUM_WORK or version.tiered is not None or version.is_imported:
+        return None
+    if bucket.sharing is not None:
+        return None
+    meta = replace(meta, checksum=old.checksum, checksum_type=old.checksum_type)
+    return encode(replace(meta, checksum_value=old.checksum_value, encryption=encryption))
 
 
 def _source_headers(bucket: Bucket, version: Version) -> list[tuple[bytes, bytes]]:

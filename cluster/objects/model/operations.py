@@ -180,6 +180,24 @@ class Objects(Protocol):
         """
         ...
 
+    async def overwrite_attributes(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version: Version,
+        attributes: bytes,
+        expect: tuple[Precondition, ...] = (),
+        *,
+        cause: Cause = NO_CAUSE,
+    ) -> int | None:
+        """Overwrites the current `version` with its own data and other attributes, in one commit (ADR 119).
+
+        Returns the new modification time in milliseconds, or None if the caller has to copy the data. That is so if
+        the bucket is versioned, the attributes are the same, the version has changed, or `expect` does not hold.
+        Raises QuotaExceededError or UnavailableError.
+        """
+        ...
+
     async def merge_attributes(
         self,
         bucket: Bucket,

@@ -1,4 +1,4 @@
-"""Changes the attributes of a version, such as its tags, but not its data, ETag or modification time."""
+"""Changes the attributes of a version, such as its tags, but not its data or ETag."""
 
 from collections.abc import Callable
 from functools import partial
@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
 from cluster.objects.context import StoreContext
-from cluster.objects.model import Bucket
+from cluster.objects.model import Bucket, Versioning
 from cluster.objects.spill.registers import change_version, locate_version, resolve_version
 from cluster.register.changes import Cause
-from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
+from cluster.register.mutations import AttributesAre, HeadIs, Precondition, SetAttributes
 from cluster.register.records import KeyState, Version
 from cluster.register.spill import find_by_order
 
@@ -62,3 +62,32 @@ async def change_attributes(
         if done.wrote:
             return replace(version, attributes=attributes)
     raise UnavailableError("the object changes faster than its attributes can be written")
+
+
+async def overwrite_attributes(
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    version: Version,
+    attributes: bytes,
+    expect: tuple[Precondition, ...],
+    cause: Cause,
+) -> int | None:
+    """See Objects.overwrite_attributes."""
+    ballot, now_ms = version.version_ballot, context.runtime.wall_ms()
+    # A concurrent expiry notices the overwrite only by the attributes, and the change feed only by the time.
+    is_noticeable = attributes != version.attributes and now_ms != version.mtime_ms
+    if bucket.versioning is not Versioning.UNVERSIONED or not is_noticeable:
+        return None
+    unchanged = AttributesAre(version_ballot=ballot, attributes=version.attributes)
+    expect = (*expect, unchanged, HeadIs(version_ballot=ballot))
+    mutation = SetAttributes(version_ballot=ballot, attributes=attributes, mtime_ms=now_ms)
+    ref, announce = context.key_ref(bucket, key), context.announce(bucket, key, cause)
+    write = partial(
+        change_version, context.registers, ref, version.version_id, mutation, expect, announce
+    )
+    try:
+        done = await context.quotas.commit(bucket, key, mutation, write)
+    except PreconditionError:
+        return None
+    return now_ms if done.wrote else None

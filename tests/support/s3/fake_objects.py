@@ -341,6 +341,18 @@ class FakeObjects:
         )
         return changed
 
+    async def overwrite_attributes(
+        self,
+        bucket: Bucket,
+        key: bytes,
+        version: Version,
+        attributes: bytes,
+        expect: tuple[Precondition, ...] = (),
+        *,
+        cause: Cause = NO_CAUSE,
+    ) -> int | None:
+        return None  # the caller copies the data, which looks the same to clients
+
     async def merge_attributes(
         self,
         bucket: Bucket,
