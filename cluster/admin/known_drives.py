@@ -130,6 +130,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         used_bytes=usage.total - usage.free if usage is not None else None,
         free_bytes=usage.free if usage is not None and usage.total else None,
         reclaimable_bytes=usage.reclaimable if usage is not None else None,
+        garbage_bytes=status.backlog.garbage_bytes,
         removal_warning=status.state_directory
         and warn_of_removal(status.state_directory, drive.node_name, status.path),
         device=status.errors.device if status.errors else "",

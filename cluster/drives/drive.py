@@ -112,7 +112,7 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Backlog(msgspec.Struct, frozen=True, array_like=True):
-    """What a drive's hints and its repair queue concern. Times are hybrid times in milliseconds."""
+    """What a drive's hints, repair queue and garbage concern. Times are hybrid times in milliseconds."""
 
     hints: Uint63 = 0  # how many were examined
     oldest_hint_ms: Uint63 = 0  # of their writes; 0 if there are none, or too many to examine
@@ -123,6 +123,7 @@ class Backlog(msgspec.Struct, frozen=True, array_like=True):
     moving: Uint63 = 0
     # The drives for which a sample of the hints are, each with the time of the oldest write that it has missed.
     behind: Mapping[DriveId, Uint63] = {}
+    garbage_bytes: Uint63 | None = None  # an estimate, which is only displayed
 
 
 class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):

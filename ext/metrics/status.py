@@ -202,6 +202,11 @@ _OF_DRIVE: Measures[DriveInfo] = {
         *_DRIVE,
     ): lambda drive: drive.reclaimable_bytes,
     GaugeMeter(
+        "drive_garbage_bytes",
+        "An estimate of the overwritten and deleted data that a drive has yet to remove.",
+        *_DRIVE,
+    ): lambda drive: drive.garbage_bytes,
+    GaugeMeter(
         "drive_index_free_bytes",
         "The free space of the other file system that holds a drive's index.",
         *_DRIVE,

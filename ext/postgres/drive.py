@@ -120,6 +120,7 @@ class PostgresDrive(IndexedDrive):
     ) -> Sequence[memoryview]:
         """See Drive."""
         self._shard_reads += 1
+        self._garbage.note_read(header.data_id)
         shard, start = (header.data_id, header.position), first * header.block
         read = partial(blocks.read_shard_range, self._pool, shard, start, start + sum(lengths))
         data = await self._read(header, read)

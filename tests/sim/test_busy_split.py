@@ -31,7 +31,9 @@ def seconds_to_tag_rows(load):
             await world.until(lambda: holdings_of(drive).has_old_tags)
             throttle = BackgroundSwitch().throttle()
             throttle.load, space = load, FreeSpace(min_free_bytes=0, min_free_ratio=0)
-            collector = GarbageCollector(drive._rows, None, None, space, DriveSettings(), throttle)
+            collector = GarbageCollector(
+                drive._rows, None, None, space, DriveSettings(), throttle, None
+            )
             begun = trio.current_time()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(collector.run)

@@ -248,7 +248,7 @@ class LocalDrive(IndexedDrive):
 
         A shard outside the set of its record gets no lease, because it must wait for its row.
         """
-        if header.home is not None or self._is_closing:
+        if header.home is not None or self._is_closing or self._must_remove_garbage(size_hint):
             return None
         self._admit(header, size_hint, for_repair=False)
         return ShardLease(
@@ -262,9 +262,13 @@ class LocalDrive(IndexedDrive):
             self.write_error = self.write_error or f"a write failed: {error}"
         return self.health.handle_write_error(error)
 
-    def note_activity(self, gateway: object, reads: int, oldest_seconds: float) -> None:
-        """Takes note of a gateway's reads of shard files, and of the age of its oldest call in progress."""
+    def note_activity(
+        self, gateway: object, reads: int, oldest_seconds: float, bodies: Collection[DataId] = ()
+    ) -> None:
+        """Takes note of a gateway's reads of shard files, of their bodies, and of the age of its oldest call in progress."""
         self._shards.reads += reads
+        for body in bodies:
+            self._garbage.note_read(body)
         if oldest_seconds:
             self._busy_gateways.add(gateway)
         else:
@@ -282,6 +286,7 @@ class LocalDrive(IndexedDrive):
         """See Drive."""
         try:
             self._check_answering()
+            self._garbage.note_read(header.data_id)
             return await self._shards.read_blocks(header, first, lengths, into)
         except DriveError:
             if self.state not in _WITHOUT_INDEX:
@@ -303,6 +308,7 @@ class LocalDrive(IndexedDrive):
         if self.state not in ANSWERING:
             return None
         self._shards.reads += 1
+        self._garbage.note_read(header.data_id)
         return LocalShardFile(
             self.directory.root,
             self._cluster,

@@ -97,6 +97,15 @@ class FreeSpace:
         self._reserved_bytes += size + for_repair * _COMMIT_BYTES
         return True
 
+    def is_tight(self, size: int, *, in_index: bool) -> bool:
+        """Returns whether a stage of `size` bytes would be refused, or would leave little more than the reserve."""
+        if in_index and self.of_index is not self:
+            return self.of_index.is_tight(size, in_index=True)
+        if self.usage is None or not self.usage.total:
+            return False
+        free = self.usage.free + (self._spare_bytes if in_index else 0) - self._reserved_bytes
+        return free - size < self._reserve(self.usage.total) * 5 // 4
+
     def reserve_log(self, size: int) -> bool:
         """Reserves space in the write-ahead log for an admitted shard, and returns False if it is not available.
 

@@ -6,6 +6,8 @@ A small shard is stored once its row is durable. A file is durable by itself, an
 import sys
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
+from itertools import groupby
+from operator import itemgetter
 from typing import TypeAlias, TypeVar
 
 import trio
@@ -27,6 +29,8 @@ ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
 _DueGarbage: TypeAlias = tuple[DataId, int, list[ShardRow]]  # data id, due time, shards
 BEING_WRITTEN = "the shard is still being written, or removed again"
 ROW_CORRUPT = "the shard's row fails its checksum"
+_MAX_LISTED = 12_000  # garbage bodies; more than the parts of one object
+_GARBAGE_SAMPLE = 128
 
 _WRITTEN = CounterMeter(
     "shard_written_bytes_total", "Bytes of shards that the node's drives have stored."
@@ -220,6 +224,41 @@ class ShardRows:
         if len(found) == limit:
             return (now - found[-1][1]) / 1000
         return 0.0 if is_more else None
+
+    @property
+    def may_have_garbage(self) -> bool:
+        """Whether there may be garbage that the drive is allowed to remove."""
+        is_empty = self._no_garbage.is_known and not self._commits.batch.garbage
+        return not (is_empty or self._registers.is_gc_paused)
+
+    async def list_garbage(self, due_within_ms: int) -> list[list[DataId]]:
+        """Returns the oldest garbage bodies, in groups that were discarded together. Raises DriveError."""
+        commits = self._commits
+        await commits.committed(commits.seq if commits.batch.garbage else commits.last_with_work)
+        until = self._registers.clock.now_ms() + due_within_ms
+        found = await self.scan(lambda index: index.due_garbage(until, _MAX_LISTED))
+        groups = [[body for body, _ in group] for _, group in groupby(found, itemgetter(1))]
+        return groups[:-1] if len(found) == _MAX_LISTED else groups
+
+    async def remove_garbage(
+        self, bodies: Sequence[DataId], unlink: Callable[[Sequence[ShardKey]], Awaitable[None]]
+    ) -> None:
+        """Removes bodies that `list_garbage` has returned. It raises as `collect`, which must not run meanwhile."""
+        shards = await self.read(
+            lambda index: [row for body in bodies for row in index.shards_of(body)]
+        )
+        if not self._registers.is_gc_paused:
+            await self._remove(shards, unlink, bodies)
+
+    async def estimate_garbage(self) -> int:
+        """Returns the bytes of the shards that await removal, extrapolated from the oldest. Raises DriveError."""
+
+        def estimate(index: IndexReads) -> int:
+            sample = index.due_garbage(sys.maxsize, _GARBAGE_SAMPLE)
+            size = sum(row.payload_bytes for body, _ in sample for row in index.shards_of(body))
+            return size * index.count("garbage") // max(1, len(sample))
+
+        return 0 if self._no_garbage.is_known else await self.scan(estimate)
 
     async def _find_garbage(self, now: int, limit: int) -> list[_DueGarbage]:
         def find(index: IndexReads) -> tuple[list[_DueGarbage], bool]:

@@ -81,9 +81,9 @@ class SupersededData:
     def discard(self, data: set[DataId], *, is_recoded: bool = False) -> None:
         """Marks unreferenced data as garbage. The grace period lets reads in flight finish."""
         grace_ms = min(self._grace_ms, _RECODED_GRACE_MS) if is_recoded else self._grace_ms
-        for data_id in data:
-            self._commits.batch.garbage[data_id] = self._clock.due_in(grace_ms)
         if data:
+            # The common due time marks the parts of one object; see ShardRows.list_garbage.
+            self._commits.batch.garbage.update(dict.fromkeys(data, self._clock.due_in(grace_ms)))
             self._commits.schedule()
 
     def _discard_list(

@@ -62,7 +62,7 @@ class GatewayLeases:
 
     def _note(self, drive: Drive | None, activity: DriveActivity) -> None:
         if isinstance(drive, LocalDrive):
-            drive.note_activity(self, activity.reads, activity.oldest_seconds)
+            drive.note_activity(self, activity.reads, activity.oldest_seconds, activity.bodies)
             if activity.oldest_seconds:
                 self._busy[activity.drive] = drive
 

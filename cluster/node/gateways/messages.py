@@ -11,7 +11,7 @@ import attrs
 import msgspec
 
 from cluster.base.clock import Ballot
-from cluster.base.ids import DriveId, NodeId
+from cluster.base.ids import DataId, DriveId, NodeId
 from cluster.drives.drive import DriveState
 from cluster.erasure.shard_format import ShardHeader
 from cluster.membership.addresses import NodeAddress
@@ -141,6 +141,7 @@ class DriveActivity(msgspec.Struct, frozen=True, tag=True):
     drive: DriveId
     reads: int
     oldest_seconds: float
+    bodies: tuple[DataId, ...] = ()
 
 
 FileRequest: TypeAlias = BeginLease | SyncLease | EndLease | DriveActivity

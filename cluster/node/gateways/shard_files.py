@@ -13,7 +13,7 @@ from pathlib import Path
 import attrs
 import trio
 
-from cluster.base.ids import ClusterId, DriveId
+from cluster.base.ids import ClusterId, DataId, DriveId
 from cluster.base.supervision import Background
 from cluster.drives.drive import DriveError, LocalShard
 from cluster.engine.local.file_ops import FileOps
@@ -43,6 +43,7 @@ class _Batch:
 class _DriveWork:
     threads: FileThreads = attrs.field(factory=FileThreads)
     reads: int = 0  # since the last report
+    bodies: set[DataId] = attrs.field(factory=set)  # of those reads
     was_busy: bool = False  # in the last report
 
 
@@ -80,6 +81,7 @@ class ShardFiles:
         root, cached = self._cached[drive, path]
         work = self._work_of(drive)
         work.reads += 1
+        work.bodies.add(header.data_id)
         return LocalShardFile(root, self.cluster, header, self.ops, cached, work.threads.running)
 
     async def read(
@@ -100,8 +102,10 @@ class ShardFiles:
                 return read_blocks(Path(os.fsdecode(path)), header, first, lengths, self.ops, into)
             return None
 
-        self._work_of(drive).reads += 1
-        return await self.threads_of(drive).run(work)
+        activity = self._work_of(drive)
+        activity.reads += 1
+        activity.bodies.add(header.data_id)
+        return await activity.threads.run(work)
 
     # -- threads
 
@@ -114,7 +118,8 @@ class ShardFiles:
         for drive, work in self._work.items():
             seconds, _ = work.threads.running.oldest(trio.current_time())
             if work.reads or seconds or work.was_busy:
-                self.tell(DriveActivity(drive, work.reads, seconds))
+                self.tell(DriveActivity(drive, work.reads, seconds, tuple(work.bodies)))
+                work.bodies.clear()
                 work.reads, work.was_busy = 0, seconds > 0
             if seconds > self._hung_seconds + _VERDICT_SECONDS:
                 work.threads.interrupt("a read, write or sync of a file hangs")

@@ -120,6 +120,7 @@ def fill_and_scrub_drives(nodes, metrics):
     size = shutil.disk_usage(path).total
     metrics.has("drive_capacity_bytes", size, path=path)
     metrics.has("cluster_raw_capacity_bytes", 6 * size)
+    metrics.has("drive_garbage_bytes", pytest.approx(0, abs=4 << 20), path=path)
     metrics.has("drive_reclaimable_bytes", pytest.approx(0, abs=4 << 20), path=path)
     metrics.has("drive_index_free_bytes", None, path=path)  # the index is on the drive
     drives = {one["path"]: one["drive"] for one in node.status()["drives"]}

@@ -7,6 +7,7 @@ from functools import partial
 
 import apsw
 import trio
+from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import DataId
@@ -46,6 +47,7 @@ from cluster.engine.local.kinds.storage import (
     DriveStorage,
 )
 from cluster.engine.local.scrubber_interface import ScrubMedium, ScrubTarget, ShardCheck
+from cluster.engine.local.shards.deferred_stage import DeferredStage
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,
@@ -147,7 +149,7 @@ class IndexedDrive(ABC):
         self._throttle = throttle = settings.background.throttle(opening.drive)
         throttle.load = self._measure_load
         self._garbage = GarbageCollector(
-            self._rows, self._unlink, self._set_aside, self._space, settings, throttle
+            self._rows, self._unlink, self._set_aside, self._space, settings, throttle, self.measure
         )
         self._medium = self._make_medium()
         target = ScrubTarget(
@@ -383,8 +385,28 @@ class IndexedDrive(ABC):
 
     def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
         """See Drive."""
-        states = self._admit(header, size_hint, for_repair=for_repair)
-        return self._make_stage(header, states, for_repair=for_repair)
+
+        def open_now() -> Stage:
+            states = self._admit(header, size_hint, for_repair=for_repair)
+            return self._make_stage(header, states, for_repair=for_repair)
+
+        if not for_repair and self._must_remove_garbage(size_hint):
+            return DeferredStage(partial(self._free_space_for, size_hint), open_now)
+        return open_now()
+
+    def _must_remove_garbage(self, size: int) -> bool:
+        is_tight = self._space.is_tight(size, in_index=self._is_in_index(size))
+        return is_tight and self.state in STAGING and self._rows.may_have_garbage
+
+    async def _free_space_for(self, size: int) -> None:
+        try:
+            with suppress(DriveError):  # the shard may fit anyway, which its admission decides
+                await self._garbage.free_space_for(size, in_index=self._is_in_index(size))
+        except OSError as error:
+            raise self.health.handle_write_error(error) from error
+
+    def _is_in_index(self, size: int) -> bool:
+        return size <= row_shard_limit(self._acceptor.holdings.layout)
 
     def _admit(
         self, header: ShardHeader, size_hint: int, *, for_repair: bool
@@ -397,7 +419,7 @@ class IndexedDrive(ABC):
             raise DriveError(self.reason)
         if (header.data_id, header.position) in self._writing:
             raise DriveError(BEING_WRITTEN)
-        in_index = size_hint <= row_shard_limit(self._acceptor.holdings.layout)
+        in_index = self._is_in_index(size_hint)
         if not self._space.reserve(size_hint, in_index=in_index, for_repair=for_repair):
             raise DriveFullError("the object does not fit")
         return states
@@ -427,6 +449,7 @@ class IndexedDrive(ABC):
                 await self.check_location()
                 repair, backlog = await self._rows.count_missing_shards(self._unreferenced)
                 await self.measure()
+                backlog = replace(backlog, garbage_bytes=await self._rows.estimate_garbage())
         return DriveStatus(
             drive=self.drive_id,
             path=str(self.root),

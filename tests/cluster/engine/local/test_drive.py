@@ -308,7 +308,7 @@ async def test_a_drive_is_full_below_its_reserve_and_takes_shards_again_above(be
         disk_space["free"] = 4 * gib
         await until(lambda: drive.state is DriveState.ACTIVE)
         with pytest.raises(DriveFullError, match="does not fit"):
-            drive.open_stage(header(), 3 * gib)
+            await drive.open_stage(header(), 3 * gib).write(())
 
 
 async def test_an_admitted_shard_may_use_half_of_the_reserve(bench):
@@ -349,7 +349,7 @@ async def test_a_drive_filled_with_small_objects_has_free_space_after_their_dele
         await until(lambda: drive.state is DriveState.ACTIVE)
         await stage(drive, header(1), [b"of an index row"])
         with pytest.raises(DriveFullError, match="does not fit"):
-            drive.open_stage(header(2), BLOCK)
+            await drive.open_stage(header(2), BLOCK).write(())
 
 
 async def test_an_index_that_is_out_of_space_uses_the_ballast(bench):
@@ -661,6 +661,33 @@ async def test_garbage_is_removed_early_on_a_nearly_full_drive(bench):
         assert drive.state is DriveState.ACTIVE
         await drive.collect()
         assert await drive._rows.read(lambda index: index.count("shard")) == 0
+
+
+async def test_garbage_that_nobody_reads_goes_before_a_write_is_refused(bench):
+    gib = 1 << 30
+    bench.settings = attrs.evolve(bench.settings, min_free_bytes=2 * gib, read_grace_ms=3_600_000)
+    shards = first_part, second_part, unread = [header(number) for number in range(3)]
+
+    def free_bytes(root):  # each file seems to take 30 GiB
+        count = sum(shard_path(root, shard.data_id, shard.position).exists() for shard in shards)
+        return 100 * gib, (100 - 30 * count) * gib
+
+    bench.tools.free_bytes = free_bytes
+    async with bench.open() as drive:
+        for shard in shards:
+            await stage(drive, shard, LARGE)
+        await drive.measure()
+        await drive.read_blocks(first_part, 0, [len(LARGE[0])])
+        drive._registers.rows.superseded.discard({first_part.data_id, second_part.data_id})
+        await trio.sleep(0.01)  # another object has another due time
+        drive._registers.rows.superseded.discard({unread.data_id})
+        admitted = drive.open_stage(header(3), 20 * gib)
+        await admitted.write(())
+        admitted.abort()
+        with pytest.raises(DriveFullError):
+            await drive.open_stage(header(4), 50 * gib).write(())
+        await drive.read_blocks(second_part, 0, [len(LARGE[0])])
+        assert (await drive.status()).backlog.garbage_bytes == 2 * sum(map(len, LARGE))
 
 
 @pytest.mark.parametrize("at_once", [1, 250])
