@@ -77,7 +77,9 @@ class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
             answer.status = 201
             answer.headers.append(XML_TYPE)
             answer.body = document(
-                "PostResponse", "".join(element(*pair) for pair in names.items())
+                "PostResponse",
+                "".join(element(*pair) for pair in names.items()),
+                has_namespace=False,
             )
         return answer
 
@@ -162,6 +164,11 @@ async def _verify(
 
         def sign(secret: str) -> bytes:
             return sign_v2(secret, policy)
+    elif "signature" not in fields and (
+        fields.get("awsaccesskeyid") or fields.get("x-amz-credential")
+    ):
+        name = "X-Amz-Signature" if "x-amz-credential" in fields else "Signature"
+        raise S3Error("InvalidArgument", f"Bucket POST must contain a field named '{name}'.")
     else:
         return UNSIGNED, None
     if not policy:

@@ -205,6 +205,11 @@ async def encrypted_part(
     sent = _sent_key(encryption, headers)
     if not encryption.algorithm:
         return put, NO_CIPHER
+    if sent is not None and sent.md5 != encryption.key_encryption_key:
+        raise S3Error(
+            "InvalidRequest",
+            "The provided encryption parameters did not match the ones used originally.",
+        )
     assert context.key_encryption_keys is not None
     salt = context.key_encryption_keys.draw(16)
     upload_key = await _key_of(context, encryption, sent)

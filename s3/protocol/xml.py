@@ -45,10 +45,11 @@ def nested(name: str, content: str) -> str:
     return f"<{name}>{content}</{name}>" if content else ""
 
 
-def document(root: str, body: str) -> bytes:
+def document(root: str, body: str, *, has_namespace: bool = True) -> bytes:
     """Returns a complete XML document with this root element and content."""
+    namespace = f' xmlns="{NAMESPACE}"' if has_namespace else ""
     # Text from a query that is not UTF-8 becomes question marks, so that the document stays valid.
-    return f'{DECLARATION}<{root} xmlns="{NAMESPACE}">{body}</{root}>'.encode("utf-8", "replace")
+    return f"{DECLARATION}<{root}{namespace}>{body}</{root}>".encode("utf-8", "replace")
 
 
 def xml_response(

@@ -49,7 +49,7 @@ async def test_every_part_needs_the_key(client):
         query = f"partNumber={number}&uploadId={upload}"
         assert (await client.refused("PUT", "/bkt/k", query, body=body)).code == "InvalidRequest"
         error = await client.refused("PUT", "/bkt/k", query, body=body, headers=OTHER)
-        assert error.code == "AccessDenied"
+        assert error.code == "InvalidRequest"
         error = await client.refused(
             "PUT", "/bkt/k", f"partNumber=1&uploadId={plain}", body=body, headers=SENT
         )
