@@ -55,7 +55,7 @@ class Connection:
         resolve: Callable[[RequestHead], RequestHead],
         count_idle: Callable[[int], None],
     ) -> None:
-        self._client, self._handler, self._remote, self._emit = client, handler, remote, emit
+        self._client, self._handler, self.remote, self._emit = client, handler, remote, emit
         self._resolve = resolve  # finds the client behind a proxy
         self._count_idle = count_idle  # called with 1 when `busy` ends, and with -1 when it begins
         self._tls = ""  # see RequestHead
@@ -98,7 +98,7 @@ class Connection:
         if raw is None:
             return False
         self.requests += 1
-        head, parser = parse_head(raw, self._remote, self._tls)
+        head, parser = parse_head(raw, self.remote, self._tls)
         self._head = head = self._resolve(head)
         self.is_download = False
         body = ConnectionBody(self, head, parser)
@@ -299,7 +299,7 @@ class Connection:
             await self._send(LAST_CHUNK)
 
     async def _refuse(self, error: HeadError) -> None:
-        response = self._handler.refuse(self._remote, error.status, error.code, str(error))
+        response = self._handler.refuse(self.remote, error.status, error.code, str(error))
         assert isinstance(response.body, bytes)
         start = response_head("1.1", response, len(response.body), keep=False)
         sent = 0

@@ -174,7 +174,7 @@ class HttpServer:
         return True
 
     def _admit(self, sock: trio.socket.SocketType, connections: trio.Nursery) -> bool:
-        """Serves or refuses a new connection. Returns False if the server is full, so that accepting must pause."""
+        """Serves or refuses a new connection. Returns False at a limit, so that accepting must pause."""
         self._no_clients.unpark_all()
         remote = _peer(sock)
         settings = self._settings
@@ -182,10 +182,11 @@ class HttpServer:
         self._counts.add(group, 1)  # first, so that two processes cannot both take the last slot
         is_full = self._counts.total > settings.max_connections
         is_at_limit = self._counts.of_address(group) > settings.max_connections_per_address
-        if (
-            (is_at_limit and remote not in settings.proxies)  # a proxy carries many clients
-            or (is_full and not self._close_idle())
-        ):  # fmt: skip
+        if is_at_limit and remote not in settings.proxies:  # a proxy carries many clients
+            is_full, has_place = True, self._close_idle(remote)
+        else:
+            has_place = not is_full or self._close_idle()
+        if not has_place:
             self._refused += 1
             self._counts.add(group, -1)
             sock.close()
@@ -208,13 +209,16 @@ class HttpServer:
         """Reads the setting for each request, so that a reload also applies to open connections."""
         return self._settings.proxies.resolve(head)
 
-    def _close_idle(self) -> bool:
+    def _close_idle(self, remote: str | None = None) -> bool:
         """Closes the connections that have been idle longest. Returns False if none is idle.
 
         It closes several at once, because scanning all connections for each new client would be too slow. One that is
-        already being closed does not count: its place has gone to another client.
+        already being closed does not count: its place has gone to another client. With `remote`, it closes only
+        connections from that address that were kept alive after a request.
         """
         idle = [c for c in self._connections if not (c.busy or c.scope.cancel_called)]
+        if remote is not None:
+            idle = [c for c in idle if c.requests and c.remote == remote]
         several = heapq.nsmallest(1 + len(idle) // 32, idle, key=lambda c: c.since)
         for connection in several:
             connection.scope.cancel()

@@ -588,8 +588,9 @@ async def test_a_trusted_proxy_has_no_limit_of_connections_for_its_address(servi
             assert (await ask(stream, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n"))[0].status_code == 200
 
 
-async def test_a_new_connection_replaces_the_one_that_was_idle_longest(serving):
-    async with serving(max_connections=2) as (connect, _, _):
+@pytest.mark.parametrize("limit", ["max_connections", "max_connections_per_address"])
+async def test_a_new_connection_replaces_the_one_that_was_idle_longest(serving, limit):
+    async with serving(**{limit: 2}) as (connect, _, _):
         kept = [await connect(), await connect()]
         for stream in (*kept, kept[0]):
             await ask(stream, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
