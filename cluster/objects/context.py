@@ -22,8 +22,8 @@ from cluster.objects.full_drives import FullDrives
 from cluster.objects.hedging import ReadTimes
 from cluster.objects.import_source import ImportSource
 from cluster.objects.model import Bucket
+from cluster.objects.part_index import INDEX_CACHE_BYTES, PartIndex
 from cluster.objects.quotas.enforcement import Quotas
-from cluster.objects.read.part_index import INDEX_CACHE_BYTES, PartIndex
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices

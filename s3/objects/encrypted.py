@@ -25,7 +25,7 @@ from cluster.objects.model import (
     Source,
     Version,
 )
-from cluster.objects.read.part_index import MANY_PARTS, find_touched
+from cluster.objects.part_index import MANY_PARTS, find_touched
 from s3.encryption.customer_keys import CustomerKey, customer_key, has_customer_key
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.encryption.segments import (

@@ -27,11 +27,11 @@ from cluster.metadata.register_client import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Object, Reader
+from cluster.objects.part_index import MANY_PARTS, PartIndex, find_touched
 from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, decode_small
 from cluster.objects.read.external import ExternalObject
 from cluster.objects.read.fallback import FallbackReader
-from cluster.objects.read.part_index import MANY_PARTS, PartIndex, find_touched
 from cluster.objects.read.tiered import ColdObject, open_copy
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.sharing.referrers import body_ref

@@ -134,7 +134,11 @@ async def test_a_form_without_a_signature_is_refused():
     unsigned = {"key": "in/k"}
     unknown = signed(POLICY, unsigned) | {"AWSAccessKeyId": "AKOTHER"}
     assert (await post(Client(), encode(unsigned)))[0] == 403
-    for fields, status in ((unknown, 403), (unsigned | {"signature": "x"}, 400)):
+    for fields, status in (
+        (unknown, 403),
+        (unsigned | {"signature": "x"}, 400),
+        (unsigned | {"AWSAccessKeyId": ACCESS}, 400),
+    ):
         assert (await post(None, encode(fields)))[0] == status
     status, _, text = await post(None, b"a=b", content_type="application/x-www-form-urlencoded")
     assert (status, "PreconditionFailed" in text) == (412, True)
@@ -161,6 +165,7 @@ async def test_a_browser_is_redirected_after_the_upload(client):
         answered, _, text = await post(client, encode(signed(policy, fields)))
         assert answered == status
         assert ("<Key>in/a b</Key>" in text) == (status == 201)
+        assert "xmlns" not in text
 
 
 @pytest.mark.parametrize("page", ["http://[::1", "javascript:alert(1)", "http://next\x01"])

@@ -40,6 +40,7 @@ from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.free_space import FreeSpace
 from cluster.engine.local.garbage import GarbageCollector
 from cluster.engine.local.health import DriveHealth
+from cluster.engine.local.kinds.deferred_stage import DeferredStage
 from cluster.engine.local.kinds.periodic import Job, PeriodicJobs
 from cluster.engine.local.kinds.storage import (
     NO_SPACE_FOR_DELETES,
@@ -47,7 +48,6 @@ from cluster.engine.local.kinds.storage import (
     DriveStorage,
 )
 from cluster.engine.local.scrubber_interface import ScrubMedium, ScrubTarget, ShardCheck
-from cluster.engine.local.shards.deferred_stage import DeferredStage
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,
