@@ -75,8 +75,9 @@ async def overwrite_attributes(
 ) -> int | None:
     """See Objects.overwrite_attributes."""
     ballot, now_ms = version.version_ballot, context.runtime.wall_ms()
-    # A concurrent expiry notices the overwrite only by the attributes, and the change feed only by the time.
-    is_noticeable = attributes != version.attributes and now_ms != version.mtime_ms
+    # A concurrent expiry notices the overwrite only by the attributes, and the change feed only by the time,
+    # which must not go back.
+    is_noticeable = attributes != version.attributes and now_ms > version.mtime_ms
     if bucket.versioning is not Versioning.UNVERSIONED or not is_noticeable:
         return None
     unchanged = AttributesAre(version_ballot=ballot, attributes=version.attributes)
