@@ -1,6 +1,5 @@
 """Advice on installing the libraries of an optional feature."""
 
-import functools
 import importlib.metadata
 import re
 import shlex
@@ -8,7 +7,6 @@ import sys
 from pathlib import Path
 
 
-@functools.cache
 def advise_extra(extra: str, distribution: str = "storectl", prefix: str = sys.prefix) -> str:
     """Returns a clause with the command that adds an extra to the Python environment in `prefix`.
 
