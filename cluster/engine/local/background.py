@@ -108,6 +108,7 @@ class DriveTasks:
             free_list = await self._rows.read(lambda index: index.spare_bytes())
         committed = self._space.of_index.logged_bytes - self._commits.pending_body_bytes
         place, of_index = self._directory.index_root, self._space.of_index
+        finished = self._space.list_finished(self._writing)
         try:  # query the file system last, because the update clears the reservations
             (
                 reclaimable,
@@ -136,6 +137,7 @@ class DriveTasks:
         free = max(0, free - self._directory.held_bytes)
         self._space.index_copies = 3 if self._directory.journal.is_current else 1
         if free_list is not None:
+            self._space.forget_shards(finished)
             self._reclaimable = max(0, reclaimable - free_pages.residue)
             if external is None:
                 self._space.update(

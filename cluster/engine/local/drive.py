@@ -222,6 +222,13 @@ class LocalDrive(IndexedDrive):
 
     # -- shards
 
+    def _admit(
+        self, header: ShardHeader, size_hint: int, *, for_repair: bool
+    ) -> Collection[DriveState]:
+        states = super()._admit(header, size_hint, for_repair=for_repair)
+        self._space.note_shard((header.data_id, header.position), size_hint)
+        return states
+
     def _make_stage(
         self, header: ShardHeader, states: Collection[DriveState], *, for_repair: bool
     ) -> Stage:

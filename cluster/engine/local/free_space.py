@@ -1,5 +1,7 @@
 """The pure policy that decides whether a drive has enough free space for more data (ADR 19)."""
 
+from collections.abc import Collection, Container, Hashable
+
 from cluster.drives.drive import FULL, UNLIMITED, DriveState, DriveUsage
 
 _COMMIT_BYTES = 64 << 10  # log growth to allow for the commit of one shard
@@ -23,6 +25,9 @@ class FreeSpace:
     def __init__(self, *, min_free_bytes: int, min_free_ratio: float) -> None:
         self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
         self._reserved_bytes = 0  # reserved for stages since the last measurement
+        # The sizes of the shards that no measurement has seen in full, and their sum.
+        self._unmeasured: dict[Hashable, int] = {}
+        self._unmeasured_bytes = 0
         self._spare_bytes = 0
         self.logged_bytes = 0  # the total that `reserve_log` has granted
         self._measured_log_bytes = 0  # the part of it that the last measurement has seen
@@ -97,13 +102,27 @@ class FreeSpace:
         self._reserved_bytes += size + for_repair * _COMMIT_BYTES
         return True
 
+    def note_shard(self, shard: Hashable, size: int) -> None:
+        """Counts an admitted shard for `is_tight`, because a measurement clears its reservation while it grows."""
+        self._unmeasured_bytes += size - self._unmeasured.get(shard, 0)
+        self._unmeasured[shard] = size
+
+    def list_finished(self, writing: Container[object]) -> list[Hashable]:
+        """Returns the counted shards that are no longer being written. Call it before a measurement."""
+        return [shard for shard in self._unmeasured if shard not in writing]
+
+    def forget_shards(self, finished: Collection[Hashable]) -> None:
+        """Stops counting shards that a measurement has seen."""
+        self._unmeasured_bytes -= sum(self._unmeasured.pop(shard, 0) for shard in finished)
+
     def is_tight(self, size: int, *, in_index: bool) -> bool:
         """Returns whether a stage of `size` bytes would be refused, or would leave little more than the reserve."""
         if in_index and self.of_index is not self:
             return self.of_index.is_tight(size, in_index=True)
         if self.usage is None or not self.usage.total:
             return False
-        free = self.usage.free + (self._spare_bytes if in_index else 0) - self._reserved_bytes
+        free = self.usage.free + (self._spare_bytes if in_index else 0)
+        free -= max(self._reserved_bytes, self._unmeasured_bytes)
         return free - size < self._reserve(self.usage.total) * 5 // 4
 
     def reserve_log(self, size: int) -> bool:

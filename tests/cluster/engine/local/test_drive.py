@@ -683,6 +683,8 @@ async def test_garbage_that_nobody_reads_goes_before_a_write_is_refused(bench):
         drive._registers.rows.superseded.discard({unread.data_id})
         admitted = drive.open_stage(header(3), 20 * gib)
         await admitted.write(())
+        await drive.measure()  # the admitted shard still counts
+        assert drive._space.is_tight(20 * gib, in_index=False)
         admitted.abort()
         with pytest.raises(DriveFullError):
             await drive.open_stage(header(4), 50 * gib).write(())
