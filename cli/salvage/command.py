@@ -77,6 +77,7 @@ def salvage_command(
     It needs no quorum and never writes to the drives, which may be faulty, damaged or mounted read-only. Current
     versions go to objects/BUCKET/KEY, older ones to versions/, and those whose keys are not usable as paths to
     renamed/. manifest.jsonl lists the key, path and metadata of each. Objects that cannot be decoded are reported.
+    If indexes are lost, the data that only shard files name goes to unlisted/.
 
     The exit status is 0 if every object was written. It is 1 if some were not, or if too few drives are left to know
     all objects.
@@ -136,7 +137,11 @@ def _print_text(summary: "Summary", target: Path) -> None:
     paragraph(
         f"Objects written to {target}: {summary.written:,} ({format_size(summary.written_bytes)}){renamed}."
     )
-    paragraph(f"Objects not salvaged: {summary.failed:,}.")
+    failed = f"{summary.failed:,}"
+    if summary.gaps:
+        failed = f"at least {failed}" if summary.failed else "unknown"
+        failed += ", because the metadata is incomplete"
+    paragraph(f"Objects not salvaged: {failed}.")
     paragraph(f"Keys, paths and metadata are in {target / MANIFEST_FILE}.")
 
 

@@ -3,6 +3,7 @@
     objects/BUCKET/KEY               the current version
     versions/BUCKET/KEY.VERSION_ID   an older version
     renamed/BUCKET/HASH.VERSION_ID   a version whose key is not a usable path; HASH is the SHA-256 of the key
+    unlisted/BUCKET/KEY[.DATA_ID]    data whose record is lost
 
 Keys are untrusted. A key is used as a path only if it has no empty, `.` or `..` component and no control character. The
 directory is new, and only this module writes to it and creates no links, so no path can escape it. No file is ever
@@ -36,16 +37,15 @@ class OutputDirectory:
 
     def write(
         self, bucket: str, key: bytes, version_id: str, chunks: Iterable[bytes | memoryview], *,
-        is_latest: bool, mtime_ms: int,
+        is_latest: bool, mtime_ms: int, is_listed: bool = True,
     ) -> str:  # fmt: skip
         """Writes a version, and returns its relative path. Nothing is left behind if `chunks` raises an error.
 
         An empty object whose key ends with a slash stands for a directory in S3, and becomes one.
         """
         partial, name = self._root / _PARTIAL_FILE, key.decode(errors="surrogateescape")
-        wanted = (
-            f"objects/{bucket}/{name}" if is_latest else f"versions/{bucket}/{name}.{version_id}"
-        )
+        top = "unlisted" if not is_listed else "objects" if is_latest else "versions"
+        wanted = f"{top}/{bucket}/{name}" + ("" if is_latest else f".{version_id}")
         try:
             with partial.open("wb") as file:
                 file.writelines(chunks)
@@ -82,6 +82,10 @@ class OutputDirectory:
                 raise
             return False
         return True
+
+    def measure(self, relative: str) -> int:
+        """Returns the bytes of a file that has been written."""
+        return (self._root / relative).stat().st_size
 
     def record(self, entry: dict[str, Any]) -> None:
         """Appends a line to the manifest."""

@@ -6,8 +6,9 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from cluster.base.errors import CorruptError, SealedError
+from cluster.base.ids import data_id_hlc
 from cluster.objects.model import version_text
-from cluster.offline.store import OfflineObject
+from cluster.offline.store import OfflineObject, UnlistedData
 from s3.encryption.digests import DigestCipher
 from s3.encryption.segments import CUSTOMER, DamagedError, decrypt, list_segments, unwrap
 from s3.objects.encrypted import find_regions
@@ -92,6 +93,18 @@ def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dic
         "content_type": meta.content_type,
         "storage_class": meta.storage_class or STANDARD,
         **{name: value for name, value in optional.items() if value},
+    }
+
+
+def describe_unlisted(found: UnlistedData) -> dict[str, Any]:
+    """Returns the manifest entry of data whose record is lost."""
+    return {
+        "bucket": found.bucket,
+        "key": found.key.decode(errors="surrogateescape"),
+        "version_id": found.data_id.hex(),
+        "is_latest": False,
+        "last_modified": _format_time(data_id_hlc(found.data_id)),
+        "unlisted": True,
     }
 
 

@@ -6,12 +6,12 @@ from pathlib import Path
 import attrs
 
 from cli.salvage.output import OutputDirectory, open_output
-from cli.salvage.plaintext import describe_object, read_plaintext
+from cli.salvage.plaintext import describe_object, describe_unlisted, read_plaintext
 from cluster.base.errors import ConfigError, CorruptError, SealedError
-from cluster.base.ids import ClusterId
+from cluster.base.ids import ClusterId, data_id_hlc
 from cluster.offline.drives import open_offline_drives
 from cluster.offline.keys import find_data_secrets, read_key_evidence
-from cluster.offline.store import OfflineObject, OfflineStore
+from cluster.offline.store import OfflineObject, OfflineStore, UnlistedData
 from cluster.state.backup import Backup
 from cluster.state.directory import StateDirectory
 
@@ -24,9 +24,16 @@ class Summary:
     written: int = 0
     written_bytes: int = 0
     renamed: int = 0  # of those written
+    unlisted: int = 0  # of those written
     failed: int = 0
     gaps: Sequence[str] = ()  # why objects may be missing from both counts
     warnings: list[str] = attrs.field(factory=list)
+
+    def add_written(self, path: str, size: int) -> None:
+        """Counts a file."""
+        self.written += 1
+        self.written_bytes += size
+        self.renamed += path.startswith("renamed/")
 
     @property
     def is_complete(self) -> bool:
@@ -41,7 +48,7 @@ class Selection:
     buckets: frozenset[str] = frozenset()  # empty: all
     prefix: bytes = b""
 
-    def includes(self, found: OfflineObject) -> bool:
+    def includes(self, found: OfflineObject | UnlistedData) -> bool:
         """Returns whether the object is selected."""
         in_bucket = not self.buckets or found.bucket in self.buckets
         return in_bucket and found.key.startswith(self.prefix)
@@ -75,6 +82,13 @@ def salvage(
         with open_output(target, drives) as output:
             for one in _directories_first(filter(selection.includes, store.objects())):
                 _salvage_object(one, secrets, output, summary)
+            for data in filter(selection.includes, store.unlisted()):
+                _salvage_unlisted(data, output, summary)
+        if summary.unlisted:
+            summary.warnings.append(
+                f"{summary.unlisted:,} files were made from shard files alone, and are in unlisted/. Each may be a "
+                "whole object, one part of a multipart upload, a recently deleted version, or ciphertext"
+            )
         summary.gaps = store.describe_gaps()
         summary.warnings += store.describe_damage()
         return summary
@@ -94,9 +108,24 @@ def _salvage_object(
             entry["error"] = str(error)
             summary.failed += 1
         else:
-            summary.written += 1
-            summary.written_bytes += entry["size"]
-            summary.renamed += entry["path"].startswith("renamed/")
+            summary.add_written(entry["path"], entry["size"])
+    output.record(entry)
+
+
+def _salvage_unlisted(found: UnlistedData, output: OutputDirectory, summary: Summary) -> None:
+    entry = describe_unlisted(found)
+    try:
+        entry["path"] = output.write(
+            found.bucket, found.key, entry["version_id"], found.chunks, is_latest=found.is_alone,
+            mtime_ms=data_id_hlc(found.data_id), is_listed=False,
+        )  # fmt: skip
+    except CorruptError as error:
+        entry["error"] = str(error)
+        summary.failed += 1
+    else:
+        entry["size"] = output.measure(entry["path"])
+        summary.add_written(entry["path"], entry["size"])
+        summary.unlisted += 1
     output.record(entry)
 
 

@@ -6,7 +6,7 @@ files stay in the directory, and the new drive adopts those that it finds intact
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 
 import msgspec
@@ -15,6 +15,7 @@ import trio
 from cluster.admin.replacement import plan_replacement, start_replacement
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
+from cluster.metadata.members import Members
 from cluster.node.running import Node
 from cluster.topology.changes.positions import find_positions
 
@@ -59,9 +60,17 @@ class IndexRenewal:
             return  # a forced recovery has given it up, and `storectl salvage` may still need its index
         positions = find_positions(self._node.layout, drive)
         members = [self._node.registers.members_of(one.partition) for one in positions]
-        is_lost = any(one.electorate.read.is_lost(one.unable()) for one in members)
+        damaged = {
+            status.drive for status in await self._node.core.drive_statuses() if status.lost_ranges
+        }
+        is_lost = any(_lacks_quorum(partition, damaged) for partition in members)
         if is_lost or self._node.layout.takes_back(drive):
             return  # its index may have the last copy of some rows, which a forced recovery needs
         new = await start_replacement(self._node, planned)
         self._renewed[path] = trio.current_time()
         self._emit(IndexRenewed(path, new.drive))
+
+
+def _lacks_quorum(members: Members, damaged: Container[DriveId]) -> bool:
+    bitmap = sum(1 << at for at, drive in enumerate(members.drives) if drive.drive_id in damaged)
+    return members.electorate.read.is_lost(members.unable() | bitmap)

@@ -15,11 +15,8 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.start_plan import NOT_NAMED, Plan, Slot, inspect_directories
 from cluster.drives.drive import DriveState
-from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.directory_lock import DriveLock
-from cluster.engine.local.external.location import is_external
-from cluster.engine.local.external.move import remove_unused
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import (
     DirectoryContent,
@@ -30,6 +27,7 @@ from cluster.engine.local.format import (
     store_fault,
     write_format,
 )
+from cluster.engine.local.former_indexes import retire_index
 from cluster.engine.local.opened_mark import mark_opened
 from cluster.state.locations import DriveLocation, only_directories
 
@@ -122,7 +120,7 @@ def format_added_drive(
 
 
 def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> None:
-    """Deletes the index of a drive that is permanently retired. Raises ConfigError or OSError.
+    """Takes away the index of a drive that is permanently retired. Raises ConfigError or OSError.
 
     The drive is first marked as faulty in its own directory. Otherwise a crash could let it reopen with an empty index
     and vote as if it had made no promises.
@@ -132,11 +130,7 @@ def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> Non
         if not store_fault([path], former, reason, files):
             raise ConfigError(f"{path} cannot be written: its disk is broken, or hangs")
         mark_opened(path, former)  # a damaged file would count for the new drive, too
-        if is_external(path):
-            remove_unused(path, former, [(path / INDEX_FILE).readlink().parent.parent], path)
-        for file in path.glob(f"{INDEX_FILE}*"):
-            files.unlink(file)
-        files.sync_directory(path)
+        retire_index(path, former, files)
     finally:
         lock.release()
 

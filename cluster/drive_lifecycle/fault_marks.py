@@ -43,8 +43,9 @@ _ADVICE = {
         "`storectl drive readmit` tries at once, and `storectl drive replace` gives it up"
     ),
     FaultKind.CORRUPTION: (
-        "The drive is rebuilt from the others (`storectl drive replace`). If too few of them are left, `storectl drive "
-        "readmit` verifies it again; if the damage is lasting, copy the objects out with `storectl salvage`, and "
+        "The drive is rebuilt from the others (`storectl drive replace`). If too few of them are left, it returns by "
+        "itself if the fault passes, and `storectl drive readmit` verifies it at once; "
+        "if the damage is lasting, copy the objects out with `storectl salvage`, and "
         "then run `storectl cluster recover` if the store has other drives"
     ),
     FaultKind.ROLLBACK: (

@@ -8,7 +8,7 @@ gives the safety argument. When a drive is reopened depends on its fault:
     moving           when its index has been copied
     hung             when all its system calls have returned
     I/O error        when its whole index has been read back from the disk and verified
-    corruption       as after an I/O error, but only at a restart or on request
+    corruption       as after an I/O error, but less often, and only until its index is renewed
     rollback         never; it is quarantined until it is replaced or a forced recovery readmits it
 
 An I/O error that stays in the index while the rest of the disk works counts as corruption. Until the drive returns, its
@@ -73,6 +73,8 @@ _NO_ACCESS = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
 OPENING_ERRORS = (OSError, apsw.Error, IndexVersionError, DriveError)
 _INDEX_ATTEMPTS = 3  # openings that fail on a working disk before the index is given up
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
+# A corrupt index is verified again after this time, or after this multiple of the time that its last opening took.
+_RECHECK_SECONDS, _RECHECK_FACTOR = 10.0, 10
 _LONGEST_RETRY_SECONDS = 60.0  # longest delay after a slow, failed verification
 
 
@@ -149,7 +151,7 @@ class SlotKeeper:
             None  # the Trio time, while an external index is unavailable
         )
         self._damping = FlapDamping(owner.settings.hung_seconds)
-        self._hold_seconds = self._retry_seconds = 0.0
+        self._hold_seconds = self._retry_seconds = self._opening_seconds = 0.0
         self._requested, self._attempted = trio.Event(), trio.Event()
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
         self._is_serving, self._rebuilt_at = False, -math.inf
@@ -332,7 +334,8 @@ class SlotKeeper:
                 await self._leave_service(drive)
         except OPENING_ERRORS as error:
             if self._slot.state is DriveState.ACTIVE:
-                self._retry_seconds = min(4 * (trio.current_time() - begun), _LONGEST_RETRY_SECONDS)
+                self._opening_seconds = trio.current_time() - begun
+                self._retry_seconds = min(4 * self._opening_seconds, _LONGEST_RETRY_SECONDS)
                 await self._note_opening_error(error)
         finally:
             self._is_serving = False
@@ -506,7 +509,8 @@ class SlotKeeper:
         """Waits until the drive may be reopened and its directory is present."""
         owner = self._owner
         if self.fault is FaultKind.CORRUPTION and self._found_at is not None:
-            await self._requested.wait()
+            with trio.move_on_after(max(_RECHECK_SECONDS, _RECHECK_FACTOR * self._opening_seconds)):
+                await self._requested.wait()
         await self._hold_out()
         while self._slot.state is not DriveState.ACTIVE:
             with trio.move_on_after(max(owner.search_seconds, self._retry_seconds)):

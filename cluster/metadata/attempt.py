@@ -186,7 +186,7 @@ class Attempt:
     def _needs_slow_drives(self) -> bool:
         """Returns whether the drives that are in service can end this ballot, and another would need them as well."""
         unable = self._members.unable()
-        if self._may_relent & ~unable:
+        if self._may_relent & ~unable or self._proposer.wants_all:
             return False
         return not self._members.electorate.cannot_accept(unable)
 
@@ -251,7 +251,7 @@ class Attempt:
         if step is None:
             if isinstance(reply, _PASSING_REFUSALS):
                 self._may_relent |= 1 << index
-            if self._unasked and not isinstance(reply, Promise):
+            if self._unasked and (self._proposer.wants_all or not isinstance(reply, Promise)):
                 self._ask_others()
             return False
         if self._is_sending and isinstance(step, Send):

@@ -6,6 +6,7 @@ import attrs
 import crc32c
 import trio
 
+from cluster.base.clock import HybridClock
 from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import DriveId
 from cluster.drives.distance import SmoothedLatency, order_by_distance, order_by_node
@@ -13,6 +14,7 @@ from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.acceptor import ROW_DAMAGED
+from cluster.register.lone_states import find_lone_holder, may_be_purged
 from cluster.register.messages import (
     Body,
     Query,
@@ -91,6 +93,7 @@ class QuorumQuery:
         timer: RoundTimer,
         overtaken: OvertakenDrives,
         first_reply: SmoothedLatency,
+        clock: HybridClock,
         *,
         beside: Request | None = None,
         shards: int = 0,
@@ -104,7 +107,8 @@ class QuorumQuery:
         near, no drive is asked in case it is needed, and the hedge is later. One slow drive does not affect that time.
         """
         self._request, self._beside = request, beside or request
-        self.members = members
+        self.members, self._clock = members, clock
+        self.has_lone_state = False  # see lone_states; `find_newest` sets it
         self.needed = members.electorate.read.needed
         self._wanted = self._wanted_with_shards = max(self.needed, shards)
         self._first_reply, self._begun = first_reply, trio.current_time()
@@ -142,22 +146,31 @@ class QuorumQuery:
             self._round.on_hedge = self._hedge
             await self._round.wait(round_seconds, self._needs_slow_drives)
         if ask_all and self.has_quorum:
-            await self._wait_for_chosen(hedge_seconds)
+            await self._wait_for_chosen(hedge_seconds, round_seconds)
         self._round.close()
         for index in self._asked_before_hedge:
             if index not in self.values:
                 self._overtaken.add(self.members.drives[index])
 
-    async def _wait_for_chosen(self, least_seconds: float) -> None:
-        """Gives the other drives as much time again as the quorum has taken."""
+    async def _wait_for_chosen(self, least_seconds: float, most_seconds: float) -> None:
+        """Gives the other drives as much time again as the quorum has taken, or `most_seconds` for a lone state."""
         self._wants_chosen = True
         if not self._is_enough():
             self._round.reopen()
-            await self._round.wait(max(least_seconds, trio.current_time() - self._begun))
+            seconds = max(least_seconds, trio.current_time() - self._begun)
+            await self._round.wait(
+                most_seconds if self.has_lone_state and self._round.expected else seconds
+            )
 
     def find_newest(self) -> tuple[Register, bool]:
         """Returns the newest state among the replies, and whether they show that it is chosen."""
         registers = {index: value.register for index, value in self.values.items()}
+        lone, self.has_lone_state = find_lone_holder(registers), False
+        if lone is not None and may_be_purged(registers[lone].ballot, self._clock.tick().hlc):
+            if len(registers) > self.needed:
+                del registers[lone]
+            else:
+                self.has_lone_state = True
         return newest_register(registers, self.members.electorate)
 
     @property
@@ -172,7 +185,7 @@ class QuorumQuery:
         if self.refusals.is_final:
             return True
         if self._wants_chosen:
-            return not self._pending or self.find_newest()[1]
+            return not self._pending or (self.find_newest()[1] and not self.has_lone_state)
         return self._answered >= self._wanted or (not self._unasked and not self._pending)
 
     def _ask_next(self, request: Request) -> None:

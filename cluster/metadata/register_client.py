@@ -197,7 +197,7 @@ class RegisterClient:
             StaleBucketError: The bucket is fenced at a higher epoch.
         """
         newest = await self._read_newest(ref, bodies=bodies, shards=shards, ask_all=False)
-        if newest.is_chosen:
+        if newest.is_chosen and not newest.query.has_lone_state:
             reading = newest.reading_of(newest.register)
             # If the inline data is that of an older state, the new data may be replaced before it can be fetched.
             if reading.bodies or not newest.query.has_bodies:
@@ -240,6 +240,7 @@ class RegisterClient:
                 self.timer,
                 self._overtaken,
                 self._first_reply,
+                self.clock,
                 beside=beside,
                 shards=k,
             )

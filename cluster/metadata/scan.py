@@ -24,7 +24,9 @@ from typing import TypeAlias
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
+from cluster.base.clock import Ballot
 from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.supervision import run_together
@@ -32,6 +34,7 @@ from cluster.metadata.cover import AskCover, CoverQuery
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.holdings import TAG_SHIFT
 from cluster.register.keys import end_of, object_row
+from cluster.register.lone_states import may_be_purged
 from cluster.register.messages import (
     CHOSEN,
     GONE,
@@ -203,8 +206,9 @@ class Scanner:
                 cursor = plain.rows[remaining].row if len(plain.rows) > remaining else plain.next
                 continue
             cursor, merged_rows = _complete_rows(query)
-            if skip is Skip.NOTHING and all(merged.is_on_all for merged in merged_rows):
-                skip = dead
+            if skip is Skip.NOTHING:
+                merged_rows = _doubt_lone_rows(merged_rows, self._registers.clock.tick().hlc)
+                skip = dead if all(merged.is_on_all for merged in merged_rows) else skip
             items = await self._resolve_rows(set_id, span, merged_rows, only_live=only_live)
             for merged, item in zip(merged_rows, items, strict=True):
                 if found and found[-1].prefix_end is not None and merged.row < found[-1].prefix_end:
@@ -329,6 +333,7 @@ class _MergedRow(msgspec.Struct, frozen=True, gc=False):
     is_agreed: bool  # every asked drive has the newest copy, and knows it to be chosen
     rolled_up: bool
     is_on_all: bool = True  # every asked drive returned the row
+    is_lone: bool = False  # only one of several did, and it is no tombstone
 
     def is_dead(self, dead: Skip) -> bool:
         """Returns whether the row is certainly dead, which explains why some drives omitted it."""
@@ -422,7 +427,20 @@ def _merge_copies(row: RowKey, copies: list[ScanRow], asked: int) -> _MergedRow:
         and all(copy.chosen and copy.ballot == newest.ballot for copy in copies),
         any(copy.rolled_up for copy in copies),
         len(copies) == asked,
+        len(copies) == 1 < asked and not newest.flags & GONE,
     )
+
+
+def _doubt_lone_rows(rows: Sequence[_MergedRow], now_ms: int) -> list[_MergedRow]:
+    """Leaves the rows that may have been purged to a quorum read. See cluster.register.lone_states."""
+
+    def is_doubtful(merged: _MergedRow) -> bool:
+        ballot = merged.newest.ballot
+        return (
+            merged.is_lone and ballot is not None and may_be_purged(Ballot.unpack(ballot), now_ms)
+        )
+
+    return [replace(merged, is_chosen=False) if is_doubtful(merged) else merged for merged in rows]
 
 
 async def _scan_sets(

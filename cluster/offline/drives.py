@@ -3,7 +3,7 @@
 import fcntl
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import attrs
@@ -14,8 +14,9 @@ from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.local.directory_lock import LOCK_FILE
 from cluster.engine.local.external.location import IndexUnavailableError, find_index
 from cluster.engine.local.format import DirectoryContent
+from cluster.engine.local.former_indexes import find_former_indexes
 from cluster.layout.document import Layout
-from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError, open_index
+from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.topology.agreement import read_copy
 
 
@@ -36,6 +37,12 @@ class OfflineDrives:
     cluster: ClusterId
     drives: Sequence[OfflineDrive]
     problems: Sequence[str]  # one message for each directory that is not fully usable
+    ancestors: Sequence[ClusterId] = ()  # see Layout
+
+    @property
+    def origin(self) -> ClusterId:
+        """The id that the shard files name."""
+        return (*self.ancestors, self.cluster)[0]
 
     def find_layout(self) -> Layout | None:
         """Returns the newest layout of which any drive has a readable copy, or None."""
@@ -79,17 +86,29 @@ def open_offline_drives(
             _lock(path, stack)
             index = None
             try:
-                if (place := find_index(path, index_directories)) != path:
-                    _lock(place, stack)
-                index = open_index(place)
-                stack.callback(index.close)
+                index = _open_index(path, index_directories, stack)
             except (UnreadableIndexError, IndexUnavailableError, OSError) as error:
                 problems.append(f"the index of {found.path} cannot be read: {error}")
             drive = found.format.drive if found.format is not None else None
             drives.append(
                 OfflineDrive(path=path, drive=drive, index=index, is_marked=drive in marked)
             )
-        yield OfflineDrives(cluster=next(iter(clusters)), drives=drives, problems=problems)
+            for former, place in find_former_indexes(path).items():
+                with suppress(UnreadableIndexError, IndexUnavailableError, OSError):
+                    index = _open_index(place, index_directories, stack)
+                    drives.append(
+                        OfflineDrive(path=place, drive=former, index=index, is_marked=True)
+                    )
+        form = next(found.format for found in inspected if found.format)
+        yield OfflineDrives(
+            cluster=form.cluster, drives=drives, problems=problems, ancestors=form.ancestors
+        )
+
+
+def _open_index(root: Path, directories: Sequence[Path], stack: ExitStack) -> ReadOnlyIndex:
+    if (place := find_index(root, directories)) != root:
+        _lock(place, stack)
+    return stack.enter_context(closing(ReadOnlyIndex(place)))
 
 
 def _lock(root: Path, stack: ExitStack) -> None:

@@ -39,7 +39,7 @@ class KeyEvidence:
         return "" if fits else "has another master key than these drives need"
 
 
-def read_key_evidence(layout: Layout, drives: Sequence[OfflineDrive]) -> KeyEvidence:
+def read_key_evidence(layout: Layout | None, drives: Sequence[OfflineDrive]) -> KeyEvidence:
     """Reads the registers that name the master key."""
     system = OfflineRegisters(layout, SYSTEM, drives)
     registers = (system.find(system_row(name)) for name in (ROTATION_DOCUMENT, ROOT))

@@ -59,6 +59,11 @@ class FoundRegister:
     state: KeyState
     _copies: Sequence[_Copy]
 
+    @property
+    def ballot(self) -> Ballot:
+        """The ballot of the state."""
+        return self._copies[0][0].ballot
+
     def read_body(self, body: BodyRef) -> bytes | None:
         """Returns a verified body row of the state from any drive, or None if no drive has an intact copy."""
         for head, source in self._copies:

@@ -1,24 +1,35 @@
 """Decodes the parts of objects from the shards on any available drives, one stripe at a time. All I/O blocks."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import combinations, islice
+from pathlib import Path
 
+from msgspec.structs import replace
+
+from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import CorruptError
 from cluster.base.ids import RowKey
 from cluster.drives.drive import DriveError
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.shards.files import read_blocks, read_footer
+from cluster.engine.local.shards.files import SET_ASIDE, read_blocks, read_footer
 from cluster.engine.local.shards.stage import is_row_shard
 from cluster.erasure.geometry import Geometry
-from cluster.erasure.shard_format import digest_root
+from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.layout.document import Layout
 from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, assemble
-from cluster.offline.drives import OfflineDrive
+from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.register.partitions import partition_of
-from cluster.register.records import Part
+from cluster.register.records import NO_SET, Part
 
 _Blocks = dict[int, list[memoryview]]  # of one stripe, by position
+
+
+class _WithSetAside(FileOps):
+    """Also finds the shard files that a node has set aside."""
+
+    def open_read(self, path: Path) -> int:
+        return super().open_read(path if path.exists() else path.parents[2] / SET_ASIDE / path.name)
 
 
 class OfflineShards:
@@ -27,8 +38,26 @@ class OfflineShards:
     A shard from any drive is safe to use, because shard names are never reused (I6) and every block has a checksum.
     """
 
-    def __init__(self, layout: Layout, drives: Sequence[OfflineDrive]) -> None:
-        self._layout, self._drives, self._files = layout, drives, FileOps()
+    def __init__(self, layout: Layout | None, found: OfflineDrives) -> None:
+        self._layout, self._drives, self._files = layout, found.drives, _WithSetAside()
+        self._origin = found.origin if layout is None else layout.origin
+
+    def read_unlisted(self, header: ShardHeader, payload_bytes: int) -> Iterator[memoryview]:
+        """Like `read_part`, for a body of which only a file tells. The digest of its last stripe reveals its size."""
+        part = Part(
+            1, header.k * payload_bytes, "", b"", header.data_id, BALLOT_ZERO, header.codec, NO_SET, header.k,
+            header.m, header.block, 0, b"",
+        )  # fmt: skip
+        whole = _whole(part)
+        digests = next(self._list_digests(header.owner, whole), b"")
+        for padding in range(header.k):
+            whole = _whole(
+                replace(part, size=part.size - padding, digest_root=digest_root(digests))
+            )
+            with suppress(CorruptError):
+                self._decode(header.owner, replace(whole, run=whole.run[-1:]), digests)
+                break
+        yield from self.read_part(header.owner, whole.part)
 
     def read_part(self, owner: RowKey, part: Part) -> Iterator[memoryview]:
         """Yields the bytes of a part. `owner` is the row key of its object.
@@ -37,11 +66,13 @@ class OfflineShards:
             CorruptError: A stripe has fewer than k intact blocks, or a digest does not match. This can happen after the
                 last byte, so the caller must not trust any bytes until the iterator is exhausted.
         """
-        shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=self._layout.chunk)
-        digests = self._read_digests(owner, Piece(part, shape, range(shape.stripes), 0, part.size))
-        found = bytearray()
-        for stripe in range(shape.stripes):
-            piece = Piece(part, shape, range(stripe, stripe + 1), 0, part.size)
+        whole, found = _whole(part), bytearray()
+        listed = (
+            self._list_digests(owner, whole) if len(whole.run) > 1 else ()
+        )  # or the root suffices
+        digests = next((some for some in listed if digest_root(some) == part.digest_root), None)
+        for stripe in whole.run:
+            piece = replace(whole, run=range(stripe, stripe + 1))
             plaintext, digest = self._decode(owner, piece, digests)
             found += digest
             yield from plaintext
@@ -79,24 +110,26 @@ class OfflineShards:
                 return list(read_blocks(drive.path, header, first, lengths, self._files))
         return None
 
-    def _read_digests(self, owner: RowKey, whole: Piece) -> bytes | None:
-        """Returns the stripe digests from any intact footer, or None if there is none or the root digest suffices."""
-        part, stripes = whole.part, whole.shape.stripes
-        for position in range(part.k + part.m if stripes > 1 else 0):
+    def _list_digests(self, owner: RowKey, whole: Piece) -> Iterator[bytes]:
+        """Yields the stripe digests from each intact footer."""
+        for position in range(whole.part.k + whole.part.m):
             header = whole.shard(owner, position)
-            for drive in self._holders(owner, part, position):
+            for drive in self._holders(owner, whole.part, position):
                 with suppress(DriveError, OSError):
-                    footer = read_footer(
-                        drive.path, self._layout.origin, header, stripes, self._files
-                    )
-                    if digest_root(footer.digests) == part.digest_root:
-                        return footer.digests
-        return None
+                    yield read_footer(
+                        drive.path, self._origin, header, len(whole.run), self._files
+                    ).digests
 
     def _holders(self, owner: RowKey, part: Part, position: int) -> list[OfflineDrive]:
         """Returns all drives, that of the position first. During a move, the shard may be on another."""
-        layout = self._layout
+        if (layout := self._layout) is None or part.set_id == NO_SET:
+            return list(self._drives)
         partition = layout.find_partition(partition_of(layout.masks, part.set_id, owner))
         positions = partition.positions if partition is not None else ()
         placed = positions[position].drive if position < len(positions) else None
         return sorted(self._drives, key=lambda one: one.drive != placed)
+
+
+def _whole(part: Part) -> Piece:
+    shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=0)
+    return Piece(part, shape, range(shape.stripes), 0, part.size)

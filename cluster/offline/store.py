@@ -3,14 +3,15 @@
 import functools
 import heapq
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import repeat
 from pathlib import Path
 
 import attrs
 from msgspec.structs import replace
 
-from cluster.base.errors import ConfigError, CorruptError
-from cluster.base.ids import BucketId
+from cluster.base.errors import CorruptError
+from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM
 from cluster.objects.buckets.records import bucket_name, decode_bucket
@@ -19,6 +20,7 @@ from cluster.offline.copies import OfflineCopies
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.registers import FoundRegister, OfflineRegisters
 from cluster.offline.shards import OfflineShards
+from cluster.offline.unlisted import find_unlisted
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import (
     AFTER_SYSTEM,
@@ -61,6 +63,12 @@ class OfflineObject:
             return unpack_outlines(self.version, self._body() if self.version.body else None)
         return self._local_parts()
 
+    def list_data_ids(self) -> Iterator[DataId]:
+        """Yields the ids of the version's shards, as far as they are known."""
+        with suppress(CorruptError):
+            for part in self._local_parts():
+                yield (self._find_shared(part.shared) if part.shared else part).data_id
+
     def _local_parts(self) -> tuple[Part, ...]:
         body = self.version.body
         return decode_parts(self._body()) if body is not None and body.count else self.version.parts
@@ -100,16 +108,29 @@ class OfflineObject:
         return data
 
 
+@attrs.frozen(kw_only=True)
+class UnlistedData:
+    """An object or a part whose record is lost. `chunks` yields its stored bytes, and raises CorruptError."""
+
+    bucket: str
+    key: bytes  # for deduplicated data, its id in hex
+    data_id: DataId
+    is_alone: bool  # see UnlistedBody
+    chunks: Iterator[memoryview]
+
+
 class OfflineStore:
     """A read-only view of the store on these drives. Its memory use does not grow with the number of objects."""
 
     def __init__(self, found: OfflineDrives, tier_copies: Sequence[Path] = ()) -> None:
-        """Raises ConfigError if no drive has a readable layout. See OfflineCopies for `tier_copies`."""
+        """See OfflineCopies for `tier_copies`. Without a readable layout, the rows of all drives are used."""
         self.layout = layout = _find_layout(found)
-        self._found, self._copies = found, OfflineCopies(layout.origin, tier_copies)
+        self._found, self._copies = found, OfflineCopies(found.origin, tier_copies)
         self._system = OfflineRegisters(layout, SYSTEM, found.drives)
-        self._sets = {one: OfflineRegisters(layout, one, found.drives) for one in layout.by_set}
-        self._shards = OfflineShards(layout, found.drives)
+        sets = layout.by_set if layout else [SYSTEM]
+        self._sets = {set_id: OfflineRegisters(layout, set_id, found.drives) for set_id in sets}
+        self._shards = OfflineShards(layout, found)
+        self._nameless_bodies = 0
         self._unreadable_buckets = False
         self._names = dict(self._read_bucket_names())
         self._name_of = functools.lru_cache(maxsize=1)(self._find_name)
@@ -143,9 +164,40 @@ class OfflineStore:
                     copies=self._copies,
                 )
 
+    def unlisted(self) -> Iterator[UnlistedData]:
+        """Yields the data in shard files that a finished call of `objects` may have missed. Raises OSError."""
+        if all(registers.has_read_quorum for registers in self._sets.values()):
+            return
+        listed = (data_id for found in self.objects() for data_id in found.list_data_ids())
+        for body in find_unlisted(self._found, listed):
+            if body is None:
+                self._nameless_bodies += 1
+                continue
+            owner, data_id = body.header.owner, body.header.data_id
+            if is_shared(owner):
+                bucket, key = "_deduplicated", data_id.hex().encode()
+            elif not self._is_replaced(owner, data_id):
+                bucket, key = self._name_of(bucket_of(owner)), object_key(owner)
+            else:
+                continue
+            if bucket:
+                chunks = self._shards.read_unlisted(body.header, body.payload_bytes)
+                yield UnlistedData(
+                    bucket=bucket, key=key, data_id=data_id, is_alone=body.is_alone, chunks=chunks
+                )
+
+    def _is_replaced(self, owner: RowKey, data_id: DataId) -> bool:
+        """Returns whether a key has a record that is newer than a body, and whose data is all known."""
+        for record in filter(None, (registers.find(owner) for registers in self._sets.values())):
+            lists = [v.body for v in record.state.versions if v.body and v.body.count]
+            is_known = record.state.spilled is None and all(map(record.read_body, lists))
+            if is_known and record.ballot.hlc >= data_id_hlc(data_id):
+                return True
+        return False
+
     def _find_shared(self, body: SharedBody) -> Part:
         """Returns the shards of a shared body. Raises CorruptError."""
-        registers = self._sets.get(body.set_id)
+        registers = self._sets.get(body.set_id if self.layout else SYSTEM)
         register = None if registers is None else registers.find(body.row)
         if register is None or register.state.live is None:
             raise CorruptError("no drive has the record of its shared data")
@@ -153,17 +205,22 @@ class OfflineStore:
 
     def describe_gaps(self) -> list[str]:
         """Describes what a finished call of `objects` may have missed. If empty, it saw every acknowledged write."""
-        gaps = [f"some keys are only {_IN_MINIO}"] if self.layout.import_stage == "keys" else []
+        is_importing = self.layout is not None and self.layout.import_stage == "keys"
+        gaps = [f"some keys are only {_IN_MINIO}"] if is_importing else []
         for registers in self._sets.values():
             if registers.is_empty:
                 gaps.append(
-                    "some objects cannot be listed, because none of their drives is readable"
+                    "some objects cannot be listed, because none of their indexes is readable"
                 )
             elif not registers.has_read_quorum:
                 gaps.append(
                     "the intact drives are fewer than a read quorum: objects may be missing or "
                     "outdated, and deleted ones may reappear"
                 )
+        if self._nameless_bodies:
+            gaps.append(
+                f"the files of {self._nameless_bodies:,} objects or parts are incomplete, or have lost their key"
+            )
         if not self._knows_all_buckets:
             gaps.append(
                 "too few drives with the configuration are intact: a bucket whose name is lost is named after its id"
@@ -216,17 +273,12 @@ def _read_with_fallback(
             return
 
 
-def _find_layout(found: OfflineDrives) -> Layout:
-    """Returns the newest copy of the layout, or else the content of its register. Raises ConfigError."""
+def _find_layout(found: OfflineDrives) -> Layout | None:
+    """Returns the newest copy of the layout, or else the content of its register."""
     layout = found.find_layout()
     if layout is None:
         register = OfflineRegisters(None, SYSTEM, found.drives).find(system_row(LAYOUT_DOCUMENT))
         layout = read_copy((register and register.read_document()) or b"")
-    if layout is None:
-        problems = "".join(f"; {problem}" for problem in found.problems)
-        raise ConfigError(
-            f"no drive has a readable index with the cluster's layout: list more drives{problems}"
-        )
     return layout
 
 

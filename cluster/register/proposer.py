@@ -22,6 +22,7 @@ from cluster.register.acceptor import ROW_DAMAGED
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.changes import Announcement, add_change
 from cluster.register.eras import any_revision, refuses_only_revision
+from cluster.register.lone_states import find_lone_holder, may_be_purged
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -148,6 +149,8 @@ class Proposer:
         self._ring_without: tuple[Applied, ...] = ()
         self._promised = self._accepted = self._refused = 0  # bitmaps of drives
         self.has_met_corruption = False
+        self.wants_all = False  # a quorum has promised, but has a lone state (see lone_states)
+        self._waits_for_all = True
         self._expired = self._is_too_early = False
         self._low = BALLOT_ZERO
 
@@ -175,7 +178,7 @@ class Proposer:
         self._accepting = None
         self._promises.clear()
         self._promised = self._accepted = self._refused = 0
-        self._is_too_early = False
+        self._is_too_early = self.wants_all = False
         op = self.operation
         # The promises that led to the first ACCEPT have validated a cached bucket record.
         asked = op.bucket_epoch if self.first_accept is None else any_revision(op.bucket_epoch)
@@ -199,18 +202,32 @@ class Proposer:
 
     def on_timeout(self) -> Step:
         """Returns the next step after too few drives have replied in time."""
+        self._waits_for_all &= not self.wants_all
         return self._retry()
 
     def _on_promise(self, index: int, reply: Reply) -> Step | None:
         if isinstance(reply, Promise):
             self._promises[index] = reply.register
             self._promised |= 1 << index
-            return self._decide() if self._electorate.read.is_met(self._promised) else None
+            return self._on_quorum() if self._electorate.read.is_met(self._promised) else None
         if isinstance(reply, StaleEpoch) and reply.epoch > self._epoch:
             return LayoutChanged(reply.epoch)
         if self._count_refusal(index, reply) and self._electorate.read.is_lost(self._refused):
             return self._retry()
-        return None
+        return self._on_quorum() if self.wants_all else None
+
+    def _on_quorum(self) -> Step | None:
+        lone, read = find_lone_holder(self._promises), self._electorate.read
+        self.wants_all = False
+        if lone is not None and may_be_purged(self._promises[lone].ballot, self.ballot.hlc):
+            if read.is_met(self._promised & ~(1 << lone)):
+                del self._promises[lone]
+            elif self._low > self.ballot:
+                return self._retry()
+            elif self._waits_for_all and not read.is_lost(self._refused | 1 << lone):
+                self.wants_all = True
+                return None
+        return self._decide()
 
     def _on_accepted(self, index: int, reply: Reply) -> Step | None:
         assert self._accepting is not None

@@ -10,6 +10,7 @@ import attrs
 import msgspec
 
 from cluster.base.ids import DataId, RowKey
+from cluster.engine.index.key_order import check_order
 from cluster.engine.index.queries import SqlIndex
 from cluster.engine.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
 from cluster.engine.index.schema import SqlConnection
@@ -119,6 +120,7 @@ class SqlChecks(SqlIndex[_Db]):
             "ORDER BY data_id, position",
             values,
         ).fetchall()
+        check_order("shard", [row[:2] for row in found], (after + b"\0",))
         return [
             (
                 ShardRow(
@@ -146,14 +148,14 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
     """The checks of an index in SQLite."""
 
     def check_pages(self) -> None:
-        """Verifies the checksum and structure of every database page in use. Raises apsw.Error on corruption."""
+        """Verifies the checksum, structure and order of every database page in use. Raises apsw.Error."""
         # A check of the whole file would also report the pages that a repair has detached.
         tables = self._db.execute("SELECT name FROM sqlite_schema WHERE type='table'").fetchall()
         for (table,) in [("sqlite_schema",), *tables]:
             self._check_table(str(table))
 
     def _check_table(self, table: str) -> None:
-        finding = self._one(f"PRAGMA quick_check({table})")[0]
+        finding = self._one(f"PRAGMA integrity_check({table})")[0]
         if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
             raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
         if finding != "ok":
@@ -170,6 +172,7 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
             after,
         )
         keys = [row[: key.count(",") + 1] for row in rows]
+        check_order(name, [after, *keys])
         return keys[-1] if len(keys) == _TREE_ROWS else ()
 
     def file_bytes(self) -> int:

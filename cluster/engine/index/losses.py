@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.ids import RowKey
-from cluster.register.keys import AFTER_SYSTEM
+from cluster.register.keys import AFTER_SYSTEM, bucket_of
 
 LOSSES = "losses"  # control value, from level 3: the Losses in MessagePack
 
@@ -51,7 +51,8 @@ class Losses(msgspec.Struct, frozen=True, array_like=True):
         return replace(self, ranges=ranges, last_number=number)
 
     def with_miscounted(self, start: RowKey, stop: RowKey) -> "Losses":
-        """Widens `miscounted` to include [start, stop)."""
+        """Widens `miscounted` to include the buckets of the rows in [start, stop)."""
+        start, stop = RowKey(bucket_of(start)), RowKey(bucket_of(stop) + b"\xff")
         first, end = self.miscounted or (start, stop)
         return replace(self, miscounted=(min(start, first), max(stop, end)))
 

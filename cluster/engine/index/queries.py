@@ -11,6 +11,7 @@ from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.drives.drive import Backlog
 from cluster.engine.index.backlog import read_backlog
+from cluster.engine.index.key_order import check_order
 from cluster.engine.index.losses import NO_LOSSES
 from cluster.engine.index.rows import (
     MOVING,
@@ -35,6 +36,7 @@ SLICE_SECONDS = 0.1
 # A scan looks at the time between its statements. Unless they are cached, eight rows cost about one seek.
 _FIRST_STEP_ROWS, _MAX_STEP_ROWS = 32, 256
 _MAX_KEYS = 64  # in one statement
+ALL_HEADS = "head WHERE"
 # The condition must match that of the partial index `gone` literally, or SQLite cannot use the index.
 _GONE = "head INDEXED BY gone WHERE flags & 5 = 5 AND"
 _OUTBOX = "head INDEXED BY outbox WHERE flags & 8 = 8"
@@ -92,28 +94,23 @@ class SqlIndex(ABC, Generic[_Db]):
     def _read_checked(self, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
         return read_each(self._db, source, arguments)
 
-    def _read_page(
-        self, condition: str, arguments: Sequence[Any], limit: int, source: str = "head WHERE"
-    ) -> list[ScanRow]:
-        """Returns the first `limit` rows that match the SQL condition. A row that fails its checksum has no ballot."""
-        rows = self._read_checked(f"{source} {condition} ORDER BY row LIMIT ?", (*arguments, limit))
-        return [ScanRow(row, ballot, flags, state) for row, ballot, flags, state, _ in rows]
+    def _check_scan(self, start: RowKey, keys: Sequence[RowKey]) -> None:
+        """Raises MisplacedPageError unless these can be the keys of `head` from `start` on."""
+        check_order("head", keys, start)
 
-    def _read_heads(self, condition: str, arguments: Sequence[Any]) -> dict[RowKey, HeadRow | None]:
-        """Returns the complete rows that match the SQL condition. A row that fails its checksum maps to None."""
-        rows = self._read_checked(f"head WHERE {condition}", arguments)
-        return {
-            row: None
-            if ballot is None
-            else HeadRow(row, Ballot.unpack(ballot), flags, state, bodies)
-            for row, ballot, flags, state, bodies in rows
-        }
+    def _read_page(
+        self, condition: str, arguments: Sequence[Any], limit: int, source: str = ALL_HEADS
+    ) -> list[ScanRow]:
+        """Returns the first `limit` rows that match a condition from `_span`. A corrupt row has no ballot."""
+        rows = self._read_checked(f"{source} {condition} ORDER BY row LIMIT ?", (*arguments, limit))
+        self._check_scan(arguments[0], [row[0] for row in rows])
+        return [ScanRow(row, ballot, flags, state) for row, ballot, flags, state, _ in rows]
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
         """See IndexReads."""
         found: dict[RowKey, HeadRow | None] = {}
         for placeholders, some in _in_lists(rows):
-            found |= self._read_heads(f"row IN {placeholders}", some)
+            found |= _to_heads(self._read_checked(f"head WHERE row IN {placeholders}", some))
         return found
 
     def flags_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
@@ -132,6 +129,7 @@ class SqlIndex(ABC, Generic[_Db]):
         """See IndexReads."""
         before = self._one("SELECT row FROM head WHERE row < ? ORDER BY row DESC LIMIT 1", (row,))
         behind = self._one("SELECT row FROM head WHERE row > ? ORDER BY row LIMIT 1", (row,))
+        check_order("head", [*(before or ()), row, *(behind or ())])
         return before and RowKey(before[0]), behind and RowKey(behind[0])
 
     def body(self, rowid: int) -> bytes | None:
@@ -188,7 +186,7 @@ class SqlIndex(ABC, Generic[_Db]):
         for step in self._steps():
             wanted = min(step, limit - len(found))
             if is_sparse:
-                bound = self._skip_rows("head WHERE", start, stop, step)
+                bound = self._skip_rows(ALL_HEADS, start, stop, step)
                 rows = shown = self._scan(start, stop if bound is None else bound, wanted, skip)
                 passed += step
             else:
@@ -214,6 +212,7 @@ class SqlIndex(ABC, Generic[_Db]):
                 f"SELECT row, ballot FROM {_GONE} {span} AND ballot < ? ORDER BY row LIMIT ?",
                 (*arguments, Ballot(before_ms, 0, 0).pack(), limit - len(found)),
             ).fetchall()
+            check_order("gone", [row for row, _ in rows], start)
             found += [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows]
             if len(found) == limit:
                 return found, _next_key(found[-1].row)
@@ -224,10 +223,11 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def find_unchosen(self, start: RowKey, count: int) -> tuple[list[RowAt], RowKey | None]:
         """See IndexReads."""
-        bound = self._skip_rows("head WHERE", start, None, count)
+        bound = self._skip_rows(ALL_HEADS, start, None, count)
         span, arguments = _span(start, bound)
         sql = f"SELECT row, ballot FROM head WHERE {span} AND flags & {CHOSEN} = 0 ORDER BY row"
         rows = self._db.execute(sql, arguments).fetchall()
+        check_order("head", [row for row, _ in rows], start)
         return [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows], bound
 
     def _skip_rows(
@@ -237,6 +237,7 @@ class SqlIndex(ABC, Generic[_Db]):
         span, arguments = _span(start, stop)
         sql = f"SELECT row FROM {source} {span} ORDER BY row LIMIT 1 OFFSET {count}"
         found = self._one(sql, arguments)
+        check_order("head", [start, *(found or ())])
         return RowKey(found[0]) if found is not None else None
 
     def scan_heads(self, start: RowKey, stop: RowKey | None, limit: int) -> list[HeadRow]:
@@ -259,18 +260,23 @@ class SqlIndex(ABC, Generic[_Db]):
     ) -> list[tuple[RowKey, HeadRow | None]]:
         """See IndexReads."""
         span, arguments = _span(start, stop)
-        found = self._read_heads(f"{span} ORDER BY row LIMIT ?", (*arguments, limit))
-        return list(found.items())
+        rows = self._read_checked(f"head WHERE {span} ORDER BY row LIMIT ?", (*arguments, limit))
+        self._check_scan(start, [row[0] for row in rows])
+        return list(_to_heads(rows).items())
 
     def _rows(self, columns: str, start: RowKey, stop: RowKey | None, limit: int) -> list[Any]:
         span, arguments = _span(start, stop)
         sql = f"SELECT {columns} FROM head WHERE {span} ORDER BY row LIMIT ?"
-        return self._db.execute(sql, (*arguments, limit)).fetchall()
+        rows = self._db.execute(sql, (*arguments, limit)).fetchall()
+        self._check_scan(start, [row[0] for row in rows])
+        return rows
 
     def uploads(self, start: RowKey, stop: RowKey, limit: int) -> list[RowKey]:
         """See IndexReads."""
         sql = "SELECT row FROM upload WHERE row >= ? AND row < ? ORDER BY row LIMIT ?"
-        return [RowKey(row) for (row,) in self._db.execute(sql, (start, stop, limit))]
+        rows = [RowKey(row) for (row,) in self._db.execute(sql, (start, stop, limit))]
+        check_order("upload", rows, start)
+        return rows
 
     def sizes_by_tag(self) -> dict[int, tuple[int, int]]:
         """See IndexReads."""
@@ -291,9 +297,11 @@ class SqlIndex(ABC, Generic[_Db]):
     def shards_after(self, after: DataId, limit: int) -> list[ShardRow]:
         """See IndexReads."""
         bodies = "SELECT DISTINCT data_id FROM shard WHERE data_id > ? ORDER BY data_id LIMIT ?"
-        return self._read_shards(
+        shards = self._read_shards(
             f"data_id IN ({bodies}) ORDER BY data_id, position", (after, limit)
         )
+        check_order("shard", [(row.data_id, row.position) for row in shards], (after + b"\0",))
+        return shards
 
     def _read_shards(self, condition: str, arguments: Sequence[Any]) -> list[ShardRow]:
         sql = f"SELECT data_id, position, owner, bytes, digests, body FROM shard WHERE {condition}"
@@ -331,7 +339,9 @@ class SqlIndex(ABC, Generic[_Db]):
             ("", (after, limit)) if stop is None else ("AND row < ? ", (after, stop, limit))
         )
         sql = f"SELECT row, missed FROM hint WHERE row > ? {bound}ORDER BY row LIMIT ?"
-        return [(RowKey(row), missed) for row, missed in self._db.execute(sql, values)]
+        hints = [(RowKey(row), missed) for row, missed in self._db.execute(sql, values)]
+        check_order("hint", [after, *(row for row, _ in hints)])
+        return hints
 
     def hints_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
         """See IndexReads."""
@@ -362,13 +372,18 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def checks_after(self, kind: int, after: DataId, limit: int) -> list[bytes]:
         """See IndexReads."""
-        sql = "SELECT packed FROM note WHERE kind=? AND data_id > ? ORDER BY data_id LIMIT ?"
-        return [packed for (packed,) in self._db.execute(sql, (kind, after, limit))]
+        sql = (
+            "SELECT data_id, packed FROM note WHERE kind=? AND data_id > ? ORDER BY data_id LIMIT ?"
+        )
+        found = self._db.execute(sql, (kind, after, limit)).fetchall()
+        check_order("note", [after, *(data_id for data_id, _ in found)])
+        return [packed for _, packed in found]
 
     def missing_shards_after(self, after: DataId, limit: int) -> list[tuple[DataId, int, RowKey]]:
         """See IndexReads."""
         sql = "SELECT data_id, position, owner FROM heal WHERE data_id > ? ORDER BY data_id, position LIMIT ?"
         found: list[Any] = self._db.execute(sql, (after, limit)).fetchall()
+        check_order("heal", [row[:2] for row in found], (after + b"\0",))
         return found
 
     def lacking(self, data: Sequence[DataId]) -> list[DataId]:
@@ -411,6 +426,14 @@ class SqlIndex(ABC, Generic[_Db]):
         """See IndexReads."""
         row = self._one("SELECT value FROM ctl WHERE name=?", (name,))
         return row[0] if row is not None else None
+
+
+def _to_heads(rows: Sequence[CheckedRow]) -> dict[RowKey, HeadRow | None]:
+    """Returns complete rows by their keys. A row that has failed its checksum maps to None."""
+    return {
+        row: None if ballot is None else HeadRow(row, Ballot.unpack(ballot), flags, state, bodies)
+        for row, ballot, flags, state, bodies in rows
+    }
 
 
 def _in_lists(keys: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:

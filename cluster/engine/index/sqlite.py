@@ -17,7 +17,8 @@ import apsw.sqlite_extra
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import BucketId, RowKey
-from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.key_order import ROUND_TRIP, MisplacedPageError
+from cluster.engine.index.queries import ALL_HEADS, SqlIndex
 from cluster.engine.index.rows import ROWS_PASSED, Batch, HeadRow
 from cluster.engine.index.scans import CheckedRow, read_joined
 from cluster.engine.index.schema import INDEX_SCHEMA, SCHEMA_VERSION, IndexVersionError
@@ -49,6 +50,10 @@ _MAX_INT = 2**31 - 1  # largest value of a pragma
 RESERVED_BYTES = 8  # at the end of every page, for its checksum
 _LOCAL_KEY_BYTES = 460  # the rest of a key may be in an overflow page
 _NO_BALLOT = BALLOT_ZERO.pack()
+_ROUND_TRIPS = {
+    "head": ROUND_TRIP.format(table="head", key="row", blob="state"),
+    "body": ROUND_TRIP.format(table="body", key="id", blob="data"),
+}
 LAST_BODY = "last_body"  # control value, from level 3: no lost body had a higher rowid
 FIND_LAST_BODY = f"""
 SELECT max(ifnull((SELECT max(id) FROM body), 0),
@@ -60,6 +65,9 @@ class Index(SqlIndex[apsw.Connection]):
 
     The methods that read rows are documented in IndexReads.
     """
+
+    # Whether this drive alone is a read quorum. Only then is it worth a query to verify that no row is hidden.
+    is_quorum = False
 
     def __init__(self, root: Path, *, vfs: str = CHECKSUM_VFS, writable: bool = False) -> None:
         load_checksums()
@@ -233,8 +241,11 @@ class Index(SqlIndex[apsw.Connection]):
     # -- reading
 
     def _read_checked(self, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
-        joined = read_joined(self._db, source, arguments)
-        rows = super()._read_checked(source, arguments) if joined is None else joined
+        try:
+            joined = read_joined(self._db, source, arguments)
+            rows = super()._read_checked(source, arguments) if joined is None else joined
+        except TypeError as error:  # the columns of another table
+            raise MisplacedPageError("head") from error
         for row in rows:
             if row[1] is None:
                 _check_key(row[0], row[2])
@@ -256,7 +267,38 @@ class Index(SqlIndex[apsw.Connection]):
         """See IndexReads."""
         for row in rows:
             self._check_search(row)
-        return super().heads(rows)
+        found = super().heads(rows)
+        for row in rows if self.is_quorum else ():
+            if row not in found:
+                self._check_round_trip("head", row)
+        return found
+
+    def body(self, rowid: int) -> bytes | None:
+        """See IndexReads."""
+        if (data := super().body(rowid)) is None:
+            self._check_round_trip("body", rowid)
+        return data
+
+    def _check_scan(self, start: RowKey, keys: Sequence[RowKey]) -> None:
+        super()._check_scan(start, keys)
+        if self.is_quorum:
+            self._check_round_trip("head", start, len(keys))
+
+    def _skip_rows(
+        self, source: str, start: RowKey, stop: RowKey | None, count: int
+    ) -> RowKey | None:
+        bound = super()._skip_rows(source, start, stop, count)
+        if self.is_quorum and source == ALL_HEADS:
+            if bound is None and stop is not None:  # a misplaced row may have ended the range early
+                count = self._one(
+                    "SELECT count(*) FROM head WHERE row >= ? AND row < ?", (start, stop)
+                )[0]
+            self._check_round_trip("head", start, count)
+        return bound
+
+    def _check_round_trip(self, table: str, start: RowKey | int, steps: int = 0) -> None:
+        if self._one(_ROUND_TRIPS[table], (start, steps))[0]:
+            raise MisplacedPageError(table)
 
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
         """See IndexReads. A key that has lost its end sorts earlier, so the gap after it would include the real one."""
@@ -274,6 +316,12 @@ class Index(SqlIndex[apsw.Connection]):
         sql = "SELECT row, flags, ballot FROM head WHERE row < ? ORDER BY row DESC LIMIT 1"
         if (before := self._one(sql, (key,))) and before[2] == _NO_BALLOT:
             _check_key(*before[:2])
+
+    def list_trees(self) -> dict[str, int]:
+        """Returns the root page of each table and SQL index. See PageAccess for the one that is left out."""
+        return dict(
+            self._db.execute("SELECT name, rootpage FROM sqlite_schema WHERE name <> 'carrier'")
+        )
 
     def last_body(self) -> int:
         """Returns the highest rowid that a body has, or that a lost body may have had."""

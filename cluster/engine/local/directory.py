@@ -30,6 +30,7 @@ from cluster.engine.local.external.move import remove_unused
 from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
+from cluster.engine.local.index_pages import check_roots
 from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
 from cluster.engine.local.index_verification import reloaded_from_disk, verify_pages
 from cluster.engine.local.journal.opening import RESTORED, IndexOpening
@@ -48,6 +49,9 @@ RECONCILED = "reconciled"  # control value: the next shard directory to reconcil
 _MAX_LOG_SHARE = 1 / 64
 # A log that grows faster is checkpointed within seconds, and so from the page cache. Verifying it would slow writes.
 _VERIFIED_FRAMES_PER_SECOND = 256
+_RESTORED_AT_OPENING = 64  # steps of IndexRepair.restore; the others follow in service
+# A lost write can hide the last bodies. If their rowids were used again, a row would name the data of another object.
+_ROWIDS_PER_COMMIT = 4096
 
 
 class DriveDirectory:
@@ -103,7 +107,7 @@ class DriveDirectory:
                 on_error.callback(self.external.release)
                 acknowledged = max(acknowledged, self.external.acknowledged)
             _evict_log(place, files)
-            recover = partial(recover_index, place, vfs, files, knows_last_commit=knows_last_commit)
+            recover = partial(recover_index, place, vfs, files, last_commit=acknowledged if knows_last_commit else None)
             self.prepared = IndexOpening(root, place, drive, files, vfs, recover).prepare(
                 acknowledged=acknowledged, was_open=knows_last_commit, has_failed=check_index,
                 unjournaled=unjournaled, is_alone=is_alone,
@@ -130,8 +134,7 @@ class DriveDirectory:
                 lambda: self.journal.is_current,
             )
             self._open_journal()
-            if check_index:
-                self._check_pages()
+            self._check_pages(all_pages=check_index)
             self._load_values(drive, 0 if self.restored_ms and is_alone else acknowledged)
             if check_index:  # a place that cannot be written must fail now, and not in service
                 self.checkpoint(0, 0)
@@ -162,6 +165,7 @@ class DriveDirectory:
         if was_opened(root, drive) and not acknowledged and self.writer.value("clean") is None:
             raise apsw.CorruptError("it is missing or empty")
         self.durable, self.rollback = resume_commits(self.writer, self.apply, drive, acknowledged)
+        self.last_body = max(self.last_body, self.durable * _ROWIDS_PER_COMMIT)
         self.scrub = self.writer.value(SCRUB)
         self.incarnations = self.writer.value(INCARNATIONS)
         make_directories(root, files)  # fsck may have removed some
@@ -192,9 +196,15 @@ class DriveDirectory:
                 int(self.writer.value(COMMIT_SEQ) or 0), self.writer.value("layout") or b""
             )
 
-    def _check_pages(self) -> None:
-        with closing(self.open_check()) as index:
-            verify_pages(index, self.repair)
+    def _check_pages(self, *, all_pages: bool) -> None:
+        check_roots(self.writer, self.index_file)
+        with suppress(apsw.FullError):
+            for _ in range(_RESTORED_AT_OPENING):
+                if not self.repair.restore():
+                    break
+        if all_pages:
+            with closing(self.open_check()) as index:
+                verify_pages(index, self.repair)
 
     def drop_cache(self) -> None:
         """Frees the page cache of the writer's connection."""

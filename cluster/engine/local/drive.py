@@ -9,7 +9,7 @@ from typing import TypeVar
 import trio
 from msgspec.structs import replace
 
-from cluster.base.ids import ClusterId, DataId
+from cluster.base.ids import ClusterId, DataId, DriveId
 from cluster.base.runtime import Runtime
 from cluster.base.threads import loop_calls
 from cluster.drives.disk_errors import DiskErrorKind
@@ -31,7 +31,9 @@ from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.format import NodeDrive
+from cluster.engine.local.former_indexes import find_former_indexes, remove_former_indexes
 from cluster.engine.local.index_recovery import IndexRecovery
+from cluster.engine.local.index_repair import is_being_filled
 from cluster.engine.local.index_trees import IndexTrees
 from cluster.engine.local.journal.copied_shards import CopiedShards
 from cluster.engine.local.journal.opening import RESTORED
@@ -58,6 +60,7 @@ from cluster.engine.rows.shards import ShardKey
 from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.engine.running_calls import DiskFaultInjector
 from cluster.erasure.shard_format import ShardHeader
+from cluster.layout.quorum import Quorum
 from cluster.register.anti_entropy import FindLacking
 from cluster.register.messages import ReplyTo, Request, Withdraw
 
@@ -104,6 +107,7 @@ class LocalDrive(IndexedDrive):
         self._reconciler = Reconciler(
             directory.root, cluster, self._rows, self._commits, threads, files,
             begin_at=directory.reconciled, writing=self._writing, throttle=self._throttle,
+            knows_its_shards=self._knows_its_shards,
         )  # fmt: skip
         self.tasks = DriveTasks(
             directory,
@@ -119,7 +123,7 @@ class LocalDrive(IndexedDrive):
             runtime=opening.runtime,
         )
         self._recovery = IndexRecovery(
-            directory, self._rows, threads, self.health, self._throttle, opening.runtime.emit,
+            directory, self._registers, self._rows, threads, self.health, self._throttle, opening.runtime.emit,
             self._restore_table,
         )  # fmt: skip
         self._registers.rows.on_bad_body = self._recovery.report_bad_body
@@ -157,6 +161,39 @@ class LocalDrive(IndexedDrive):
     def _find_losses(self) -> Losses:
         return self.directory.repair.losses
 
+    def _apply_layout(self) -> None:
+        super()._apply_layout()
+        layout = self._acceptor.holdings.layout
+        self.directory.repair.is_quorum = layout is not None and Quorum(layout.n).read == 1
+
+    def _knows_its_shards(self) -> bool:
+        """Returns whether each shard that a record needs from this drive has a row, or is in the repair queue."""
+        layout = self._acceptor.holdings.layout
+        is_filled = layout is None or not is_being_filled(layout, self.drive_id)
+        return is_filled and not self.directory.repair.detachments
+
+    async def _remove_former_indexes(self) -> None:
+        """Deletes the indexes from before a renewal when the rebuild has ended, or cannot go on without their space."""
+        root = self.directory.root
+        if not (formers := await self._threads.run(partial(find_former_indexes, root))):
+            await trio.sleep_forever()
+        if self._space.is_short or await self._has_replaced(formers):
+            await self._threads.run(partial(remove_former_indexes, root), may_take_long=True)
+
+    async def _has_replaced(self, formers: Collection[DriveId]) -> bool:
+        layout = self._acceptor.holdings.layout
+        if layout is None or not self._knows_its_shards():
+            return False
+        positions = (
+            at
+            for some in layout.by_set.values()
+            for partition in some
+            for at in partition.positions
+        )
+        if any(ref and ref.drive in formers for at in positions for ref in (at.ref, at.previous)):
+            return False
+        return not (await self._rows.count_missing_shards(self._unreferenced))[0]
+
     def _restore_table(self, table: str) -> None:
         """Starts the scans that bring back what a table of the index has lost."""
         if table == "shard":
@@ -174,7 +211,9 @@ class LocalDrive(IndexedDrive):
             (seconds, self.tasks.follow_discards),
             (self._settings.guard_seconds, self.check_location),
             (seconds, self._reconcile),
-            (seconds, self._recovery.run),
+            (seconds, self._recovery.restore),
+            (seconds, self._recovery.release),
+            (self._settings.collect_seconds, self._remove_former_indexes),
             (self._settings.collect_seconds, self.tasks.reclaim),
             *([(_NOTE_SECONDS, self._note_index)] if self.directory.external else []),
         ]

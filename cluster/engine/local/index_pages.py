@@ -3,14 +3,18 @@
 import errno
 import os
 from collections.abc import Container, Mapping
+from contextlib import suppress
 
-from cluster.engine.index.damage.btree import read_number
+from cluster.engine.index.check import TREES
+from cluster.engine.index.damage.btree import parse_node, read_number
 from cluster.engine.index.damage.cuts import BadPageError
-from cluster.engine.index.damage.page_access import FRAME_HEADER_BYTES, PageAccess
+from cluster.engine.index.damage.page_access import FRAME_HEADER_BYTES
+from cluster.engine.index.damage.shapes import fits_tree
 from cluster.engine.index.free_list import count_free_pages, offset_of
+from cluster.engine.index.key_order import MisplacedPageError
 from cluster.engine.index.log_frames import offset_of_frame
 from cluster.engine.index.page_checksums import find_mismatches
-from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.os_errors import DamagedIndexError
 
@@ -19,7 +23,7 @@ class LivePages:
     """The pages as of the last commit, and `planned` ones in place of some. An error of the log raises OSError."""
 
     def __init__(
-        self, access: PageAccess, file: DirectFile, planned: Mapping[int, bytes] | None = None
+        self, access: Index, file: DirectFile, planned: Mapping[int, bytes] | None = None
     ) -> None:
         self._file, self._planned = file, planned or {}
         self._damaged: dict[int, BadPageError] = {}
@@ -102,6 +106,31 @@ class LivePages:
                 return BadPageError(page)
             page = read_number(content)
         return None
+
+
+def refresh_page(file: DirectFile, page: int) -> bool:
+    """Returns whether the disk has an intact page other than zeros, and if so evicts any other from the page cache."""
+    content = file.read(offset_of(page), PAGE_BYTES).data
+    if not any(content) or not _is_intact(content):
+        return False
+    if file.read_cached(offset_of(page), PAGE_BYTES) != content:
+        file.isolate(offset_of(page))
+    return True
+
+
+def check_roots(index: Index, file: DirectFile) -> None:
+    """Raises MisplacedPageError if the root of a tree is an intact page of another one. Commits may go on.
+
+    Small tables have no other page, so no order of keys would reveal that.
+    """
+    for name, root in index.list_trees().items():
+        if name not in TREES:
+            continue
+        content = file.read_cached(offset_of(root), PAGE_BYTES) or b""
+        with suppress(ValueError):  # SQLite notices this by itself
+            is_foreign = len(content) == PAGE_BYTES and not fits_tree(name, parse_node(content))
+            if is_foreign and _is_intact(content):
+                raise MisplacedPageError(name)
 
 
 def _is_intact(content: bytes) -> bool:

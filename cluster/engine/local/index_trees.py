@@ -1,7 +1,7 @@
 """The scrubber's repair of damaged pages of the index (ADR 84). Everything here blocks.
 
 A page does not say to which table it belongs, or whether it is in use at all. So unless the page cache still has it,
-all tables are read in order, which cuts out each damaged page on the way. The pages that remain are unused.
+all tables are read in order, which cuts out each damaged page on the way. Those that it has not met are unused.
 """
 
 from collections.abc import Sequence
@@ -10,8 +10,10 @@ from functools import partial
 
 from cluster.drives.drive import UNLIMITED
 from cluster.engine.index.check import TREES, IndexCheck, TreeKey
-from cluster.engine.index.damage.tables import LARGE
 from cluster.engine.local.directory import DriveDirectory
+from cluster.engine.local.index_pages import check_roots
+from cluster.register.anti_entropy import FIRST_ROW
+from cluster.register.keys import AFTER_ALL
 
 _PAGES_KEPT = 4096  # the next scrub overwrites any others
 
@@ -35,19 +37,27 @@ class IndexTrees:
     def step(self) -> bool:
         """Reads some rows, and returns whether the pass goes on. Raises apsw.Error or OSError.
 
-        A page of zeros looks intact in the file, so each pass reads at least what the rest of the scrub does not.
+        Zeros and misplaced pages look intact in the file, so each pass reads all trees. It leaves the bodies to the
+        rest of the scrub, unless it is looking for damaged pages.
         """
         directory = self._directory
         if not self._left:
-            self._left = [one for one in TREES if self._unreadable or one not in LARGE]
+            self._left = [name for name in TREES if self._unreadable or name != "body"]
             self._after = ()
         with closing(directory.open_check()) as index:
             while self._left:
                 work = partial(IndexCheck.read_tree, name=self._left[-1], after=self._after)
-                self._after = index.run(work)
+                before, self._after = self._after, index.run(work)
+                if self._left[-1] == "head":
+                    directory.repair.correct_totals(
+                        (*before, FIRST_ROW)[0], (*self._after, AFTER_ALL)[0]
+                    )
+                if self._unreadable:  # a page that fails only now and then has not been cut out
+                    self._unreadable -= directory.repair.list_pages_read(work)
                 if self._after:
                     return True
                 self._left.pop()
+            check_roots(index, directory.index_file)
         if self._unreadable:
             directory.repair.rewrite(self._unreadable, are_unused=True)
             self._unreadable.clear()

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import apsw
 
+from cluster.engine.index.damage.btree import decode_columns, parse_node
 from cluster.engine.index.group_commit import COMMIT_SEQ
 from cluster.engine.index.log_frames import (
     FRAME_BYTES,
@@ -43,17 +44,29 @@ class StoredLog:
             self._lacks_header = self._size > HEADER_BYTES and not is_valid_header(header)
             count = 0 if self._lacks_header else (self._size - HEADER_BYTES) // FRAME_BYTES
             self.frames = list(_read_frames(self._read, header, range(count)))
-        self.end = find_end(self.frames)
+            self.end = find_end(self.frames)
+            # The number of the last commit before an unreadable part, or 0.
+            self.last_commit = self._find_last_commit() if self.unreadable else 0
 
-    def describe_loss(self, *, knows_last_commit: bool = False) -> str:
+    def _find_last_commit(self) -> int:
+        for number in range(self.end.committed, 0, -1):
+            page = self._read(offset_of_frame(number) - PAGE_BYTES, offset_of_frame(number))
+            with suppress(ValueError):  # not a page of a B-tree
+                for cell in (cell for cell in parse_node(page).cells if cell.rowid is None):
+                    match list(decode_columns(cell.local)):
+                        case [str(name), bytes(value)] if name == COMMIT_SEQ:
+                            return int(value)
+        return 0
+
+    def describe_loss(self, *, has_last_commit: bool = False) -> str:
         """Says why the log lacks commits, or returns "".
 
-        An unreadable end counts as such a loss, unless the caller knows which commit must be there.
+        An unreadable end counts as such a loss, unless the caller knows that the last commit lies before it.
         """
         start = 0 if self._lacks_header else offset_of_frame(self.end.valid)
         pages = range(start - start % PAGE_BYTES, start + FRAME_BYTES, PAGE_BYTES)
         error = next((self.unreadable[at] for at in pages if at in self.unreadable), None)
-        if self._lacks_header or self.end.drops_commits or (error and not knows_last_commit):
+        if self._lacks_header or self.end.drops_commits or (error and not has_last_commit):
             what = f"cannot be read ({error.strerror})" if error else "fails its checksum"
             return f"its log {what} at byte {start}, so the commits from there on are lost"
         return ""
@@ -70,16 +83,18 @@ class StoredLog:
         return b"".join(pieces)[start % PAGE_BYTES :][: stop - start]
 
 
-def recover_index(root: Path, vfs: str, files: FileOps, *, knows_last_commit: bool) -> Index:
-    """Verifies the log of an index, and opens the index for writing. See also `StoredLog.describe_loss`.
+def recover_index(root: Path, vfs: str, files: FileOps, *, last_commit: int | None) -> Index:
+    """Verifies the log of an index, and opens the index for writing.
+
+    `last_commit` is the number of the last commit that the drive has acknowledged, if that is known.
 
     Raises:
         DamagedIndexError: Commits are lost. The log is left as it is, so that every opening finds the same.
         OSError, apsw.Error: The index cannot be read or written.
     """
-    _prepare_log(root / INDEX_FILE, files, knows_last_commit=knows_last_commit)
     # A log that ends before this commit would put old pages among the new ones of the file.
     checkpointed = int(read_checkpointed_value(root / INDEX_FILE, vfs, COMMIT_SEQ) or 0)
+    _prepare_log(root / INDEX_FILE, files, checkpointed, last_commit)
     with ExitStack() as on_error:
         index = Index(root, vfs=vfs, writable=True)
         on_error.callback(index.close, checkpoint=False)
@@ -89,14 +104,15 @@ def recover_index(root: Path, vfs: str, files: FileOps, *, knows_last_commit: bo
     return index
 
 
-def _prepare_log(index: Path, files: FileOps, *, knows_last_commit: bool) -> None:
+def _prepare_log(index: Path, files: FileOps, checkpointed: int, last_commit: int | None) -> None:
     """Raises as `recover_index`, or cuts off an unused part of the log that has bad sectors."""
     if not index.exists() or (path := find_log(index)) is None:
         return
     log = StoredLog(path, files)
     if log.unreadable and not can_read(index.parent, files):
         raise log.unreadable[min(log.unreadable)]
-    if loss := log.describe_loss(knows_last_commit=knows_last_commit):
+    has_last_commit = last_commit is not None and (log.last_commit or checkpointed) >= last_commit
+    if loss := log.describe_loss(has_last_commit=has_last_commit):
         raise DamagedIndexError(loss)
     if log.unreadable:
         os.truncate(path, offset_of_frame(log.end.committed))

@@ -2,9 +2,12 @@
 
 An incomplete file is removed, since it was never reported as durable. A complete file gets a row, because it may have
 been (ADR 34). The scrubber later checks its references like those of any other shard.
+
+A file with a damaged header or footer looks incomplete too, so none is removed while a record may need it (I38).
 """
 
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -31,6 +34,7 @@ from cluster.engine.rows.shards import ShardKey, ShardRows
 
 _FILES_AT_A_TIME = 256
 _MAX_WANTED = 4096  # shards that wait to be reconciled ahead of the scan
+_MAX_KEPT, _KEPT_SECONDS = 4096, 10.0  # further files are left to the scan after the next crash
 _SAVE_SECONDS = 10.0  # interval at which progress is saved
 
 File: TypeAlias = tuple[DataId, int, Path]
@@ -54,11 +58,13 @@ class Reconciler:
         begin_at: int,
         writing: set[ShardKey],
         throttle: Throttle,
+        knows_its_shards: Callable[[], bool],
     ) -> None:
         """`begin_at` is the first directory to scan. `writing` holds the shards whose files are being changed."""
         self._root, self._cluster = root, cluster
         self._rows, self._commits, self._threads, self._files = rows, commits, threads, files
-        self._writing = writing
+        self._writing, self._knows_its_shards = writing, knows_its_shards
+        self._kept: set[ShardKey] = set()  # incomplete files that may still be needed
         self._directory, self._saved_at = begin_at, trio.current_time()
         self._throttle, self._running = throttle, trio.CancelScope()
         self._wanted: set[ShardKey] = set()
@@ -83,7 +89,7 @@ class Reconciler:
 
     def is_ahead(self, shard: ShardKey) -> bool:
         """Returns whether the scan has yet to finish the directory of a shard."""
-        return shard[0][4] >= self._directory
+        return shard[0][4] >= self._directory and shard not in self._kept
 
     async def run(self) -> None:
         """Reconciles the remaining directories and then each file that is abandoned.
@@ -107,15 +113,36 @@ class Reconciler:
             await trio.lowlevel.checkpoint_if_cancelled()
             self._directory += 1
             if self._directory == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
-                self._saved_at = trio.current_time()
-                self._commits.batch.ctl[RECONCILED] = b"%d" % self._directory
-                self._commits.schedule()
+                self._save()
         while True:
             while not self.abandoned:
-                await self._has_abandoned.park()
+                with trio.move_on_after(_KEPT_SECONDS if self._kept else math.inf):
+                    await self._has_abandoned.park()
+                await self._review_kept()
             shard = next(iter(self.abandoned))
             await self._reconcile_file(shard, shard_path(self._root, *shard))
             self.abandoned.discard(shard)
+
+    def _save(self) -> None:
+        self._saved_at = trio.current_time()
+        first = min([self._directory, *(data_id[4] for data_id, _ in self._kept)])
+        self._commits.batch.ctl[RECONCILED] = b"%d" % first
+        self._commits.schedule()
+
+    async def _review_kept(self) -> None:
+        for shard in list(self._kept):
+            if not await self._may_be_needed(shard):
+                self._kept.remove(shard)
+                await self._reconcile_file(shard, shard_path(self._root, *shard))
+                if not self._kept:
+                    self._save()
+
+    async def _may_be_needed(self, shard: ShardKey) -> bool:
+        if not self._knows_its_shards():
+            return True
+        before = DataId(shard[0][:-1])
+        queued = await self._rows.read(lambda index: index.missing_shards_after(before, 1))
+        return any(data_id.startswith(before) for data_id, _, _ in queued)
 
     def _list(self, files: Iterator[File]) -> list[File]:
         """Ends a directory at a bad sector, and leaves its other files to repair. Blocking."""
@@ -145,20 +172,25 @@ class Reconciler:
             if path.name.endswith(REPAIR_SUFFIX):
                 await self._threads.run(partial(self._files.unlink, path))
             elif await self._rows.find(*shard) is None:  # a stage may have ended since the scan
-                await self._remove_or_restore(path)
+                await self._remove_or_restore(shard, path)
         finally:
             self._writing.discard(shard)
 
-    async def _remove_or_restore(self, path: Path) -> None:
+    async def _remove_or_restore(self, shard: ShardKey, path: Path) -> None:
         try:
             found = await self._threads.run(
                 lambda: verify_unknown_shard(self._root, self._cluster, path, self._files),
                 may_take_long=True,
             )
+            is_empty = found is None and not (await self._threads.run(path.stat)).st_size
         except OSError:
             return  # the file is gone or unreadable, and leaving it is harmless
         if found is None:
-            await self._threads.run(lambda: self._files.unlink(path))
+            if is_empty or not await self._may_be_needed(shard):
+                await self._threads.run(lambda: self._files.unlink(path))
+            elif len(self._kept) < _MAX_KEPT:
+                self._kept.add(shard)
+                self._save()
             return
         header = found.header
         row = ShardRow(

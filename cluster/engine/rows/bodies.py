@@ -1,11 +1,12 @@
 """The body rows of registers, which store inline objects and long part lists separately from the record."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from cluster.base.ids import RowKey
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.row_cache import Row, RowCache
+from cluster.engine.rows.queues.missing_rows import MISSING_ROWS_KEPT
 from cluster.register.acceptor import WriteRow
 from cluster.register.records import BodyId, KeyState
 
@@ -18,6 +19,19 @@ class RowBodies:
     ) -> None:
         self._commits, self._reads, self._cache = commits, reads, cache
         self._next = last + 1
+        self._corrupt: dict[int, None] = {}  # rowids, oldest first; a forgotten one is found again
+
+    def mark_corrupt(self, rowid: int) -> None:
+        """Makes the next write of its register replace a body. The fault may pass, so it is not deleted (I38)."""
+        self._corrupt[rowid] = None
+        if len(self._corrupt) > MISSING_ROWS_KEPT:
+            del self._corrupt[next(iter(self._corrupt))]
+
+    def list_intact(self, row: Row) -> Collection[BodyId]:
+        """Returns the bodies of a row that need not be sent to the drive."""
+        if not self._corrupt:
+            return row.body_rowids
+        return {body for body, rowid in row.body_rowids.items() if rowid not in self._corrupt}
 
     def new_rowid(self) -> int:
         """Allocates an unused rowid."""
@@ -45,6 +59,8 @@ class RowBodies:
 
     def write(self, row: Row, old: KeyState, write: WriteRow) -> None:
         """Adds the bodies that an accepted state introduces, and drops the old ones that it no longer references."""
+        if self._corrupt:
+            self._drop_corrupt(row, write)
         if write.drop_bodies:
             self._drop_unreferenced(row, old, write)
         rowids = row.body_rowids
@@ -54,6 +70,15 @@ class RowBodies:
                 data = row.body_data[body.id] = write.message.bodies[body.id]
                 rowid = rowids[body.id] = self.new_rowid()
                 self._commits.batch.bodies[rowid] = data
+
+    def _drop_corrupt(self, row: Row, write: WriteRow) -> None:
+        """Drops the corrupt bodies that the write supplies, or that its state does not need."""
+        kept = write.register.state.body_ids().difference(write.message.bodies)
+        for body, rowid in list(row.body_rowids.items()):
+            if rowid in self._corrupt and body not in kept:
+                del self._corrupt[rowid], row.body_rowids[body]
+                row.body_data.pop(body, None)
+                self._drop(rowid)
 
     def _drop_unreferenced(self, row: Row, old: KeyState, write: WriteRow) -> None:
         """Drops replaced inline bodies.

@@ -376,7 +376,7 @@ class RowComparison:
         held = CORRUPT if row.register is None else row.register
         changed_at = max(row.seq, self._purged.get(request.row, self._last_other_purge))
         decision = self._acceptor.install(
-            request, held, row.body_rowids.keys(), changed=changed_at > request.version
+            request, held, self._rows.bodies.list_intact(row), changed=changed_at > request.version
         )
         if request.is_corrupt and (row.register is None or isinstance(decision, Done)):
             if row.register == BOTTOM:

@@ -189,6 +189,7 @@ class RegisterRows:
                 self.cache.put(key, row)
                 if row.register is None:
                     self.on_corrupt()
+                    is_kept = False  # the fault may pass
                     self._acceptor.corrupt_bound(key)
                     self.missing.add(key, self.set_of(row), None)
             for then, _ in waiting:  # an earlier waiter may have evicted or replaced the row
@@ -210,27 +211,22 @@ class RegisterRows:
             self.cache.drop(key)
         self.with_row(key, lambda _: None, lambda _: None)
 
-    def drop_bad_body(self, key: RowKey, rowid: int) -> None:
-        """Drops a corrupt body, and records its row as missing until it is rewritten with all its bodies."""
+    def note_bad_body(self, key: RowKey, rowid: int) -> None:
+        """Records a row as missing until it is rewritten with all its bodies. The corrupt one is kept till then."""
 
-        def drop(row: Row) -> None:
-            bodies = [body for body, known in row.body_rowids.items() if known == rowid]
-            if row.register is None or not bodies:
-                return  # the row has changed meanwhile
-            self.on_corrupt()
-            self.on_bad_body()
-            for body in bodies:
-                del row.body_rowids[body]
-                row.body_data.pop(body, None)
-            batch = self._commits.batch
-            batch.drop_bodies.add(rowid)
-            encoded = encode_state(row.register.state)
-            batch.heads[key] = _head_row(key, row.register, encoded, row)
-            row.seq = self._commits.seq
-            self.missing.add(key, self.set_of(row), None)
-            self._commits.schedule()
+        def note(row: Row) -> None:
+            if row.register is not None and rowid in row.body_rowids.values():
+                self.on_corrupt()
+                self.on_bad_body()
+                self.bodies.mark_corrupt(rowid)
+                self.missing.add(key, self.set_of(row), None)
 
-        self.with_row(key, drop, lambda _: None)
+        self.with_row(key, note, lambda _: None)
+
+    def note_restored(self) -> None:
+        """Takes note that lost rows are back in the index, without having passed through the cache."""
+        self.drop_caches()
+        self.outbox.note_write()
 
     def drop_caches(self) -> None:
         """Clears the known gaps and evicts all durable rows."""

@@ -209,7 +209,7 @@ class Registers:
 
         def on_reread(rowid: int, data: bytes | None, error: str) -> None:
             if data is None and not error:
-                self.rows.drop_bad_body(request.row, rowid)
+                self.rows.note_bad_body(request.row, rowid)
             self.rows.reply_when_durable(row.seq, reply, Failed(error) if error else Body(data))
 
         self._cache.note_use(request.row)
@@ -264,7 +264,8 @@ class Registers:
 
     def _accept(self, request: Accept, reply: ReplyTo, row: Row) -> None:
         held = CORRUPT if row.register is None else row.register
-        decision = self._acceptor.accept(request, held, row.body_rowids.keys())
+        bodies = row.body_rowids and self.rows.bodies.list_intact(row)
+        decision = self._acceptor.accept(request, held, bodies)
         if isinstance(decision, WriteRow):
             self.rows.write(request.row, row, decision)
         elif not isinstance(decision, Accepted):

@@ -144,13 +144,6 @@ class ShardRows:
             batch.drop_bodies.add(row.body)
         self._commits.schedule()
 
-    def withdraw_corrupt(self, row: ShardRow) -> None:
-        """Withdraws a small shard that fails its checksum, and reports the damage."""
-        _DAMAGED.add()
-        self._registers.rows.on_corrupt()
-        self.on_damage(ROW_CORRUPT)
-        self.withdraw(row, ROW_CORRUPT)
-
     def queue_repair(self, header: ShardHeader | ShardRow, reason: str) -> None:
         """Queues a shard for repair in the open batch.
 
@@ -164,6 +157,8 @@ class ShardRows:
             self.add_lacking(header.data_id, header.owner, header.position)
         else:
             _DAMAGED.add()
+            if reason == ROW_CORRUPT:
+                self._registers.rows.on_corrupt()
             self.on_damage(reason)
             self._commits.batch.heal[shard] = (header.owner, reason)
             self._commits.schedule()

@@ -17,6 +17,7 @@ from contextlib import suppress
 
 import trio
 
+from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import VOTING, Drive, DriveError
@@ -27,11 +28,15 @@ from cluster.healing.anti_entropy.pages import ScannedPage, ask_ballots, find_mi
 from cluster.healing.anti_entropy.schedule import ScanSchedule
 from cluster.healing.anti_entropy.tombstones import purge
 from cluster.healing.row_repair import Copier
+from cluster.healing.settings import healing_ref
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM
 from cluster.register.anti_entropy import (
     RowKind,
 )
+from cluster.register.keys import is_part
+from cluster.register.lone_states import may_be_purged
+from cluster.register.messages import Query, Value
 
 # The duration of a pass that expects no work, in units of `cleanup_seconds`: by default a day, or ten minutes.
 _PERIODS = {RowKind.CHOSEN: 1440, RowKind.TOMBSTONE: 10, RowKind.STRAY_PART: 10}
@@ -133,4 +138,25 @@ async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) 
     answers = await ask_ballots(
         copier, page.rows, lambda drive: drive.drive_id != own.drive_id and drive.state in VOTING
     )
+    lone = {answer.row for answer in answers} - {
+        answer.row for answer in answers if answer.held != BALLOT_ZERO
+    }
+    for row in page.rows if lone else ():
+        if (
+            row in lone
+            and not is_part(row.row)
+            and may_be_purged(row.ballot, copier.registers.clock.tick().hlc)
+        ):
+            await _bury_if_purged(copier, own, row.row)
     return ScannedPage(len(find_missing(answers)), page.next)
+
+
+async def _bury_if_purged(copier: Copier, own: Drive, row: RowKey) -> None:
+    """Replaces a state that a lost write has brought back with a new tombstone. See cluster.register.lone_states."""
+    ref = healing_ref(row, copier.set_id)
+    held = await copier.ask(
+        own, Query(row=row, epoch=copier.epoch, bucket_epoch=ref.bucket_epoch, set_id=ref.set_id)
+    )
+    has_data = isinstance(held, Value) and not held.register.state.is_tombstone
+    if has_data and (await copier.registers.read(ref)).ballot == BALLOT_ZERO:
+        await copier.registers.confirm(ref, rewrite=True)

@@ -23,6 +23,7 @@ from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.file_threads import low_priority
 from cluster.engine.local.kinds.storage import SCRUB
 from cluster.engine.local.scrubber_interface import FIRST_FILE, FileCursor, ScrubMedium, ScrubTarget
+from cluster.engine.rows.shards import ROW_CORRUPT
 from cluster.healing.scrubber.progress import (
     EARLY_SHARDS,
     LATE_SHARDS,
@@ -151,7 +152,7 @@ class Scrubber:
         for row in page.bad_rows:
             self._registers.read_again(row)
         for row, rowid in page.bad_bodies:
-            self._registers.drop_bad_body(row, rowid)
+            self._registers.note_bad_body(row, rowid)
         dead = self._acceptor.control.dead
         lacking = {d: found for d, found in page.lacking.items() if bucket_of(found[0]) not in dead}
         for data_id, (owner, position) in lacking.items():
@@ -204,7 +205,7 @@ class Scrubber:
         # This must happen before any delay, during which a repair could rewrite the row.
         for row in (row for row, is_sound in found if not is_sound):
             self._checkpoint.corruptions += 1
-            self._rows.withdraw_corrupt(row)
+            self._rows.queue_repair(row, ROW_CORRUPT)
         if found:
             await self._rows.cleanup.look_for_strays([row for row, _ in found])
             await self._registers.reference_checks.add_unreferenced(after, found[-1][0].data_id)

@@ -148,7 +148,11 @@ async def test_a_damaged_shard_row_is_queued_for_repair(bench):
         assert await scrub(bench, drive) == 1
         assert await repairs(drive) == [header(1).data_id]
         assert await drive.stat_shard(header(1).data_id, 0) is None
-        assert await scrub(bench, drive) == 0
+    damage(
+        bench, "UPDATE body SET crc=crc-1 WHERE id=(SELECT min(id) FROM body)"
+    )  # the fault passes
+    async with bench.open() as drive:
+        assert await drive.stat_shard(header(1).data_id, 0)
 
 
 async def test_a_damaged_register_becomes_a_missing_row(bench):

@@ -1,12 +1,16 @@
 """Tombstones are purged once they are old and all drives hold them, and never come back."""
 
+import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.engine.index.rows import Batch
 from cluster.healing.anti_entropy.pages import ScannedPage
+from cluster.healing.anti_entropy.scan import compare_rows
 from cluster.healing.anti_entropy.tombstones import purge
 from cluster.healing.settings import HealingSettings, is_settled
 from cluster.layout.partitions import SYSTEM
+from cluster.metadata.scan import Scanner, Span
 from cluster.register.order import DELETIONS_KEPT_MS, NoteDeletion
 from cluster.register.records import BOTTOM
 from tests.support.healing.world import world
@@ -43,6 +47,40 @@ async def test_a_tombstone_stays_while_its_key_could_be_imported_again(autojump_
         for stage, purged in ("keys", 0), ("data", 1):
             layout = replace(w.layout, import_stage=stage)
             assert (await purge(w.copier, layout, w.drives[0], after_ms=AGE_MS)).rows == purged
+
+
+@pytest.mark.parametrize("position", range(4))
+async def test_a_lost_write_on_one_drive_brings_no_purged_key_back(autojump_clock, position):
+    async with world() as w:
+        drive, row = w.drives[position], w.ref().row
+        await w.put()
+        await w.collect()
+        await trio.sleep(1)
+        old = drive.disk.index.rows[row]
+        await w.delete()
+        await trio.sleep(OLD_SECONDS)
+        assert await run(w) == 1
+        drive.disk.index.apply(Batch(heads={row: old}))
+        drive.drop_caches()
+        assert (await w.held(position)).register.state.live
+        span = Span(start=row, stop=None, bucket_epoch=w.ref().bucket_epoch)
+        assert await Scanner(w.registers).scan([0], span, 10) == ([], None)
+        assert not (await w.registers.read(w.ref())).state.live
+        assert not (await w.registers.confirm(w.ref())).state.live
+        await compare_rows(w.copier, drive)
+        await trio.sleep(1)
+        assert not (await w.held(position)).register.state.live
+
+
+async def test_an_old_row_is_not_ignored_because_a_drive_has_missed_it(autojump_clock):
+    async with world() as w:
+        with w.hung(0):
+            await w.put()
+            await trio.sleep(OLD_SECONDS)
+        for silent in (), (2,), (2, 3):
+            with w.hung(*silent):
+                assert (await w.registers.read(w.ref())).state.live
+                assert (await w.registers.confirm(w.ref())).state.live
 
 
 async def test_a_young_tombstone_stays(autojump_clock):

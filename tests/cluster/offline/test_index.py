@@ -2,7 +2,6 @@
 
 import random
 import shutil
-import sqlite3
 from contextlib import closing
 
 import pytest
@@ -10,7 +9,11 @@ import pytest
 from cluster.base.clock import Ballot
 from cluster.engine.index.rows import Batch, HeadRow
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
-from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError, open_index
+from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+from cluster.register.counts import Counts
+from cluster.register.keys import AFTER_SYSTEM
+from tests.support.disks.index_pages import settle_index
+from tests.support.e2e.index_damage import damage_page
 
 ROWS = [b"b" * 16 + b"okey%05d" % number for number in range(2000)]
 
@@ -20,7 +23,10 @@ def make_index(root, *, checkpoint):
     live = root / "live"
     live.mkdir()
     with closing(Index(live, writable=True)) as index:
-        heads = {row: HeadRow(row, Ballot(1, 0, 0), 1, bytes(100), b"") for row in ROWS}
+        heads = {
+            row: HeadRow(row, Ballot(1, 0, 0), 1, bytes(100), b"", Counts(versions=1, bytes=1))
+            for row in ROWS
+        }
         index.apply(Batch(heads=heads))
         if checkpoint:
             index.checkpoint(truncate=True)
@@ -30,8 +36,8 @@ def make_index(root, *, checkpoint):
 
 def read(root):
     before = {path: path.read_bytes() for path in root.iterdir()}
-    with closing(open_index(root)) as index:
-        rows = [head.row for head in index.heads(b"", None)]
+    with closing(ReadOnlyIndex(root)) as index:
+        rows = [head.row for head in index.heads(AFTER_SYSTEM, None)]
     assert {path: path.read_bytes() for path in root.iterdir()} == before
     return rows, index.is_damaged
 
@@ -68,7 +74,7 @@ def test_a_flipped_bit_costs_one_row(tmp_path):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_destroyed_pages_cost_little_more_than_their_own_rows(tmp_path, seed):
+def test_destroyed_pages_cost_only_their_own_rows(tmp_path, seed):
     root, rng = make_index(tmp_path, checkpoint=True), random.Random(seed)
     pages = leaves(root)
     ordered = sorted(pages, key=pages.get)
@@ -79,19 +85,49 @@ def test_destroyed_pages_cost_little_more_than_their_own_rows(tmp_path, seed):
     assert is_damaged
     lost = {row for at in destroyed for row in pages[at]}
     assert rows == sorted(set(rows))
-    # The row between two leaves lies in their parent, and is passed over with the first of them.
-    assert len(set(ROWS) - lost - set(rows)) <= len(destroyed)
+    assert set(ROWS) - lost <= set(rows)
 
 
-def test_an_index_without_a_header_or_of_another_version_is_unreadable(tmp_path):
+def test_an_index_of_another_version_is_unreadable(tmp_path):
     root = make_index(tmp_path, checkpoint=True)
-    with closing(sqlite3.connect(root / INDEX_FILE)) as other:
-        other.execute("PRAGMA user_version=99")
+    with closing(Index(root, writable=True)) as index:
+        index.connection.execute("PRAGMA user_version=99")
     with pytest.raises(UnreadableIndexError, match="version 99"):
         ReadOnlyIndex(root)
-    overwrite(root, 0, bytes(100))
-    with pytest.raises(UnreadableIndexError):
-        ReadOnlyIndex(root)
+
+
+@pytest.mark.parametrize("fault", ["garbage", "zeros", "bit", "misdirected"])
+def test_the_rows_below_destroyed_inner_pages_are_found(tmp_path, fault):
+    root = make_index(tmp_path, checkpoint=True)
+    bodies = {rowid << 40: b"%04d" % rowid * 600 for rowid in range(1, 500)}
+    with closing(Index(root, writable=True)) as index:
+        index.apply(Batch(bodies=bodies))
+    pages, lost = settle_index(root), set()
+    for tree in "head", "body":
+        first, second, *_ = (page for page in pages if (page.tree, page.role) == (tree, "inner"))
+        flipped = first.content[:11] + bytes([first.content[11] ^ 1])  # its last child
+        contents = {"garbage": b"\xa5" * PAGE_BYTES, "zeros": bytes(PAGE_BYTES), "bit": flipped}
+        overwrite(root, first.offset, contents.get(fault, second.content))
+        lost |= {row for row in ROWS if row in first.content and fault != "bit"}
+    damage_page(root, next(page for page in pages if (page.tree, page.role) == ("body", "root")))
+    rows, is_damaged = read(root)
+    assert is_damaged
+    assert rows == sorted(set(rows) | (set(ROWS) - lost))
+    with closing(ReadOnlyIndex(root)) as index:
+        assert {rowid: index.body(rowid) for rowid in bodies} == bodies
+
+
+def test_a_page_whose_last_write_was_lost_counts_as_damage(tmp_path):
+    root = make_index(tmp_path, checkpoint=True)
+    old = next(
+        page for page in settle_index(root) if page.role == "leaf" and ROWS[0] in page.content
+    )
+    with closing(Index(root, writable=True)) as index:
+        index.apply(Batch(heads={ROWS[0]: None}))
+        index.checkpoint(truncate=True)
+    assert read(root) == (ROWS[1:], False)
+    overwrite(root, old.offset, old.content)
+    assert read(root) == (ROWS, True)
 
 
 @pytest.mark.parametrize("page", [1, 2])

@@ -26,6 +26,10 @@ CELLS = [
 ]
 
 
+def describe(findings):
+    return "\n".join(f"{finding.value}: {evidence}" for finding, evidence in findings.items())
+
+
 @pytest.fixture(scope="session")
 def specimen_of(tmp_path_factory):
     with contextlib.ExitStack() as stack:
@@ -41,7 +45,7 @@ def test_cell(specimen_of, target, fault):
     print(specimen.store.log())
     deviations = deviations_of(target, fault)
     surprises = findings.keys() ^ {one.finding for one in deviations}
-    assert surprises <= {finding for one in deviations for finding in one.uncertain}, str(findings)
+    assert surprises <= {finding for one in deviations for finding in one.uncertain}, describe(findings)
 
 
 @pytest.mark.parametrize("shape", [NODE, CLUSTER], ids=str)

@@ -8,9 +8,11 @@ from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.status import GetClusterStatus
-from tests.support.disks.index_pages import settle_index
+from cluster.engine.local.former_indexes import find_former_indexes
+from tests.support.disks.index_pages import leaf_with_keys, settle_index
 from tests.support.e2e.index_damage import KEYS, ask, damage_leaf, damage_page, fill_and_stop
 from tests.support.e2e.node import lose_directory, running_node
+from tests.support.e2e.salvage import salvage
 from tests.support.tier.processes import run
 from tests.support.waiting import block_until
 
@@ -44,6 +46,26 @@ def test_six_drives_with_a_bad_leaf_each_serve_everything_and_heal(tmp_path):
             ("active", 0, 1)
         }
         assert "DriveTakenOut" not in node.log.read_text()
+
+
+def test_the_old_index_is_kept_until_a_drive_with_a_misplaced_page_is_rebuilt(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        fill_and_stop(node)
+        source, target = (leaf_with_keys(node.drive(1), "data/", at) for at in (0.2, 0.6))
+        damage_page(node.drive(1), target, source.content)
+        node.start()
+        assert list_keys(node) == KEYS
+        (former,) = block_until(lambda: find_former_indexes(node.drive(1))).values()
+        node.wait_logged("IndexRenewed")
+        assert "lost or misdirected a write" in node.log.read_text()
+        node.kill()
+        saved = salvage(tmp_path, [node.drive(1)]).bodies
+        assert {key for key in KEYS if key.encode() not in target.content} <= {
+            key for _, key, _ in saved
+        }
+        node.start()
+        block_until(lambda: not former.exists())
+        assert not find_unreadable(node)
 
 
 def test_a_store_of_one_drive_names_what_it_has_lost_until_that_is_given_up(tmp_path):

@@ -73,6 +73,7 @@ def fill(filler: Filler) -> None:
     for size in (0, 100, 30_000, 600_000):
         filler.put("data", f"plain/{size}", size)
         filler.put("data", f"secret/{size}", size, KMS if size == 100 else AES)
+    filler.put("data", "plain/padded", 300_001)
     filler.upload("data", "plain/parts", [5 << 20, 70_000])
     filler.upload("data", "secret/parts", [5 << 20, 70_000], AES)
     described = {"content-type": "text/x-test", "x-amz-meta-a": "b", "x-amz-tagging": "c=d"}
@@ -189,6 +190,22 @@ def test_less_than_a_read_quorum_is_never_called_complete(store, tmp_path):
     assert {key for _, key, _ in done.bodies} == {"a/b", "a/c"}
     assert (done.status, done.failures) == (exits.FAILED, {})
     assert "fewer than a read quorum" in done.report["gaps"][0]
+
+
+def test_shard_files_alone_give_their_objects_and_parts(store, tmp_path):
+    drives = store.copy(tmp_path, 1, 3, 4, 6)
+    for path in tmp_path.glob(f"*/{INDEX_FILE}*"):
+        path.unlink()
+    done = salvage(tmp_path, drives, "--prefix=plain/")
+    assert (done.status, done.failures, done.report["unlisted"]) == (exits.FAILED, {}, 4)
+    (directory,) = done.root.glob("unlisted/_*/plain")
+    for name, pattern in ("600000", "600000"), ("padded", "padded"), ("parts", "parts.*"):
+        content = b"".join(path.read_bytes() for path in sorted(directory.glob(pattern)))
+        assert content == store.bodies["data", f"plain/{name}", "null"]
+    text = store.node.storectl(
+        "salvage", f"--drives={drives[0]}", "--prefix=x", f"--to={tmp_path}/text"
+    )
+    assert "Objects not salvaged: unknown" in text.stdout
 
 
 def test_drives_on_a_read_only_mount_are_read(store, tmp_path):

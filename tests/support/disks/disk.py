@@ -69,6 +69,7 @@ class Disk:
         os.ftruncate(self._shared, ctypes.sizeof(Control))
         self.control = Control.from_buffer(mmap.mmap(self._shared, 0))
         self._is_mounted = False
+        self._replaced: dict[int, bytes] = {}  # by `corrupt`
         self._stack = contextlib.ExitStack()
         self._stack.callback(os.close, self._image)
         self._stack.callback(os.close, self._shared)
@@ -167,8 +168,15 @@ class Disk:
         """Silently replaces the sector with this byte of a file."""
         assert len(content) == SECTOR_BYTES
         address = self.sector_of(name, offset)
+        self._replaced[address] = os.pread(self._image, SECTOR_BYTES, address)
         os.pwrite(self._image, content, address)
         return self.add_defect(DefectKind.CORRUPT, address)
+
+    def end_defect(self, defect: Defect) -> None:
+        """Lets a fault pass. A corrupt sector gets its content back, unless it has been written since."""
+        if defect.kind == DefectKind.CORRUPT:
+            os.pwrite(self._image, self._replaced[defect.start], defect.start)
+        defect.kind = DefectKind.GONE
 
     def add_defect(
         self, kind: DefectKind, address: int, length: int = SECTOR_BYTES, pattern: bytes = b""

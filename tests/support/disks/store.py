@@ -139,10 +139,10 @@ class Store:
             assert time.monotonic() < deadline, problems
             time.sleep(0.2)
 
-    def scrub(self, disk: Disk | None = None) -> int:
+    def scrub(self, disk: Disk | None = None, seconds: float = _PATIENCE_SECONDS) -> int:
         """Scrubs all drives or one of the first node, and returns the number of corruptions that were found."""
         path, begun_ms = str(disk.path) if disk else "", self.admin(GetScrubStatus()).now_ms
-        deadline = time.monotonic() + _PATIENCE_SECONDS
+        deadline = time.monotonic() + seconds
         self.admin(StartScrub(drive=path))
         while True:
             drives = [one for one in self.admin(GetScrubStatus()).drives if path in ("", one.path)]

@@ -27,10 +27,10 @@ def damage_leaf(drive, fraction=0.5, prefix="data/"):
     damage_page(drive, leaf_with_keys(drive, prefix, fraction))
 
 
-def damage_page(drive, page):
+def damage_page(drive, page, content=b"\xa5" * PAGE_BYTES):
     (drive / JOURNAL_FILE).unlink(
         missing_ok=True
     )  # a store of one drive would otherwise lose nothing
     with (drive / INDEX_FILE).open("r+b") as file:
         file.seek(page.offset)
-        file.write(b"\xa5" * PAGE_BYTES)
+        file.write(content)

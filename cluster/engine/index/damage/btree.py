@@ -67,14 +67,18 @@ class TreePage(NamedTuple):
         return bytes(page)
 
 
-def parse_node(page: bytes) -> TreePage:
-    """Parses any page of a B-tree except page 1. Raises ValueError if it is none."""
-    kind, count, _ = _HEADER.unpack_from(page)
+def parse_node(page: bytes, start: int = 0) -> TreePage:
+    """Parses a page of a B-tree. Only in page 1 does it `start` later. Raises ValueError if it is none."""
+    kind, count, _ = _HEADER.unpack_from(page, start)
     if kind not in {INDEX_INNER, TABLE_INNER, INDEX_LEAF, TABLE_LEAF}:
         raise ValueError(f"no page has the kind {kind}")
-    last_child = read_number(page, _HEADER.size) if kind in {INDEX_INNER, TABLE_INNER} else 0
+    last_child = (
+        read_number(page, start + _HEADER.size) if kind in {INDEX_INNER, TABLE_INNER} else 0
+    )
     try:
-        offsets = struct.unpack_from(f">{count}H", page, _HEADER.size + 4 * bool(last_child))
+        offsets = struct.unpack_from(
+            f">{count}H", page, start + _HEADER.size + 4 * bool(last_child)
+        )
         return TreePage(kind, [_parse_cell(page, kind, at) for at in offsets], last_child)
     except (struct.error, IndexError) as error:
         raise ValueError("a cell lies outside of the page") from error
@@ -116,6 +120,19 @@ def decode_columns(payload: bytes) -> Iterator[Column]:
             yield int.from_bytes(payload[start:end], "big", signed=True)
         else:
             yield payload[start:end].decode() if serial_type % 2 else payload[start:end]
+
+
+def list_types(payload: bytes) -> list[type]:
+    """Returns `int`, `bytes` or `str` for each column of a row, or nothing if the row's header is damaged."""
+    types: list[type] = []
+    try:
+        header_end, at = _read_varint(payload, 0)
+        while at < header_end:
+            serial_type, at = _read_varint(payload, at)
+            types.append(int if serial_type < 12 else str if serial_type % 2 else bytes)
+    except IndexError:
+        return []
+    return types
 
 
 def _read_varint(data: bytes, start: int) -> tuple[int, int]:

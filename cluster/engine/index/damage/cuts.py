@@ -2,13 +2,14 @@
 
 A *cut* rewrites one intact page, so that the tree no longer leads to the damaged one. Usually that is its parent, which
 loses a child and one of the cells beside it. The readable rows that are detached with it are inserted again. The
-detached pages are never used again, because a damaged page may have been the only one that knew them.
+detached pages are not changed and never used again, so those that were unreadable can be read if their fault passes.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple, TypeAlias
+
+import msgspec
 
 from cluster.base.ids import RowKey
 from cluster.engine.index.damage import btree
@@ -32,6 +33,13 @@ class BadPageError(DamagedIndexError):
         self.page, self.error = page, error
 
 
+class Fragment(msgspec.Struct, frozen=True, array_like=True):
+    """The detached subtree at `page`, or a single row that needs this page among its overflow pages."""
+
+    page: int
+    row: tuple[int | None, int, bytes, int] | None = None  # the last four fields of its Cell
+
+
 class Cut(NamedTuple):
     """The plan to replace `page` with `content`, and to insert `rows` again.
 
@@ -43,6 +51,7 @@ class Cut(NamedTuple):
     rows: Sequence[Sequence[Column]] = ()
     start: RowKey = FIRST_ROW
     stop: RowKey = AFTER_ALL
+    unread: tuple[Fragment, ...] = ()
 
 
 class Step(NamedTuple):
@@ -59,6 +68,7 @@ class _Detached(NamedTuple):
     key: bytes | None
     row: Sequence[Column] | None
     size: int = 0
+    unread: Fragment | None = None
 
 
 def find_damage(
@@ -101,7 +111,24 @@ def plan_cut(read: ReadPage, path: Sequence[Step]) -> Cut | None:
         if (size := size + one.size) > _MAX_DETACHED_BYTES:
             return None
     rows = [one.row for one in detached if one.row is not None]
-    return Cut(page, left.pack(), rows, *_bound_loss(read, path, detached))
+    unread = tuple(item.unread for item in detached if item.unread)
+    return Cut(page, left.pack(), rows, *_bound_loss(read, path, detached), unread)
+
+
+def read_fragment(
+    read: ReadPage, fragment: Fragment
+) -> tuple[list[Sequence[Column]], list[Fragment]]:
+    """Returns the rows at the top of a fragment, and the fragments that are left. Raises BadPageError."""
+    if fragment.row is not None:
+        if (row := _read_row(read, Cell(b"", 0, *fragment.row)).row) is None:
+            raise BadPageError(fragment.page)
+        return [row], []
+    node = _read_node(read, fragment.page)
+    if not node.cells:  # only a root can be empty
+        raise BadPageError(fragment.page)
+    items = [_read_row(read, cell) for cell in node.cells if node.kind != btree.TABLE_INNER]
+    unread = [item.unread for item in items if item.unread]
+    return [item.row for item in items if item.row], [*unread, *map(Fragment, node.children)]
 
 
 def _bound_loss(
@@ -141,7 +168,7 @@ def _list_subtree(read: ReadPage, page: int) -> Iterator[_Detached]:
     try:
         node = _read_node(read, page)
     except BadPageError:
-        yield _Detached(None, None)
+        yield _Detached(None, None, unread=Fragment(page))
         return
     for at in range(len(node.cells)):
         yield from _list_detached(read, node, at)
@@ -149,14 +176,16 @@ def _list_subtree(read: ReadPage, page: int) -> Iterator[_Detached]:
 
 
 def _read_row(read: ReadPage, cell: Cell) -> _Detached:
-    payload = cell.local
-    with suppress(BadPageError):
+    payload, unread = cell.local, None
+    try:
         payload = _read_payload(read, cell)
+    except BadPageError as damage:
+        unread = Fragment(damage.page, cell[2:])
     row = list(btree.decode_columns(payload)) if payload else []
     if cell.rowid is not None:
         row[:1] = [cell.rowid]
     key = row[0] if row and isinstance(row[0], bytes) else None
-    return _Detached(key, row if len(payload) == cell.size else None, cell.size)
+    return _Detached(key, None if unread else row, cell.size, unread)
 
 
 def _read_node(read: ReadPage, page: int) -> TreePage:

@@ -64,12 +64,6 @@ class PageAccess(IndexCheck):
         self.pages_read = overlay.read  # including those that have failed
         self._db.execute("PRAGMA query_only=OFF; PRAGMA synchronous=FULL")
 
-    def list_trees(self) -> dict[str, int]:
-        """Returns the root page of each table and SQL index."""
-        return dict(
-            self._db.execute("SELECT name, rootpage FROM sqlite_schema WHERE name <> 'carrier'")
-        )
-
     def rehearse(self, batch: Batch) -> None:
         """Reads the pages that the commit of a batch would read."""
         create_triggers(self._db)

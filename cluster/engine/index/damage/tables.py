@@ -17,14 +17,13 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.ids import RowKey
 from cluster.engine.index.damage.cuts import Cut
-from cluster.engine.index.losses import LOSSES, Losses
+from cluster.engine.index.losses import Losses
 from cluster.engine.index.rows import MOVING, CheckKind
 from cluster.engine.index.sqlite import FIND_LAST_BODY, LAST_BODY
 from cluster.engine.index.totals import QUEUED_MOVES, QUEUED_REPAIRS
 from cluster.register.anti_entropy import FIRST_ROW
-from cluster.register.keys import AFTER_ALL, bucket_of
+from cluster.register.keys import AFTER_ALL
 
 SQL_INDEXES = frozenset({"gone", "outbox", "garbage_due", "note_due"})
 ESSENTIAL = frozenset({"ctl", "fence"})
@@ -78,18 +77,17 @@ def _drop_index_entries(db: apsw.Connection, cut: Cut) -> None:
                 db.execute("DELETE FROM head WHERE row=?", entry[:1])
 
 
-def add_losses(losses: Losses, cuts: Sequence[tuple[str, Cut]], ceiling_ms: int) -> Losses:
-    """Returns the losses after these cuts. `ceiling_ms` is the durable ceiling of the drive."""
-    for name, cut in cuts:
-        if name == "head":
-            losses = losses.with_range(cut.start, cut.stop, ceiling_ms)
-            buckets = RowKey(bucket_of(cut.start)), RowKey(bucket_of(cut.stop) + b"\xff")
-            losses = losses.with_miscounted(*buckets)
-        elif name == "usage":
-            losses = replace(losses.with_miscounted(FIRST_ROW, AFTER_ALL), lacks_totals=True)
+def add_losses(losses: Losses, name: str, cut: Cut, ceiling_ms: int) -> Losses:
+    """Returns the losses after a cut of the named tree. `ceiling_ms` is the durable ceiling of the drive."""
+    if name == "head":
+        return losses.with_range(cut.start, cut.stop, ceiling_ms).with_miscounted(
+            cut.start, cut.stop
+        )
+    if name == "usage":
+        return replace(losses, miscounted=(FIRST_ROW, AFTER_ALL), lacks_totals=True)
     return losses
 
 
-def store_losses(db: apsw.Connection, losses: Losses) -> None:
-    """Writes the control value in the open transaction."""
-    db.execute("INSERT OR REPLACE INTO ctl VALUES (?, ?)", (LOSSES, msgspec.msgpack.encode(losses)))
+def store_value(db: apsw.Connection, name: str, value: object) -> None:
+    """Writes a control value as MessagePack in the open transaction."""
+    db.execute("INSERT OR REPLACE INTO ctl VALUES (?, ?)", (name, msgspec.msgpack.encode(value)))

@@ -44,6 +44,7 @@ from cluster.erasure.shard_format import (
 FANOUT = 256
 _DIRECTORY_NAMES = tuple(f"{number:02x}" for number in range(FANOUT))
 REPAIR_SUFFIX = ".repair"  # marks the unfinished replacement of a corrupt file
+SET_ASIDE = "damaged"  # the directory of the files that no node reads any more
 _BLOCKS_AT_A_TIME = 16  # blocks per read when verifying a whole file
 
 
@@ -74,11 +75,11 @@ def make_directories(root: Path, files: FileOps) -> None:
 def set_aside(root: Path, shards: Sequence[tuple[DataId, int]], files: FileOps) -> None:
     """Durably moves the files of shards to the directory `damaged`, which only operators use. Raises OSError."""
     if paths := [path for shard in set(shards) if (path := shard_path(root, *shard)).exists()]:
-        (root / "damaged").mkdir(exist_ok=True)
+        (root / SET_ASIDE).mkdir(exist_ok=True)
         files.sync_directory(root)
         for path in paths:
-            files.replace(path, root / "damaged" / path.name)
-        files.sync_directory(root / "damaged")
+            files.replace(path, root / SET_ASIDE / path.name)
+        files.sync_directory(root / SET_ASIDE)
 
 
 def timed_sync(fd: int, files: FileOps) -> float:
@@ -386,13 +387,10 @@ def verify_unknown_shard(
     OSError.
     """
     files.evict(path)
-    fd = files.open_read(path)
     try:
-        header, payload_bytes = _read_identity(fd, path.stat().st_size, cluster, files)
+        header, payload_bytes = read_identity(path, cluster, files)
     except ShardFormatError:
         return None
-    finally:
-        files.close(fd)
     blocks, rest = divmod(payload_bytes, header.block)
     lengths = [header.block] * blocks + [rest] * bool(rest)
     try:
@@ -406,23 +404,24 @@ def verify_unknown_shard(
 def is_incomplete(path: Path, cluster: ClusterId, files: FileOps) -> bool:
     """Returns whether a shard file is missing, or is only the beginning of one. Raises OSError."""
     try:
-        fd = files.open_read(path)
-    except FileNotFoundError:
+        read_identity(path, cluster, files)
+    except (FileNotFoundError, ShardFormatError):
         return True
+    return False
+
+
+def read_identity(path: Path, cluster: ClusterId, files: FileOps) -> tuple[ShardHeader, int]:
+    """Returns the header and the payload size of a shard file. Raises ShardFormatError or OSError."""
+    fd = files.open_read(path)
     try:
-        _read_identity(fd, os.fstat(fd).st_size, cluster, files)
-    except ShardFormatError:
-        return True
+        return _read_identity(fd, path.stat().st_size, cluster, files)
     finally:
         files.close(fd)
-    return False
 
 
 def _read_identity(
     fd: int, size: int, cluster: ClusterId, files: FileOps
 ) -> tuple[ShardHeader, int]:
-    """Returns the header and the payload size of a shard file. Raises ShardFormatError."""
-
     def read(start: int, stop: int) -> bytes:
         data = bytearray(max(0, stop - start))
         _fill(fd, [data], start, files)

@@ -1,6 +1,7 @@
 """Reads the shards of a LocalDrive from index rows or files, and queues unreadable shards for repair."""
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
@@ -61,7 +62,7 @@ class ShardReads:
                         header, "the shard's row is not as long as its record says"
                     )
                 return [memoryview(row[1])]
-        return await self._read_file(
+        return await self._read_cached(
             header, lambda: read_blocks(self._root, header, first, lengths, self._files, into)
         )
 
@@ -71,7 +72,7 @@ class ShardReads:
             row = await self._find_row_shard(header)
             if row is not None and row[0].digests is not None:
                 return row[0].digests
-        footer = await self._read_file(
+        footer = await self._read_cached(
             header, lambda: read_footer(self._root, self._cluster, header, stripes, self._files)
         )
         return footer.digests
@@ -81,7 +82,10 @@ class ShardReads:
         row = await self._rows.find(data_id, position)
         if row is None:
             return None
-        is_here = row.body is not None or await self.has_file(data_id, position)
+        if (rowid := row.body) is None:
+            is_here = await self.has_file(data_id, position)
+        else:  # no part of a corrupt one is usable
+            is_here = await self._rows.read(lambda index: index.body(rowid)) is not None
         return row.payload_bytes if is_here else None
 
     async def has_file(self, data_id: DataId, position: int) -> bool:
@@ -123,9 +127,7 @@ class ShardReads:
             return None
         row, data = found
         if data is None:
-            # The shard is a single block, so no part of it is worth keeping.
-            self._rows.withdraw_corrupt(row)
-            raise ShardCorruptError(ROW_CORRUPT)
+            raise self._report_corrupt(row, ROW_CORRUPT)
         return row, data
 
     def _report_corrupt(self, header: ShardHeader | ShardRow, reason: str) -> ShardCorruptError:
@@ -136,6 +138,17 @@ class ShardReads:
         path = shard_path(self._root, header.data_id, header.position).relative_to(self._root)
         text = error if isinstance(error, OSError) else str(error).removeprefix(f"{path.name}: ")
         self._health.report_error(DiskErrorKind.of_read(error), str(path), text)
+
+    async def _read_cached(self, header: ShardHeader, work: Callable[[], _T]) -> _T:
+        """Like `_read_file`. Wrong bytes are evicted from the page cache, where they would outlast their cause."""
+        try:
+            return await self._read_file(header, work)
+        except ShardCorruptError as error:
+            if not isinstance(error.__cause__, OSError):
+                path = shard_path(self._root, header.data_id, header.position)
+                with suppress(OSError):
+                    await self._threads.run(lambda: self._files.evict(path))
+            raise
 
     async def _read_file(
         self, header: ShardHeader | ShardRow, work: Callable[[], _T], *, may_take_long: bool = False

@@ -125,6 +125,17 @@ def test_an_unreadable_end_is_a_loss_unless_the_last_commit_is_known(bench):
         assert (directory.durable, directory.rollback) == (COMMITS - 1, "")
 
 
+def test_an_acknowledged_commit_is_not_cut_off_while_it_is_unreadable(bench):
+    with opened(bench) as directory:
+        damage(bench, "unreadable", fill(directory)[-1] - 100)
+    known = {"acknowledged": COMMITS, "knows_last_commit": True}
+    with pytest.raises(apsw.CorruptError, match="its log"), opened(bench, **known):
+        pass
+    bench.tools.offsets.clear()
+    with opened(bench, **known) as directory:
+        assert (directory.durable, directory.rollback) == (COMMITS, "")
+
+
 def test_a_log_that_ends_before_its_checkpoint_is_not_replayed(bench):
     with opened(bench) as directory:
         ends = fill(directory)

@@ -30,7 +30,7 @@ from cluster.engine.local.health import ShardDamaged
 from cluster.engine.local.shards.files import shard_path
 from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.engine.rows import chosen_flags, superseded
-from cluster.register.anti_entropy import CheckPage, FindLacking, ListChecks
+from cluster.register.anti_entropy import CheckPage, DropMissingShards, FindLacking, ListChecks
 from cluster.register.keys import object_row, part_row
 from cluster.register.messages import CHOSEN, Accepted, Done, Failed, Page, Promise, Scan, Value
 from cluster.register.records import BodyId, KeyState
@@ -801,6 +801,23 @@ async def test_a_file_that_lost_its_row_is_queued_for_repair_until_it_is_found(
             while not await is_reconciled():  # noqa: ASYNC110
                 await trio.sleep(0.01)
         assert (await drive.status()).missing_shards == (0 if is_intact else 1)
+
+
+@pytest.mark.usefixtures("rows_wait_for_their_record")
+async def test_a_file_without_its_row_and_its_footer_is_kept_while_a_record_needs_it(bench):
+    shard = header(1, at(bench, 1))
+    async with bench.open() as drive:
+        await expect(drive, accept(at(bench, 2), stored(at(bench, 2), shard, staged=1)), Accepted)
+        await stage(drive, shard, LARGE)
+        bench.crash()
+    path = shard_path(bench.root, shard.data_id, 0)
+    path.write_bytes(path.read_bytes()[:-8])
+    async with bench.open() as drive:
+        await until(lambda: drive._reconciler._directory == 256)
+        assert len(await drive.read_blocks(shard, 0, [BLOCK, 8])) == 2
+        await ask(drive, DropMissingShards(data=[shard.data_id], epoch=1))
+    async with bench.open():
+        await until(lambda: not files_of(bench))
 
 
 async def test_the_reconciler_leaves_the_file_of_a_repair_that_began_after_its_scan(

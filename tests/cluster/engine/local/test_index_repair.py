@@ -3,20 +3,23 @@
 import errno
 import os
 import shutil
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from random import Random
+from statistics import median_low
 
 import apsw
+import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.base.clock import Ballot
+from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, ClusterId, DriveId, NodeId
 from cluster.engine.index.check import TREES
 from cluster.engine.index.damage.cuts import BadPageError
 from cluster.engine.index.damage.tables import ESSENTIAL, LARGE, SQL_INDEXES
 from cluster.engine.index.free_list import find_first_trunk, offset_of, parse_trunk
+from cluster.engine.index.key_order import MisplacedPageError
 from cluster.engine.index.page_checksums import find_mismatches
 from cluster.engine.index.rows import Batch, CheckRow, HeadRow, ShardRow
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES
@@ -29,6 +32,7 @@ from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SECOND_LEVEL, SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.register.counts import Counts
+from cluster.register.holdings import HoldingsRecord
 from cluster.register.keys import object_row
 from cluster.register.messages import CHANGES, CHOSEN, GONE, LIVE
 from cluster.topology.formation import first_layout
@@ -178,11 +182,149 @@ def test_any_damaged_page_is_dropped_unless_the_whole_index_depends_on_it(
                 (page, tree)
             ]
             lost = verify(directory, sample, {tree})
-            assert not find_mismatches(directory.index_file.read(offset_of(page)).data)
+            assert page == root or read_page(directory, page) == b"\xa5" * PAGE_BYTES
             if tree == "head":
                 in_ranges = [row for row in sample[2]["head"] if row[0] in directory.repair.losses]
                 assert len(in_ranges) == len(lost)
                 assert len(lost) == 1 or page not in find(sample, tree, "overflow")
+            ended = {lost.number: lost.stop for lost in directory.repair.losses.ranges}
+            directory.apply(Batch(refilled=ended))
+            directory.repair.release(directory.repair.cuts)
+            assert not find_mismatches(read_page(directory, page))
+
+
+def read_page(directory, page):
+    directory.checkpoint(0, 0)
+    return directory.index_file.read(offset_of(page), PAGE_BYTES).data
+
+
+@contextmanager
+def passing_fault(directory, pages, content=b"\xa5"):
+    intact = {page: read_page(directory, page) for page in pages}
+    damage(directory, pages, content)
+    yield
+    for page, before in intact.items():
+        assert read_page(directory, page) == content * PAGE_BYTES
+        os.pwrite(directory.free_pages._fd, before, offset_of(page))
+
+
+def restore(directory):
+    while directory.repair.restore():
+        pass
+
+
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 40), marks=pytest.mark.long)])
+def test_all_rows_return_when_the_fault_has_passed(sample, tmp_path, seeds):
+    kinds = [(tree, kind) for tree in ("head", "body") for kind in ("leaf", "overflow")]
+    for seed in seeds:
+        rng = Random(seed)
+        pages = [
+            page
+            for kind in [*kinds, ("head", "internal")]
+            for page in rng.sample(find(sample, *kind), 3)
+        ]
+        with copied(sample, tmp_path) as directory, passing_fault(directory, pages):
+            scrub(directory, pages)
+            restore(directory)
+            assert verify(directory, sample, {"head", "body"})
+        with opened(tmp_path) as directory:
+            restore(directory)
+            assert (directory.repair.losses.ranges, directory.repair.detachments) == ((), ())
+            verify(directory, sample, ())
+
+
+def test_a_row_that_returns_replaces_only_a_placeholder(sample, directory):
+    pages = find(sample, "head", "internal")[-1:]
+    with passing_fault(directory, pages, b"\0"):
+        scrub(directory, pages)
+        written, deleted, named, *_ = (row[0] for row in verify(directory, sample, {"head"}))
+        newer = HeadRow(written, Ballot(2000, 0, 0), CHOSEN, b"newer", b"")
+        placeholder = HeadRow(named, BALLOT_ZERO, CHOSEN, b"", b"", is_corrupt=True)
+        directory.apply(Batch(heads={written: newer, deleted: None, named: placeholder}))
+    restore(directory)
+    found = read(directory, partial(read_heads, [written, deleted, named]))
+    assert found.pop(named).ballot > BALLOT_ZERO
+    assert found == {written: newer}
+
+
+def test_no_row_returns_after_a_partition_has_left_the_drive(sample, directory):
+    pages = find(sample, "head", "leaf")[:1]
+    with passing_fault(directory, pages):
+        scrub(directory, pages)
+        record = HoldingsRecord(0, 2, {}, frozenset(), frozenset({0}), {})
+        directory.apply(Batch(ctl={"holdings": msgspec.msgpack.encode(record)}))
+    restore(directory)
+    assert verify(directory, sample, {"head"})
+
+
+def test_the_scrub_overwrites_no_page_that_fails_only_now_and_then(sample, directory):
+    pages, trees = find(sample, "body", "leaf")[:1], IndexTrees(directory)
+    with passing_fault(directory, pages, b"\0"):
+        trees.repair(pages)
+    while trees.step() and "body" in trees._left:
+        pass
+    with passing_fault(directory, pages):
+        while trees.step():
+            pass
+    verify(directory, sample, ())
+
+
+@pytest.mark.parametrize("source", [("head", 3), ("head", 40), ("shard", 1), ("note", 1)])
+def test_a_misdirected_write_neither_adds_nor_hides_a_row(sample, directory, source):
+    content = read_page(directory, find(sample, source[0], "leaf")[source[1]])
+    before = read_page(directory, page := find(sample, "head", "leaf")[20])
+    os.pwrite(directory.free_pages._fd, content, offset_of(page))
+    keys, refused = sorted(row[0] for row in sample[2]["head"]), 0
+    with closing(directory.open_check()) as index:
+        index.is_quorum = True
+        middle = median_low(at for at, key in enumerate(keys) if key[:30] in before)
+        for at, key in list(enumerate(keys))[middle - 15 : middle + 15]:
+            with suppress(MisplacedPageError):
+                assert key in index.heads([key])
+            with suppress(MisplacedPageError):
+                assert [row.row for row in index.scan(key, keys[at + 5], 9)] == keys[at : at + 5]
+            try:
+                assert [row.row for row in index.scan(key, None, 3)] == keys[at : at + 3]
+            except MisplacedPageError:
+                refused += 1
+        assert 0 < refused < 20
+        with pytest.raises(apsw.CorruptError):
+            index.check_pages()
+    with pytest.raises(MisplacedPageError):
+        read(directory, lambda index: index.scan(b"", None, 1000))
+
+
+@pytest.mark.parametrize("tree", sorted(TREES.keys() - ESSENTIAL))
+def test_the_scrub_finds_a_misdirected_write_in_any_tree(sample, directory, tree):
+    first, *_, last = find(sample, tree, "leaf")
+    os.pwrite(directory.free_pages._fd, read_page(directory, last), offset_of(first))
+    trees = IndexTrees(directory)
+    trees._unreadable.add(first)  # so that it reads all trees
+    with pytest.raises(MisplacedPageError, match=tree):
+        list(iter(trees.step, False))
+
+
+def test_the_scrub_corrects_totals_whose_last_write_was_lost(directory):
+    directory.writer.connection.execute("UPDATE usage SET bytes = bytes + 1")
+    scrub(directory)
+    verify_totals(directory)
+
+
+def test_totals_in_the_place_of_the_fences_delete_no_bucket(sample, tmp_path):
+    with copied(sample, tmp_path) as directory:
+        content = read_page(directory, find(sample, "usage", "leaf")[0])
+        os.pwrite(
+            directory.free_pages._fd, content, offset_of(directory.writer.list_trees()["fence"])
+        )
+    with pytest.raises(MisplacedPageError, match="fence"), opened(tmp_path):
+        pass
+
+
+def test_rowids_are_not_used_again_although_the_last_bodies_have_vanished(sample, tmp_path):
+    with copied(sample, tmp_path) as directory:
+        directory.apply(Batch(drop_bodies={399, 400}, ctl={"commit_seq": b"3"}))
+    with opened(tmp_path) as directory:
+        assert directory.last_body >= 400
 
 
 @pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)])

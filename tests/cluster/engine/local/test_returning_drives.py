@@ -158,7 +158,7 @@ async def test_damage_that_an_error_left_in_the_index_is_found_before_the_drive_
         await until_true(lambda: slots.keepers[drive].fault is FaultKind.CORRUPTION)
         assert await outcomes(slots, drive) == ["refused"]
         index.write_bytes(intact)  # the error was transient
-        assert await outcomes(slots, drive) == ["readmitted"]
+        await until(slots, *ALL_ACTIVE)
 
 
 async def test_a_faulty_drive_is_replaced_in_its_own_directory_and_by_nothing_else(machine):

@@ -10,8 +10,11 @@ from pathlib import Path
 
 import apsw
 
+from cluster.engine.index.damage.detachments import DETACHMENTS, decode_detachments
 from cluster.engine.index.sqlite import INDEX_FILE, Index
+from cluster.engine.local.former_indexes import find_former_indexes
 from tests.support.disks.disk import Disk
+from tests.support.e2e.live_index import read_live_index
 
 # Pages that have been cut out of a tree are never used again (ADR 84).
 _HARMLESS = re.compile(r"ok|\*\*\* in database main \*\*\*|Page \d+: never used")
@@ -43,7 +46,8 @@ def compare_indexes(drive: Path, intact: Path) -> Iterator[str]:
     except (apsw.Error, OSError) as error:
         yield f"the index cannot be read: {error!r}"
         return
-    yield from (text for (text,) in found["integrity"] - wanted.pop("integrity"))
+    yield from (text for (text,) in found["integrity"])
+    del wanted["integrity"]
     for name, rows in wanted.items():
         if lacking := rows - found[name]:
             yield f"the index lacks the {name} {reprlib.repr(lacking)}, and has {reprlib.repr(found[name] - rows)}"
@@ -56,13 +60,23 @@ def has_caught_up(drive: Path, intact: Path) -> bool:
         for source, copy in zip((drive, intact), copies, strict=True):
             copy.mkdir()
             for name in INDEX_FILE, f"{INDEX_FILE}-wal":
-                shutil.copy(source / name, copy)
+                shutil.copy(_find_index(source) / name, copy)
         return not any(compare_indexes(*copies))
     return False
 
 
+def keeps_pages(drive: Path) -> bool:
+    """Returns whether a drive in use has yet to release pages that it has cut out, or an index that it has replaced."""
+    detached = read_live_index(drive, lambda index: decode_detachments(index.value(DETACHMENTS)))
+    return bool(detached or find_former_indexes(drive))
+
+
+def _find_index(drive: Path) -> Path:
+    return (drive / INDEX_FILE).resolve().parent
+
+
 def _read_index(drive: Path) -> dict[str, set[tuple[object, ...]]]:
-    with contextlib.closing(Index(drive, writable=True)) as index:
+    with contextlib.closing(Index(_find_index(drive), writable=True)) as index:
         query = index._db.execute
         found = {name: set(query(sql)) for name, sql in _SHARED.items()}
         report = "\n".join(text for (text,) in query("PRAGMA integrity_check(100000)"))

@@ -1,8 +1,9 @@
 """Renders docs/reference/disk-faults.md from the verdicts of the sweep."""
 
 import textwrap
+from collections.abc import Sequence
 
-from tests.support.disks.sweep.targets import TARGETS, Fault, Target
+from tests.support.disks.sweep.targets import TABLES, Fault, Target
 from tests.support.disks.sweep.verdicts import DEVIATIONS, NOT_SWEPT, deviations_of
 
 _PAGE = """\
@@ -16,17 +17,19 @@ what an operator should do.
 
 ## Method
 
-The file systems are real, and the disks are models. The store has six drives, the code 4+2 and feature level 4. It is one
+The file systems are real, and the disks are models. Six drives have the code 4+2. The store has feature level 4, and is one
 node on XFS, or three nodes on ext4 for the files that only a cluster has. State directories are on ext4.
 
 For each cell, the store starts with the fault and with empty caches. A client that never retries reads, lists, writes
 and deletes objects, and the drive is scrubbed. Then the disk is read again, and the drive's index is compared with that
 of another drive. A read error, zeros and garbage affect one sector of 4 KiB, until it is written. A write error and a
-lack of space (`ENOSPC` from the device) affect all writes of that kind, and end before the scrub.
+lack of space (`ENOSPC` from the device) affect all writes of that kind, and end before the scrub. A passing fault ends
+while the node runs, and leaves the sector as it was. A lost write leaves an earlier content of a page, and a misdirected
+one that of another page. In the last table, the other drive is away until a passing fault has ended and all reads work.
 
 **ok** means that the fault was hit, no request failed, no answer was wrong, no process ended, the drive stayed in service,
 and the damage was logged and repaired without an operator. Any other entry names the only part of this that does not
-hold. A dash marks a cell that is not run, mostly because the write shares its sync with that of another row.
+hold. A dash marks a cell that is not run, mostly because another cell takes the same path through the code.
 
 ## Results
 
@@ -43,9 +46,9 @@ A page that is cut out of the index is not used again, and neither are the pages
 
 ## What the sweep leaves out
 
-It does not damage the file system's own metadata, and it has no lost or misdirected writes. Small tables have only a
+It does not damage the file system's own metadata. Small tables have only a
 root page in it. Other tests of `make disks` cover bad sectors on several drives at once and below cached pages, btrfs,
-several workers, a store of one drive, full file systems, slow disks and power cuts. These files have no row:
+several workers, full file systems, slow disks and power cuts. These files have no row:
 
 {omissions}
 """
@@ -53,13 +56,10 @@ several workers, a store of one drive, full file systems, slow disks and power c
 
 def render_disk_faults() -> str:
     """Returns the text of the page."""
-    rows = [
-        ["place", *(fault.replace("_", " ") for fault in Fault)],
-        ["---"] * (1 + len(Fault)),
-        *([f"`{one.name}`", *(_render_cell(one, fault) for fault in Fault)] for one in TARGETS),
-    ]
     return _PAGE.format(
-        table="\n".join(f"| {' | '.join(row)} |" for row in rows),
+        table="\n\n".join(
+            f"### {heading}\n\n{_render_table(targets)}" for heading, targets in TABLES.items()
+        ),
         reasons="\n".join(
             _render_item(f"{number}.", f"**{one.finding.value.capitalize()}.** {one.reason}")
             for number, one in enumerate(DEVIATIONS, 1)
@@ -69,6 +69,19 @@ def render_disk_faults() -> str:
             for reason, names in NOT_SWEPT.items()
         ),
     )
+
+
+def _render_table(targets: Sequence[Target]) -> str:
+    faults = [fault for fault in Fault if any(fault in target.faults for target in targets)]
+    rows = [
+        ["place", *(fault.replace("_", " ") for fault in faults)],
+        ["---"] * (1 + len(faults)),
+        *(
+            [f"`{target.name}`", *(_render_cell(target, fault) for fault in faults)]
+            for target in targets
+        ),
+    ]
+    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 
 def _render_cell(target: Target, fault: Fault) -> str:

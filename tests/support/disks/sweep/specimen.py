@@ -5,9 +5,10 @@ import enum
 from collections.abc import Iterator
 from pathlib import Path
 
+from cluster.engine.index.sqlite import INDEX_FILE
 from tests.support.disks.bucket import WrongAnswerError, content_of, for_each, hashed_keys
 from tests.support.disks.disk import KIB, MIB, Snapshot
-from tests.support.disks.index_pages import settle_index
+from tests.support.disks.index_pages import Page, settle_index
 from tests.support.disks.store import Shape, Store, running_store
 
 NEW_PREFIX = "written-under-fault"
@@ -38,9 +39,14 @@ class Specimen:
 
     def __init__(self, store: Store) -> None:
         self.store, self.drive, self.state = store, store.disks[0], store.state_disks[0]
+        self.index_root = (self.drive.path / INDEX_FILE).resolve().parent
+        self.index_disk = next(
+            disk for disk in store.all_disks if self.index_root.is_relative_to(disk.path)
+        )
+        self.earlier: dict[int, bytes] = {}  # by offset, what each page held before its last change
         self._saved: dict[Moment, tuple[list[Snapshot], dict[str, bytes | None]]] = {}
+        self.pages: list[Page] = []
         self._populate()
-        self.pages = settle_index(self.drive.path)
         self._save(Moment.STOPPED)
         store.start()
         store.wait_healthy()
@@ -85,11 +91,22 @@ class Specimen:
             assert [client.ask(method, "/fenced")[0] for method in ("PUT", "DELETE")] == [200, 204]
         if len(store.nodes) == 1:
             store.wait_healthy()
+            store.stop()
+            self._note_pages()
             store.load(_PADDING, 2100)
+            self._note_pages()
             store.start()
         for_each(bucket.delete, [*_DELETED, _SHARDED[-1]])
         store.wait_healthy()
         store.stop()
+        self._note_pages()
+
+    def _note_pages(self) -> None:
+        before, self.pages = self.pages, settle_index(self.index_root)
+        contents = {page.offset: page.content for page in self.pages}
+        self.earlier |= {
+            old.offset: old.content for old in before if old.content != contents.get(old.offset)
+        }
 
     def _save(self, moment: Moment) -> None:
         snapshots = [disk.snapshot() for disk in self.store.all_disks]
@@ -99,5 +116,6 @@ class Specimen:
 @contextlib.contextmanager
 def new_specimen(root: Path, shape: Shape) -> Iterator[Specimen]:
     """Yields a specimen. Its disks are small, so that their logs are checkpointed early."""
-    with running_store(root, shape, disk_bytes=400 * MIB, settings=_SETTINGS) as store:
+    code = {"STORECTL_NODE_ERASURE": "1+1"} if shape.drives == 2 else {}
+    with running_store(root, shape, disk_bytes=400 * MIB, settings=_SETTINGS | code) as store:
         yield Specimen(store)

@@ -14,6 +14,7 @@ from tests.support.disks.store import Shape
 from tests.support.disks.sweep.specimen import KEPT_BYTES, NEW_PREFIX, Moment, Specimen
 
 NODE, CLUSTER = Shape("xfs"), Shape("ext4", nodes=3)
+ON_SSD, SINGLE, LAST_COPY = Shape(ssds=3), Shape(drives=1), Shape(drives=2)
 LOG_FILE = f"{INDEX_FILE}-wal"
 SHARD_FILES = "shards/*/*"
 
@@ -26,12 +27,18 @@ class Fault(enum.StrEnum):
     GARBAGE = enum.auto()
     WRITE_ERROR = enum.auto()
     NO_SPACE = enum.auto()
+    PASSING_ERROR = enum.auto()
+    PASSING_ZEROS = enum.auto()
+    LOST_WRITE = enum.auto()
+    MISDIRECTED_WRITE = enum.auto()
 
 
 CORRUPTIONS = Fault.ZEROS, Fault.GARBAGE
 READ_FAULTS = Fault.READ_ERROR, *CORRUPTIONS
 WRITE_FAULTS = Fault.WRITE_ERROR, Fault.NO_SPACE
 ALL_FAULTS = READ_FAULTS + WRITE_FAULTS
+PASSING_FAULTS = Fault.PASSING_ERROR, Fault.PASSING_ZEROS
+WRONG_PAGES = Fault.LOST_WRITE, Fault.MISDIRECTED_WRITE
 GARBAGE = random.Random(0).randbytes(SECTOR_BYTES)
 _DEFECTS = {
     Fault.READ_ERROR: DefectKind.UNREADABLE,
@@ -52,26 +59,42 @@ class Target:
     moment: Moment = Moment.STOPPED
     shape: Shape = NODE
 
+    @property
+    def _is_with_index(self) -> bool:
+        return self.file in {INDEX_FILE, LOG_FILE}
+
     def disk(self, specimen: Specimen) -> Disk:
         """Returns the disk that has the file."""
+        if self._is_with_index:
+            return specimen.index_disk
         return specimen.state if self.name.startswith("state/") else specimen.drive
 
     def path(self, specimen: Specimen) -> Path:
         """Returns the file."""
-        return min(self.disk(specimen).path.glob(self.file))
+        return min(
+            (specimen.index_root if self._is_with_index else self.disk(specimen).path).glob(
+                self.file
+            )
+        )
 
     def inject(self, specimen: Specimen, fault: Fault) -> list[Defect]:
         """Injects a fault below the page cache."""
         if fault in WRITE_FAULTS:
             return self._fail_writes(specimen, _DEFECTS[fault])
-        disk, path, offset = self.disk(specimen), self.path(specimen), self._offset(specimen)
-        if fault is Fault.READ_ERROR:
+        disk, path, offset = self.disk(specimen), self.path(specimen), self._offset(specimen, fault)
+        if fault in {Fault.READ_ERROR, Fault.PASSING_ERROR}:
             return [disk.make_unreadable(path, offset)]
-        return [
-            disk.corrupt(path, offset, GARBAGE if fault is Fault.GARBAGE else bytes(SECTOR_BYTES))
-        ]
+        return [disk.corrupt(path, offset, self._content(specimen, fault))]
 
-    def _offset(self, specimen: Specimen) -> int:
+    def _content(self, specimen: Specimen, fault: Fault) -> bytes:
+        if fault is Fault.MISDIRECTED_WRITE:  # the same sector of the next such file
+            start = self._offset(specimen, fault) // SECTOR_BYTES * SECTOR_BYTES
+            return max(specimen.drive.path.glob(self.file)).read_bytes()[
+                start : start + SECTOR_BYTES
+            ]
+        return GARBAGE if fault is Fault.GARBAGE else bytes(SECTOR_BYTES)
+
+    def _offset(self, specimen: Specimen, fault: Fault) -> int:
         return self.locate(self.path(specimen).read_bytes())
 
     def _fail_writes(self, specimen: Specimen, kind: DefectKind) -> list[Defect]:
@@ -93,14 +116,30 @@ class PageTarget(Target):
         )
         return [page.offset for page in pages if self.holding in page.content]
 
-    def _offset(self, specimen: Specimen) -> int:
-        return self._offsets(specimen)[:2][-1]  # the second has neighbours on both sides
+    def _offset(self, specimen: Specimen, fault: Fault) -> int:
+        offsets = [
+            at
+            for at in self._offsets(specimen)
+            if fault is not Fault.LOST_WRITE or at in specimen.earlier
+        ]
+        return offsets[:2][-1]  # the second has neighbours on both sides
+
+    def _content(self, specimen: Specimen, fault: Fault) -> bytes:
+        offset = self._offset(specimen, fault)
+        if fault is Fault.MISDIRECTED_WRITE:  # of the same tree, or else of the totals
+            kind = ("usage" if self.role == "root" else self.tree), self.role
+            return next(
+                p.content for p in specimen.pages if (p.tree, p.role) == kind and p.offset != offset
+            )
+        return (
+            specimen.earlier[offset]
+            if fault is Fault.LOST_WRITE
+            else super()._content(specimen, fault)
+        )
 
     def _fail_writes(self, specimen: Specimen, kind: DefectKind) -> list[Defect]:
-        disk = specimen.drive
-        return [
-            disk.add_defect(kind, disk.sector_of(self.file, at)) for at in self._offsets(specimen)
-        ]
+        disk, path = self.disk(specimen), self.path(specimen)
+        return [disk.add_defect(kind, disk.sector_of(path, at)) for at in self._offsets(specimen)]
 
 
 def _page(
@@ -127,22 +166,32 @@ def _middle_frame(log: bytes) -> int:
 
 
 # Their roots are their only pages in the specimen.
-_SMALL_TREES = "ctl", "fence", "usage", "heal", "hint", "garbage", "garbage_due", "note", "note_due", "outbox"  # fmt: skip
+_SMALL_TREES = "heal", "hint", "garbage", "garbage_due", "note", "note_due", "outbox"  # fmt: skip
 
-TARGETS = (
+_PLACES = (
     _page("sqlite_schema", "root", ALL_FAULTS, name="header"),
     _page("head", "root"),
-    _page("head", "inner"),
-    _page("head", "leaf", ALL_FAULTS, holding=b"inline/"),
+    _page("head", "inner", READ_FAULTS + WRONG_PAGES),
+    _page(
+        "head",
+        "leaf",
+        (*ALL_FAULTS, Fault.PASSING_ERROR, Fault.MISDIRECTED_WRITE),
+        holding=b"inline/",
+    ),
+    _page("head", "leaf", (Fault.LOST_WRITE,), name="head-deleted-leaf", holding=b"deleted/"),
     _page("head", "leaf", name="head-system-leaf", holding=bytes(16) + b"slayout"),
     _page("head", "overflow"),
     _page("body", "root"),
     _page("body", "inner"),
-    _page("body", "leaf", ALL_FAULTS),
+    _page("body", "leaf", ALL_FAULTS + WRONG_PAGES),
     _page("body", "overflow", holding=KEPT_BYTES),
-    *(_page("shard", role) for role in ("root", "inner", "leaf")),
+    *(_page("shard", role) for role in ("root", "inner")),
+    _page("shard", "leaf", (*READ_FAULTS, Fault.MISDIRECTED_WRITE)),
     _page("shard", "leaf", name="shard-file-leaf", holding=b"large/"),
     *(_page(tree, role) for tree in ("upload", "gone") for role in ("root", "leaf")),
+    _page("ctl", "root", (*READ_FAULTS, Fault.LOST_WRITE)),
+    _page("fence", "root", (*READ_FAULTS, Fault.MISDIRECTED_WRITE)),
+    _page("usage", "root", (*READ_FAULTS, Fault.LOST_WRITE)),
     *(_page(tree, "root") for tree in _SMALL_TREES),
     _page("free", "trunk", ALL_FAULTS),
     _page("free", "leaf"),
@@ -164,7 +213,12 @@ TARGETS = (
         moment=Moment.CRASHED,
     ),
     Target("shard/header", SHARD_FILES, pattern=b"STCTLSHD"),
-    Target("shard/block", SHARD_FILES, READ_FAULTS, lambda shard: len(shard) // 2),
+    Target(
+        "shard/block",
+        SHARD_FILES,
+        (*READ_FAULTS, Fault.MISDIRECTED_WRITE),
+        lambda shard: len(shard) // 2,
+    ),
     Target("shard/footer", SHARD_FILES, locate=lambda shard: len(shard) - 1, pattern=b"STCTLEND"),
     Target("drive/format.json", "format.json"),
     Target("drive/format.json.2", "format.json.2"),
@@ -183,3 +237,48 @@ TARGETS = (
     Target("state/node-key.pem", "node-key.pem", shape=CLUSTER),
     Target("state/peer-watermarks", "peer-watermarks", shape=CLUSTER),
 )
+_PREFIXES = {ON_SSD: "ssd", SINGLE: "single", LAST_COPY: "last"}
+
+
+def _again(shape: Shape, names: str, *faults: Fault) -> list[Target]:
+    """Returns some of the rows above for another store."""
+    places = {place.name: place for place in _PLACES}
+    return [
+        attrs.evolve(places[name], name=f"{_PREFIXES[shape]}/{name}", faults=faults, shape=shape)
+        for name in names.split()
+    ]
+
+
+# The tables of the sweep, by their headings.
+TABLES = {
+    "Six drives": _PLACES,
+    "Six drives with their indexes on three SSDs": (
+        *_again(ON_SSD, "index/head-root log/frame", Fault.READ_ERROR),
+        *_again(
+            ON_SSD, "index/head-leaf", Fault.READ_ERROR, Fault.WRITE_ERROR, Fault.MISDIRECTED_WRITE
+        ),
+        *_again(ON_SSD, "index/body-leaf", Fault.GARBAGE),
+    ),
+    "One drive": (
+        *_again(
+            SINGLE, "index/header index/head-system-leaf", Fault.READ_ERROR, Fault.PASSING_ERROR
+        ),
+        *_again(SINGLE, "index/head-inner", Fault.GARBAGE, Fault.LOST_WRITE),
+        *_again(SINGLE, "index/head-leaf", Fault.ZEROS, Fault.MISDIRECTED_WRITE),
+        *_again(SINGLE, "index/body-overflow", Fault.ZEROS),
+        *_again(SINGLE, "index/body-leaf index/shard-leaf index/ctl-root log/frame", Fault.GARBAGE),
+        *_again(SINGLE, "shard/block", *PASSING_FAULTS),
+    ),
+    "The last drive of a store with the code 1+1": (
+        *_again(LAST_COPY, "index/head-inner index/body-leaf", Fault.GARBAGE, *PASSING_FAULTS),
+        *_again(
+            LAST_COPY,
+            "index/head-root index/head-system-leaf index/shard-leaf",
+            Fault.PASSING_ERROR,
+        ),
+        *_again(
+            LAST_COPY, "index/head-overflow index/body-overflow shard/block", Fault.PASSING_ZEROS
+        ),
+    ),
+}
+TARGETS = tuple(target for targets in TABLES.values() for target in targets)

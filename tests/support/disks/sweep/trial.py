@@ -8,13 +8,29 @@ from collections.abc import Iterator
 
 from cluster.admin.api.base import AdminError
 from cluster.engine.index.sqlite import INDEX_FILE
-from tests.support.disks.bucket import WrongAnswerError
+from tests.support.disks.bucket import RequestFailedError, WrongAnswerError
 from tests.support.disks.model import Defect, DefectKind
-from tests.support.disks.sweep.inspection import compare_indexes, find_damage, has_caught_up
+from tests.support.disks.sweep.inspection import (
+    compare_indexes,
+    find_damage,
+    has_caught_up,
+    keeps_pages,
+)
 from tests.support.disks.sweep.specimen import Specimen
-from tests.support.disks.sweep.targets import GARBAGE, SHARD_FILES, WRITE_FAULTS, Fault, Target
+from tests.support.disks.sweep.targets import (
+    GARBAGE,
+    LAST_COPY,
+    PASSING_FAULTS,
+    SHARD_FILES,
+    SINGLE,
+    WRITE_FAULTS,
+    Fault,
+    Target,
+)
+from tests.support.waiting import block_until
 
 _WRITE_SECONDS = 60  # within which a busy node has written every file that it writes regularly
+_START_SECONDS = 90
 _SCAN_SECONDS = 150  # for two passes of anti-entropy
 REPORTS = {
     "DiskErrorCounted", "DriveNotOpened", "DriveSpaceChanged", "DriveTakenOut", "FaultMarksNotStored",
@@ -26,6 +42,8 @@ class Finding(enum.Enum):
     """A deviation from the ideal, in the words of the documented table."""
 
     WRONG_ANSWER = "wrong answer"
+    DESTROYED = "last copy overwritten"
+    INTERRUPTED = "requests fail for a while"
     REQUEST_FAILED = "request fails"
     PROCESS_ENDED = "process ends"
     CRASHED_TASK = "internal error"
@@ -51,13 +69,12 @@ class Trial:
         store, disk = self._store, self._target.disk(self._specimen)
         defects = self._target.inject(self._specimen, fault)
         disk.remount()
-        with self._observing(Finding.NO_START):
-            store.start()
-        if self._findings:
+        if self._target.shape in {SINGLE, LAST_COPY}:
+            self._serve_last_copy(fault, defects)
+        else:
+            self._serve(fault, defects)
+        if Finding.NO_START in self._findings:
             return self._findings
-        self._send_requests()
-        if fault in WRITE_FAULTS:
-            self._write_until_hit(defects)
         with self._observing(Finding.NOT_REPAIRED):
             store.wait_healthy()
             store.scrub(self._specimen.drive)
@@ -65,7 +82,8 @@ class Trial:
         with self._observing(Finding.REQUEST_FAILED):
             self._specimen.read()
         is_hit = any(defect.hits for defect in defects)
-        self._wait_for_index()
+        with self._observing(Finding.NOT_REPAIRED):
+            self._wait_for_index()
         with self._observing(Finding.PROCESS_ENDED):
             assert store.is_running()
             store.stop()
@@ -76,27 +94,85 @@ class Trial:
             self._inspect()
         return self._findings
 
+    def _serve(self, fault: Fault, defects: list[Defect]) -> None:
+        with self._observing(Finding.NO_START):
+            self._store.start()
+            self._send_requests()
+            if fault in WRITE_FAULTS:
+                self._write_until_hit(defects)
+            if fault in WRITE_FAULTS + PASSING_FAULTS:
+                self._end(defects)
+
+    def _serve_last_copy(self, fault: Fault, defects: list[Defect]) -> None:
+        """Reads while no other drive is there. Service must return when the fault passes, or the other drive does."""
+        store, (node,), others = self._store, self._store.nodes, self._store.disks[1:]
+        with contextlib.ExitStack() as stack:
+            for other in others:
+                stack.enter_context(other.unmounted())
+            node.start(wait=False)
+            with self._observing(Finding.NO_START):
+                block_until(lambda: self._has_started() or not store.is_running(), _START_SECONDS)
+            with self._observing(Finding.INTERRUPTED):
+                block_until((node.state / "endpoint.json").exists, 15)
+                self._specimen.read()
+            with contextlib.suppress(
+                AdminError, AssertionError, OSError
+            ):  # the drive may be out of service
+                store.scrub(self._specimen.drive, seconds=20)
+            if others and any(defect.kind == DefectKind.GONE for defect in defects):
+                self._findings[Finding.DESTROYED] = "the sector was written"
+            if fault in PASSING_FAULTS:
+                self._end(defects)
+                self._wait_for_service()
+        self._wait_for_service()
+        with self._observing(Finding.REQUEST_FAILED):
+            store.wait_healthy()
+            self._specimen.write()
+
+    def _has_started(self) -> bool:
+        is_held_up = any(text in self._store.log() for text in ("IndexPageLost", "NodeWaits"))
+        return (self._store.nodes[0].state / "endpoint.json").exists() or is_held_up
+
+    def _wait_for_service(self) -> None:
+        def serves() -> bool:
+            with contextlib.suppress(RequestFailedError):
+                self._specimen.read()
+                return True
+            time.sleep(1)
+            return False
+
+        with self._observing(Finding.REQUEST_FAILED):
+            self._store.nodes[0].wait_ready()
+            block_until(serves, _START_SECONDS)
+
+    def _end(self, defects: list[Defect]) -> None:
+        for defect in defects:
+            self._target.disk(self._specimen).end_defect(defect)
+
     def _send_requests(self) -> None:
         for step in self._specimen.read, self._specimen.write:
             with self._observing(Finding.REQUEST_FAILED):
                 step()
 
     def _write_until_hit(self, defects: list[Defect]) -> None:
-        """Ends a fault of writes once requests have been served under it. Nothing can be repaired before that."""
+        """Has requests served under a fault of writes. Nothing can be repaired before it ends."""
         deadline = time.monotonic() + _WRITE_SECONDS
         while not any(defect.hits for defect in defects) and time.monotonic() < deadline:
             with self._observing(Finding.REQUEST_FAILED):
                 self._specimen.write()
             time.sleep(1)
         self._send_requests()
-        for defect in defects:
-            defect.kind = DefectKind.GONE
 
     def _wait_for_index(self) -> None:
         """Gives time to the repairs that the status does not show, which are anti-entropy and the count of totals."""
-        deadline, (drive, intact, *_) = time.monotonic() + _SCAN_SECONDS, self._store.disks
+        deadline, drive, intact = (
+            time.monotonic() + _SCAN_SECONDS,
+            self._specimen.drive,
+            self._store.disks[-1],
+        )
         while not has_caught_up(drive.path, intact.path) and time.monotonic() < deadline:
             time.sleep(3)
+        block_until(lambda: not keeps_pages(drive.path))
 
     def _read_log(self, *, is_hit: bool) -> None:
         lines = [line for line in self._store.log().splitlines() if line.startswith("{")]
@@ -120,7 +196,7 @@ class Trial:
         specimen, target = self._specimen, self._target
         damage = [
             *find_damage(target.disk(specimen)),
-            *compare_indexes(specimen.drive.path, self._store.disks[1].path),
+            *compare_indexes(specimen.drive.path, self._store.disks[-1].path),
             *(f"{path} differs" for path, old in self._shards.items() if path.read_bytes() != old),
         ]
         assert not damage, damage

@@ -2,7 +2,16 @@
 
 import attrs
 
-from tests.support.disks.sweep.targets import CORRUPTIONS, READ_FAULTS, WRITE_FAULTS, Fault, Target
+from tests.support.disks.sweep.targets import (
+    CORRUPTIONS,
+    LAST_COPY,
+    READ_FAULTS,
+    SINGLE,
+    TARGETS,
+    WRITE_FAULTS,
+    Fault,
+    Target,
+)
 from tests.support.disks.sweep.trial import Finding
 
 
@@ -30,14 +39,14 @@ NEVER_WRITTEN = Deviation(
 DEVIATIONS = (
     Deviation(
         "index/header index/head-root index/body-root index/shard-root index/ctl-root index/fence-root "
-        "log/header log/frame",
+        "log/header log/frame ssd/index/head-root ssd/log/frame",
         READ_FAULTS,
         Finding.INDEX_REBUILT,
         "The loss cannot be bounded, so the drive does not vote until the other drives have filled a new index. It "
         "keeps and serves its shard files.",
     ),
     Deviation(
-        "index/header index/head-leaf index/body-leaf index/free-trunk log/header log/frame",
+        "index/header index/head-leaf index/body-leaf index/free-trunk log/header log/frame ssd/index/head-leaf",
         WRITE_FAULTS,
         Finding.DRIVE_OUT,
         "After a failed sync, the page cache no longer says what is on the disk. The drive leaves service, is "
@@ -78,6 +87,44 @@ DEVIATIONS = (
         Finding.NOT_HIT,
         "The file only reserves space. The file system knows that it was never written, and does not read it.",
     ),
+    Deviation(
+        "index/head-inner index/head-leaf index/body-leaf index/shard-leaf index/fence-root ssd/index/head-leaf",
+        (Fault.MISDIRECTED_WRITE,),
+        Finding.INDEX_REBUILT,
+        "Rows are out of place, and the page that should have been written is unknown.",
+    ),
+    Deviation(
+        "index/ctl-root",
+        (Fault.LOST_WRITE,),
+        Finding.INDEX_REBUILT,
+        "The number of the last commit has gone back, as after a rollback.",
+    ),
+    Deviation(
+        "index/head-inner index/head-deleted-leaf index/body-leaf index/usage-root",
+        (Fault.LOST_WRITE,),
+        Finding.NOT_REPORTED,
+        "If the old page still fits into its tree, the drive looks like one that has missed writes. The others outvote "
+        "it, and anti-entropy and the scrub correct it. If the page does not fit, that is reported, and the index is "
+        "rebuilt.",
+        uncertain=(Finding.NOT_REPORTED, Finding.INDEX_REBUILT),
+    ),
+    Deviation(
+        " ".join(target.name for target in TARGETS if target.shape == LAST_COPY)
+        + " single/shard/block",
+        tuple(Fault),
+        Finding.INTERRUPTED,
+        "Requests that need the sector fail until the fault passes, or another drive returns. Nothing overwrites it.",
+        uncertain=(Finding.DRIVE_OUT,),
+    ),
+    Deviation(
+        " ".join(
+            target.name for target in TARGETS if target.shape == SINGLE and "meta.db" in target.file
+        ),
+        tuple(Fault),
+        Finding.INDEX_REBUILT,
+        "The drive builds a new index from its journal, and serves nothing meanwhile.",
+        uncertain=(Finding.INTERRUPTED,),
+    ),
 )
 
 # The files that have no row, by the reason for that.
@@ -85,9 +132,9 @@ NOT_SWEPT = {
     "They have no content.": ("lock", "admin.sock", "import", "written-by-root"),
     "They exist only beside the files of an imported MinIO.": ("import.json", "import-report.jsonl"),
     "They are another name, or another copy, of a file in the table.": ("meta.db-log", "format.json.1"),
-    "The node never reads them.": ("damaged", "node-key.old", "former", "former-2"),
+    "The node never reads them.": ("damaged", "former-index", "node-key.old", "former", "former-2"),
     "It exists only for a moment, to test a disk that has failed already.": ("probe",),
-    "They belong to an index on another disk, which the sweep does not cover.": (
+    "They only connect a drive with an index on another disk.": (
         "owner.json", "meta.db-commit", "meta.db-layout", "meta.db.new",
     ),
     "Each start writes it anew. Another test starts a node that cannot write it.": ("endpoint.json",),

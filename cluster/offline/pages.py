@@ -1,0 +1,91 @@
+"""Reads the pages of a closed index without SQLite, which would write to it, and stop at damage. All I/O blocks."""
+
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import apsw
+
+from cluster.engine.index.damage import btree
+from cluster.engine.index.free_list import count_free_pages, offset_of
+from cluster.engine.index.log_frames import offset_of_frame
+from cluster.engine.index.page_checksums import find_mismatches
+from cluster.engine.index.schema import INDEX_SCHEMA
+from cluster.engine.index.sqlite import PAGE_BYTES
+from cluster.engine.index.wal_link import find_log
+from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.log_check import StoredLog
+from cluster.engine.local.scrub.direct_file import DirectFile
+
+# See section 1.3 of https://sqlite.org/fileformat2.html.
+_MAGIC, _USER_VERSION, _HEADER_BYTES = b"SQLite format 3\0", slice(60, 64), 100
+
+
+class RawPages:
+    """The pages as of the last commit. The constructor raises OSError.
+
+    Attributes:
+        count: The number of the last page.
+        version: That of the schema, or None if page 1 is destroyed.
+    """
+
+    def __init__(self, index: Path, files: FileOps) -> None:
+        self._logged: dict[int, tuple[DirectFile, int]] = {}
+        self.has_lost_commits = False
+        with ExitStack() as stack:
+            self._file = stack.enter_context(closing(DirectFile(index, files)))
+            if (path := find_log(index)) is not None:
+                log, file = (
+                    StoredLog(path, files),
+                    stack.enter_context(closing(DirectFile(path, files))),
+                )
+                self.has_lost_commits = bool(log.describe_loss())
+                for frame in log.frames[: log.end.committed]:
+                    self._logged[frame.page] = file, offset_of_frame(frame.number + 1) - PAGE_BYTES
+            self.count = max([index.stat().st_size // PAGE_BYTES, *self._logged])
+            first = self.read(1)
+            self.version = (
+                int.from_bytes(first[_USER_VERSION]) if first.startswith(_MAGIC) else None
+            )
+            self.close = stack.pop_all().close
+
+    def read(self, page: int) -> bytes:
+        """Returns a page, with zeros for what cannot be read."""
+        if not 0 < page <= self.count:
+            return bytes(PAGE_BYTES)
+        file, offset = self._logged.get(page) or (self._file, offset_of(page))
+        content = file.read_cached(offset, PAGE_BYTES)
+        if content is None:  # the page cache also fails the neighbours of a bad sector
+            before = offset % PAGE_BYTES
+            content = file.read(offset - before, 2 * PAGE_BYTES if before else PAGE_BYTES).data[
+                before:
+            ]
+        return content[:PAGE_BYTES].ljust(PAGE_BYTES, b"\0")
+
+    def is_intact(self, page: int, content: bytes) -> bool:
+        """Returns whether the content of a page passes its checksum, and is not zeros."""
+        return any(content) and (page in self._logged or not find_mismatches(content))
+
+    def find_roots(self) -> dict[str, int]:
+        """Returns the root of each tree. Without page 1, these are those of a new index, since roots do not move."""
+        with closing(apsw.Connection(":memory:")) as db:
+            db.execute(INDEX_SCHEMA)
+            roots: dict[str, int] = dict(db.execute("SELECT name, rootpage FROM sqlite_schema"))
+        if self.is_intact(1, first := self.read(1)):
+            with suppress(ValueError, IndexError):
+                for cell in btree.parse_node(first, _HEADER_BYTES).cells:
+                    match list(btree.decode_columns(cell.local)):
+                        case [_, str(name), _, int(root), *_]:
+                            roots[name] = root
+        return roots
+
+    def mark_free(self) -> bytearray:
+        """Returns a flag for each page number, which is set if the intact part of the free list has the page."""
+        is_free, first = bytearray(self.count + 1), self.read(1)
+        trunk = count_free_pages(first)[0] if self.is_intact(1, first) else 0
+        while self.is_intact(trunk, content := self.read(trunk)) and not is_free[trunk]:
+            is_free[trunk] = True
+            for at in range(8, btree.USABLE_BYTES, 4)[: btree.read_number(content, 4)]:
+                if (leaf := btree.read_number(content, at)) <= self.count:
+                    is_free[leaf] = True
+            trunk = btree.read_number(content)
+        return is_free

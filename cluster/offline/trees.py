@@ -1,0 +1,180 @@
+"""Reads a table of a closed index, including the rows below destroyed pages. All I/O blocks.
+
+A page is trusted if it passes its checksum, and if its keys are in order and within the bounds that its parent sets.
+Any other page leaves a *gap*. The first gap causes a search of the whole file for *orphans*, which are pages of this
+table that are not free, but to which no trusted page leads. A gap is filled with the orphans' rows between its bounds.
+"""
+
+import heapq
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property, lru_cache
+from itertools import islice, pairwise
+from operator import itemgetter
+from typing import Any, NamedTuple, TypeAlias
+
+from cluster.engine.index.damage import btree
+from cluster.engine.index.damage.btree import Cell, Column
+from cluster.engine.index.damage.shapes import fits_tree
+from cluster.offline.pages import RawPages
+
+_CACHED_PAGES = 64  # of each table
+_KEY_TYPES = {
+    "head": (bytes,),
+    "shard": (bytes, int),
+    "fence": (bytes,),
+    "usage": (bytes,),
+    "ctl": (str,),
+}
+
+Key: TypeAlias = tuple[Any, ...]  # the columns of the primary key; () is below all keys
+_Entry: TypeAlias = tuple[Key, Cell]
+
+
+class KeyRange(NamedTuple):
+    """The keys from `low` to `high`, both included. A `high` of None is no bound."""
+
+    low: Key = ()
+    high: Key | None = None
+
+    def includes(self, key: Key) -> bool:
+        """Returns whether a key is in the range."""
+        return self.low <= key and (self.high is None or key <= self.high)
+
+    def intersect(self, other: "KeyRange") -> "KeyRange":
+        """Returns the keys that are in both ranges."""
+        highs = (high for high in (self.high, other.high) if high is not None)
+        return KeyRange(max(self.low, other.low), min(highs, default=None))
+
+
+class _Node(NamedTuple):
+    """A page. One that is not intact has no children, and only the entries whose keys could be read."""
+
+    entries: Sequence[_Entry]  # in order
+    children: Sequence[int]
+    has_rows: bool
+    is_intact: bool
+
+
+class RawTree:
+    """One table. `is_damaged` is set once a read has met a gap. The caller must verify the rows."""
+
+    def __init__(self, pages: RawPages, name: str, root: int) -> None:
+        self._pages, self._name, self._root = pages, name, root
+        self._node = lru_cache(_CACHED_PAGES)(self._parse)
+        self.is_damaged = False
+
+    def scan(self, wanted: KeyRange, lost: Sequence[KeyRange] = ()) -> Iterator[list[Column]]:
+        """Yields rows in order, with several versions of some. `lost` has the gaps that the node has cut out."""
+        detached = (self._fill(wanted.intersect(gap)) for gap in lost)
+        for _, cell in heapq.merge(self._scan(wanted), *detached, key=itemgetter(0)):
+            yield self._decode(self._read_payload(cell))
+
+    def _scan(self, wanted: KeyRange) -> Iterator[_Entry]:
+        for item in self._walk([self._root], KeyRange(), wanted):
+            if isinstance(item, KeyRange):
+                self.is_damaged = True
+                yield from self._fill(wanted.intersect(item))
+            elif not isinstance(item, int):
+                yield item
+
+    def _walk(
+        self, path: list[int], bounds: KeyRange, wanted: KeyRange
+    ) -> Iterator[int | _Entry | KeyRange]:
+        """Yields the trusted pages, the entries and the gaps of the subtree at the end of `path`."""
+        node = self._node(path[-1])
+        entries = node.entries
+        is_in_place = (
+            all(bounds.includes(entries[at][0]) for at in (0, -1)) if entries else len(path) == 1
+        )
+        if not node.is_intact or not is_in_place or path[-1] in path[:-1]:
+            yield bounds
+            return
+        yield path[-1]
+        for at in range(bisect_left(entries, wanted.low, key=itemgetter(0)), len(entries) + 1):
+            is_last = at == len(entries)
+            if node.children:
+                below = KeyRange(
+                    entries[at - 1][0] if at else bounds.low,
+                    bounds.high if is_last else entries[at][0],
+                )
+                yield from self._walk([*path, node.children[at]], below, wanted)
+            if is_last or not wanted.includes(entries[at][0]):
+                return
+            if node.has_rows:
+                yield entries[at]
+
+    def _fill(self, gap: KeyRange) -> Iterator[_Entry]:
+        pages = (
+            page for page, keys in self._orphans if keys.includes(gap.low) or gap.includes(keys.low)
+        )
+        return heapq.merge(*(self._read_orphan(page, gap) for page in pages), key=itemgetter(0))
+
+    def _read_orphan(self, page: int, wanted: KeyRange) -> Iterator[_Entry]:
+        node = self._node(page)
+        if node.is_intact:
+            items = self._walk([page], KeyRange(), wanted)
+            return (item for item in items if not isinstance(item, int | KeyRange))
+        return (entry for entry in node.entries if node.has_rows and wanted.includes(entry[0]))
+
+    @cached_property
+    def _orphans(self) -> list[tuple[int, KeyRange]]:
+        """The top page of each detached subtree, with its keys. The search needs a byte of memory for each page."""
+        is_known, tops = self._pages.mark_free(), dict[int, KeyRange]()
+        for item in self._walk([self._root], KeyRange(), KeyRange()):
+            if isinstance(item, int):
+                is_known[item] = True
+        for page in range(2, self._pages.count + 1):
+            if not is_known[page] and self._node(page).entries:
+                for item in self._walk([page], KeyRange(), KeyRange()):
+                    if isinstance(item, int):
+                        is_known[item] = True
+                        tops.pop(item, None)
+                keys = (key for key, _ in self._read_orphan(page, KeyRange()))
+                if first := next(keys, None):
+                    tops[page] = KeyRange(first, max(keys, default=first))
+        return list(tops.items())
+
+    def _parse(self, page: int) -> _Node:
+        content = self._pages.read(page)
+        with suppress(ValueError):
+            if fits_tree(self._name, node := btree.parse_node(content)):
+                entries = [(key, cell) for cell in node.cells if (key := self._read_key(cell))]
+                is_intact = (
+                    len(entries) == len(node.cells)
+                    and all(left[0] < right[0] for left, right in pairwise(entries))
+                    and self._pages.is_intact(page, content)
+                )
+                entries.sort(key=itemgetter(0))
+                return _Node(
+                    entries,
+                    node.children if is_intact else (),
+                    node.kind != btree.TABLE_INNER,
+                    is_intact,
+                )
+        return _Node((), (), has_rows=False, is_intact=False)
+
+    def _read_key(self, cell: Cell) -> Key | None:
+        if cell.rowid is not None:
+            return (cell.rowid,)
+        types = _KEY_TYPES[self._name]
+        if len(key := self._decode(cell.local, len(types))) < len(types):
+            key = self._decode(self._read_payload(cell), len(types))
+        return tuple(key) if tuple(map(type, key)) == types else None
+
+    def _read_payload(self, cell: Cell) -> bytes:
+        payload, page, seen = bytearray(cell.local), cell.overflow, {0}
+        while len(payload) < cell.size and page not in seen:
+            seen.add(page)
+            content = self._pages.read(page)
+            payload += content[4 : btree.USABLE_BYTES]
+            page = btree.read_number(content)
+        return bytes(payload[: cell.size])
+
+    @staticmethod
+    def _decode(payload: bytes, count: int | None = None) -> list[Column]:
+        try:
+            return list(islice(btree.decode_columns(payload), count))
+        except (ValueError, IndexError):
+            return []

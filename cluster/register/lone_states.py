@@ -1,0 +1,32 @@
+"""Keeps a drive that has lost writes from bringing back a key whose tombstone was purged (ADR 109). Pure.
+
+An old copy of a row usually loses against a higher ballot, but a purged key has none. So if only one drive of a quorum
+has a row, and that is old enough, further drives are asked. If a read quorum lacks the row, the lone copy is ignored.
+That is always safe, because the protocol may use any read quorum.
+"""
+
+from collections.abc import Mapping
+
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.register.age_rule import OP_TTL_MS
+from cluster.register.records import Register
+
+
+def may_be_purged(ballot: Ballot, now_ms: int) -> bool:
+    """Returns whether a tombstone that has replaced a state can have been purged by this hybrid time (I9)."""
+    return ballot.hlc < now_ms - OP_TTL_MS
+
+
+def find_lone_holder(registers: Mapping[int, Register]) -> int | None:
+    """Returns the only one of several drives that has a row, unless that is a tombstone, or else None."""
+    holder = None
+    for index, register in registers.items():
+        if register.ballot != BALLOT_ZERO:
+            if holder is not None:
+                return None
+            holder = index
+    return (
+        None
+        if holder is None or len(registers) == 1 or registers[holder].state.is_tombstone
+        else holder
+    )
