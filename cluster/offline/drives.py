@@ -5,16 +5,22 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
+import apsw
 import attrs
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
 from cluster.drive_lifecycle.start_plan import inspect_directories
+from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import LOCK_FILE
 from cluster.engine.local.external.location import IndexUnavailableError, find_index
+from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import DirectoryContent
 from cluster.engine.local.former_indexes import find_former_indexes
+from cluster.engine.local.journal.entries import JOURNAL_FILE, DamagedJournalError
+from cluster.engine.local.journal.replay import build_index
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.topology.agreement import read_copy
@@ -93,6 +99,11 @@ def open_offline_drives(
             drives.append(
                 OfflineDrive(path=path, drive=drive, index=index, is_marked=drive in marked)
             )
+            try:
+                if (path / JOURNAL_FILE).exists() and (index is None or index.find_damage()):
+                    drives.append(_replay_journal(path, drive, stack))
+            except (DamagedJournalError, UnreadableIndexError, OSError, apsw.Error) as error:
+                problems.append(f"the journal of {path} cannot be replayed into TMPDIR: {error}")
             for former, place in find_former_indexes(path).items():
                 with suppress(UnreadableIndexError, IndexUnavailableError, OSError):
                     index = _open_index(place, index_directories, stack)
@@ -103,6 +114,15 @@ def open_offline_drives(
         yield OfflineDrives(
             cluster=form.cluster, drives=drives, problems=problems, ancestors=form.ancestors
         )
+
+
+def _replay_journal(root: Path, drive: DriveId | None, stack: ExitStack) -> OfflineDrive:
+    """Returns a temporary index with the rows of a journal. It may lack commits, so it only adds to the real one."""
+    place = Path(stack.enter_context(TemporaryDirectory(prefix="storectl-")))
+    build_index(root, place / INDEX_FILE, FileOps())
+    return OfflineDrive(
+        path=place, drive=drive, index=_open_index(place, (), stack), is_marked=True
+    )
 
 
 def _open_index(root: Path, directories: Sequence[Path], stack: ExitStack) -> ReadOnlyIndex:

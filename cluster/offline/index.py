@@ -5,7 +5,7 @@ Rows are also taken from pages that fail their checksums, because every register
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import groupby
+from itertools import chain, groupby
 from operator import attrgetter
 from pathlib import Path
 
@@ -15,12 +15,13 @@ from cluster.base.clock import BALLOT_BYTES, Ballot
 from cluster.base.ids import DataId, RowKey
 from cluster.engine.index.damage.btree import Column
 from cluster.engine.index.losses import LOSSES, NO_LOSSES, decode_losses
-from cluster.engine.index.rows import HeadRow, body_crc
+from cluster.engine.index.rows import HeadRow, body_crc, unpack_bodies
 from cluster.engine.index.schema import SCHEMA_VERSION
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.file_ops import FileOps
 from cluster.offline.pages import RawPages
 from cluster.offline.trees import Key, KeyRange, RawTree
+from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_SYSTEM
 
 _TABLES = "head", "body", "shard", "fence", "usage", "ctl"
@@ -55,6 +56,18 @@ class ReadOnlyIndex:
     def is_damaged(self) -> bool:
         """Whether the reads so far may have missed rows."""
         return self._lacks_rows or any(tree.is_damaged for tree in self._trees.values())
+
+    def find_damage(self) -> bool:
+        """Reads all tables, and returns whether any row may be missing."""
+        for head in chain(self.heads(FIRST_ROW, AFTER_SYSTEM), self.heads(AFTER_SYSTEM, None)):
+            if self.is_damaged or None in map(self.body, unpack_bodies(head.bodies).values()):
+                return True
+        small = (_read_integer(row, 5) for row in self._trees["shard"].scan(KeyRange()))
+        return (
+            None in map(self.body, filter(None, small))
+            or self.is_damaged
+            or not self.value("layout")
+        )
 
     def value(self, name: str) -> bytes | None:
         """Returns a control value (docs/formats/drive-index.md), or None if it is absent or unreadable."""

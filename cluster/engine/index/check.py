@@ -10,7 +10,7 @@ import attrs
 import msgspec
 
 from cluster.base.ids import DataId, RowKey
-from cluster.engine.index.key_order import check_order
+from cluster.engine.index.key_order import MisplacedPageError, check_order
 from cluster.engine.index.queries import SqlIndex
 from cluster.engine.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
 from cluster.engine.index.schema import SqlConnection
@@ -160,6 +160,11 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
             raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
         if finding != "ok":
             raise apsw.CorruptError(finding.splitlines()[-1])
+
+    def check_references(self) -> None:
+        """Raises MisplacedPageError if two rows claim one page, as an old leaf does. It reads the whole index."""
+        if "2nd reference" in self._one("PRAGMA quick_check")[0]:
+            raise MisplacedPageError("body")
 
     def read_tree(self, name: str, after: TreeKey) -> TreeKey:
         """Reads the pages of some rows of one of TREES, and returns the last key. The start and the end are ()."""

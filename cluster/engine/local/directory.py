@@ -107,7 +107,13 @@ class DriveDirectory:
                 on_error.callback(self.external.release)
                 acknowledged = max(acknowledged, self.external.acknowledged)
             _evict_log(place, files)
-            recover = partial(recover_index, place, vfs, files, last_commit=acknowledged if knows_last_commit else None)
+            recover = partial(
+                recover_index,
+                place,
+                vfs,
+                files,
+                last_commit=acknowledged if knows_last_commit else None,
+            )
             self.prepared = IndexOpening(root, place, drive, files, vfs, recover).prepare(
                 acknowledged=acknowledged, was_open=knows_last_commit, has_failed=check_index,
                 unjournaled=unjournaled, is_alone=is_alone,

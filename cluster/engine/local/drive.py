@@ -213,6 +213,7 @@ class LocalDrive(IndexedDrive):
             (seconds, self._reconcile),
             (seconds, self._recovery.restore),
             (seconds, self._recovery.release),
+            (seconds, self._recovery.explain_bad_body),
             (self._settings.collect_seconds, self._remove_former_indexes),
             (self._settings.collect_seconds, self.tasks.reclaim),
             *([(_NOTE_SECONDS, self._note_index)] if self.directory.external else []),

@@ -9,6 +9,7 @@ from contextlib import closing
 from functools import partial
 from typing import TypeVar
 
+import apsw
 import attrs
 import msgspec
 import trio
@@ -19,11 +20,13 @@ from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import UNLIMITED
 from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.index.check import IndexCheck
+from cluster.engine.index.key_order import MisplacedPageError
 from cluster.engine.index.rows import IndexReads
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
+from cluster.engine.os_errors import is_damaged_page
 from cluster.engine.rows.registers import Registers
 from cluster.engine.rows.shards import ShardRows
 from cluster.register.anti_entropy import FIRST_ROW
@@ -53,7 +56,7 @@ class IndexPageRestored(msgspec.Struct, frozen=True):
 
 @attrs.define
 class IndexRecovery:
-    """Two periodic jobs. `on_loss` gets the name of each table that has lost rows."""
+    """Three periodic jobs. `on_loss` gets the name of each table that has lost rows."""
 
     _directory: DriveDirectory
     _registers: Registers
@@ -64,6 +67,7 @@ class IndexRecovery:
     _emit: Emit
     _on_loss: Callable[[str], None]
     _idle: trio.lowlevel.ParkingLot = attrs.field(factory=trio.lowlevel.ParkingLot, init=False)
+    _has_bad_body: trio.Event = attrs.field(factory=trio.Event, init=False)
     _has_lost_bodies: bool = attrs.field(default=False, init=False)
 
     def report(self) -> None:
@@ -85,6 +89,23 @@ class IndexRecovery:
         if not self._has_lost_bodies:
             place = f"{INDEX_FILE} table body"
             self._health.report_error(DiskErrorKind.CHECKSUM, place, "a row fails its checksum")
+            if not self._directory.repair.detachments:
+                self._has_bad_body.set()
+
+    async def explain_bad_body(self) -> None:
+        """Checks once whether a corrupt body comes from a lost write. Its deletion would free the pages of others."""
+
+        def check() -> None:
+            with closing(self._directory.open_check()) as index:
+                try:
+                    index.check_references()
+                except apsw.Error as error:  # a damaged page is left to its own repair
+                    if isinstance(error, MisplacedPageError) or not is_damaged_page(error):
+                        raise
+
+        await self._has_bad_body.wait()
+        await self._threads.run(check, may_take_long=True)
+        await trio.sleep_forever()
 
     async def restore(self) -> None:
         """Waits for a cut. Then it puts back the rows that have become readable, and corrects the totals."""

@@ -45,7 +45,9 @@ def test_cell(specimen_of, target, fault):
     print(specimen.store.log())
     deviations = deviations_of(target, fault)
     surprises = findings.keys() ^ {one.finding for one in deviations}
-    assert surprises <= {finding for one in deviations for finding in one.uncertain}, describe(findings)
+    assert surprises <= {finding for one in deviations for finding in one.uncertain}, describe(
+        findings
+    )
 
 
 @pytest.mark.parametrize("shape", [NODE, CLUSTER], ids=str)

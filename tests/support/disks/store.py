@@ -10,7 +10,7 @@ from typing import TypeVar
 import attrs
 
 from cli.client import send_request
-from cluster.admin.api.base import AdminRequest
+from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.healing import GetScrubStatus, StartScrub
 from cluster.admin.api.status import GetClusterStatus
 from tests.support.disks.bucket import BUCKET, Bucket, content_of
@@ -143,10 +143,16 @@ class Store:
         """Scrubs all drives or one of the first node, and returns the number of corruptions that were found."""
         path, begun_ms = str(disk.path) if disk else "", self.admin(GetScrubStatus()).now_ms
         deadline = time.monotonic() + seconds
-        self.admin(StartScrub(drive=path))
+        asked: set[str] = set()
         while True:
             drives = [one for one in self.admin(GetScrubStatus()).drives if path in ("", one.path)]
-            if drives and all((one.checked_ms or 0) >= begun_ms for one in drives):
+            if (
+                new := {one.drive for one in drives} - asked
+            ):  # the scrub may lead to the renewal of a drive
+                with contextlib.suppress(*[AdminError] * bool(asked)):
+                    self.admin(StartScrub(drive=path))
+                    asked |= new
+            elif drives and all((one.checked_ms or 0) >= begun_ms for one in drives):
                 return sum(one.corruptions or 0 for one in drives)
             assert time.monotonic() < deadline, f"the scrub does not end: {drives}"
             time.sleep(0.2)

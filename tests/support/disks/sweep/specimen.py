@@ -10,6 +10,7 @@ from tests.support.disks.bucket import WrongAnswerError, content_of, for_each, h
 from tests.support.disks.disk import KIB, MIB, Snapshot
 from tests.support.disks.index_pages import Page, settle_index
 from tests.support.disks.store import Shape, Store, running_store
+from tests.support.waiting import block_until
 
 NEW_PREFIX = "written-under-fault"
 _LONG = "x" * 700  # few such keys fit into a page, so that few make a deep tree
@@ -96,6 +97,8 @@ class Specimen:
             store.load(_PADDING, 2100)
             self._note_pages()
             store.start()
+            if len(store.disks) == 1:  # the load has deleted it
+                block_until((self.drive.path / "journal").exists)
         for_each(bucket.delete, [*_DELETED, _SHARDED[-1]])
         store.wait_healthy()
         store.stop()

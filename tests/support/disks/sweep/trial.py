@@ -33,7 +33,7 @@ _WRITE_SECONDS = 60  # within which a busy node has written every file that it w
 _START_SECONDS = 90
 _SCAN_SECONDS = 150  # for two passes of anti-entropy
 REPORTS = {
-    "DiskErrorCounted", "DriveNotOpened", "DriveSpaceChanged", "DriveTakenOut", "FaultMarksNotStored",
+    "DiskErrorCounted", "IndexRebuilt", "DriveNotOpened", "DriveSpaceChanged", "DriveTakenOut", "FaultMarksNotStored",
     "PeerWatermarksUnusable", "ShardDamaged", "StateFileDamaged", "StateFileNotStored",
 }  # fmt: skip
 
@@ -176,12 +176,14 @@ class Trial:
 
     def _read_log(self, *, is_hit: bool) -> None:
         lines = [line for line in self._store.log().splitlines() if line.startswith("{")]
+        if self._target.shape == LAST_COPY:
+            lines = [line for line in lines if str(self._store.disks[1].path) not in line]
         events = {json.loads(line)["event"]: line for line in reversed(lines)}
         for names, finding in (
             (("GatewayReplaced",), Finding.PROCESS_ENDED),
             (("bug",), Finding.CRASHED_TASK),
             (("DriveTakenOut", "DriveNotOpened"), Finding.DRIVE_OUT),
-            (("IndexRenewed",), Finding.INDEX_REBUILT),
+            (("IndexRenewed", "IndexRebuilt"), Finding.INDEX_REBUILT),
         ):
             for name in events.keys() & names:
                 self._findings[finding] = events[name]

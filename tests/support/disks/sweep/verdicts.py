@@ -109,7 +109,11 @@ DEVIATIONS = (
         uncertain=(Finding.NOT_REPORTED, Finding.INDEX_REBUILT),
     ),
     Deviation(
-        " ".join(target.name for target in TARGETS if target.shape == LAST_COPY)
+        " ".join(
+            target.name
+            for target in TARGETS
+            if target.shape == LAST_COPY and "shard-leaf" not in target.name
+        )
         + " single/shard/block",
         tuple(Fault),
         Finding.INTERRUPTED,
