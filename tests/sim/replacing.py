@@ -70,11 +70,11 @@ class ReplacingWorld(MovingWorld):
     def pick(self):
         return self.rng.choice(self.nodes)
 
-    async def client(self, _, name):
-        await super().client(None, name)
-        while name == "client-0" and not self._gone.issuperset(self.shape.node_ids):
+    async def keep_working(self):
+        """Runs a client until the last machine is gone. The faults end earlier, because they keep the gate closed."""
+        while not self._gone.issuperset(self.shape.node_ids):
             await trio.sleep(2)
-            await self.run_step_on(self.pick(), name)
+            await self.run_step_on(self.pick(), "steady")
 
     def entry_of(self, node):
         return next(entry for entry in self.newest_layout.nodes if entry.node == node)
@@ -208,6 +208,7 @@ async def scenario(rng, trace):
             await world.prepare_pods()
             async with trio.open_nursery() as tool:
                 tool.start_soon(world.replace_all)
+                tool.start_soon(world.keep_working)
                 await world.run_workload(
                     world.chaos, world.collect, world.check_periodically, world.watch_still
                 )
