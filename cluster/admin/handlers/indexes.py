@@ -76,10 +76,14 @@ async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> 
     core = node.core
     places = await core.runtime.offload(partial(_measure_places, node, request))
     inventory = await core.rebalancer.take_inventory()
-    statuses, drives = (
-        inventory.statuses,
-        {one: _find_serving(node, inventory, one) for one in chosen},
-    )
+    statuses = inventory.statuses
+    try:
+        drives = {drive: _find_serving(node, inventory, drive) for drive in chosen}
+    except UnavailableError:
+        if not request.is_change():
+            raise
+        name, activity = name_of(node.layout, core.me), "waiting for a busy drive to answer"
+        return api.IndexMoves(node_name=name, moves=[], warnings=[], activity=activity)
     targets = choose_targets(
         [statuses[one] for one in node.slots.by_id if one in statuses], chosen, places
     )
