@@ -115,7 +115,8 @@ class BackgroundImport:
             return warnings
         if not self._activity:
             warnings.append(
-                f"MinIO's files are missing, so imported objects cannot be read: restore them, or give them up with {_REMOVAL}"
+                "MinIO's files are missing, so imported objects cannot be read: restore them, or give them up with "
+                f"{_REMOVAL}"
             )
         elif not self._activity <= state.activity:
             warnings.append(

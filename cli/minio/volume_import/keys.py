@@ -35,7 +35,7 @@ class BucketImport:
     bucket: Bucket
 
     def locate(self, key: str) -> RegisterRef:
-        """Returns the register of a key. An import does not depend on the settings of the bucket, so it passes fences."""
+        """Returns the register of a key. An import depends on no setting of the bucket, so it passes fences."""
         ref = self.context.key_ref(self.bucket, key.encode())
         return healing_ref(ref.row, ref.set_id)
 

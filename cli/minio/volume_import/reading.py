@@ -191,7 +191,7 @@ class OriginalReader:
     async def _check_etag(self) -> None:
         data, etag = self._data, self._etag
         if etag is not None and isinstance(data, StripedData) and self._running.contradicts(etag):
-            # After `minio --no-compat`, the ETag of intact data is random, and looks like that of an upload of one part.
+            # After `minio --no-compat`, the ETag of intact data is random, and looks like that of a one-part upload.
             verify = partial(data.verified, etag, trio.from_thread.check_cancelled)
             if not etag.endswith("-1") or await self._originals.run(verify) is not data:
                 raise NotImportedError(GAP_DATA)

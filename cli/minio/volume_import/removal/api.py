@@ -68,7 +68,7 @@ class SurveyMinioFiles(AdminRequest[None], frozen=True):
 
 
 class RemoveMinioFiles(AdminRequest[None], frozen=True):
-    """Gives up the way back to MinIO, and all that the latest survey has found missing. The node then moves the data."""
+    """Gives up the way back to MinIO, and all that the latest survey has found missing. The move then begins."""
 
     route = "POST /minio-import/remove"
     audience = "local"

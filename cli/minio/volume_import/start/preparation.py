@@ -96,8 +96,8 @@ class Preparation:
         if is_refused:
             raise ConfigError(
                 f"the import of MinIO's data has {plural(gaps, 'gap')} in the identities, the settings and the first "
-                f"keys. The log gives the way out for each kind, and {first / REPORT_FILE} lists them. MinIO's files are "
-                "unchanged, so it can be started again. To start without what is missing, set "
+                f"keys. The log gives the way out for each kind, and {first / REPORT_FILE} lists them. MinIO's files "
+                "are unchanged, so it can be started again. To start without what is missing, set "
                 f"STORECTL_IMPORT_ACCEPTED_GAPS={gaps}"
             )
         await run.save(
