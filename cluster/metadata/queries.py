@@ -14,7 +14,7 @@ from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.acceptor import ROW_DAMAGED
-from cluster.register.lone_states import find_lone_holder, may_be_purged
+from cluster.register.lone_states import LEAST_TO_OUTVOTE, find_lone_holder, may_be_purged
 from cluster.register.messages import (
     Body,
     Query,
@@ -167,7 +167,7 @@ class QuorumQuery:
         registers = {index: value.register for index, value in self.values.items()}
         lone, self.has_lone_state = find_lone_holder(registers), False
         if lone is not None and may_be_purged(registers[lone].ballot, self._clock.tick().hlc):
-            if len(registers) > self.needed:
+            if len(registers) > max(self.needed, LEAST_TO_OUTVOTE):
                 del registers[lone]
             else:
                 self.has_lone_state = True

@@ -2,7 +2,8 @@
 
 An old copy of a row usually loses against a higher ballot, but a purged key has none. So if only one drive of a quorum
 has a row, and that is old enough, further drives are asked. If a read quorum lacks the row, the lone copy is ignored.
-That is always safe, because the protocol may use any read quorum.
+The protocol allows that, because it may use any read quorum. One drive never outvotes another, though, since it may
+itself have lost the write that created the row.
 """
 
 from collections.abc import Mapping
@@ -10,6 +11,8 @@ from collections.abc import Mapping
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.records import Register
+
+LEAST_TO_OUTVOTE = 2  # drives that lack the row
 
 
 def may_be_purged(ballot: Ballot, now_ms: int) -> bool:
@@ -25,8 +28,6 @@ def find_lone_holder(registers: Mapping[int, Register]) -> int | None:
             if holder is not None:
                 return None
             holder = index
-    return (
-        None
-        if holder is None or len(registers) == 1 or registers[holder].state.is_tombstone
-        else holder
-    )
+    if holder is None or len(registers) == 1 or registers[holder].state.is_tombstone:
+        return None
+    return holder

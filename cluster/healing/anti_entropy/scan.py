@@ -12,6 +12,7 @@ goes on where it was after a restart. Outside the scrub window, an idle drive is
 """
 
 import math
+from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
@@ -35,7 +36,7 @@ from cluster.register.anti_entropy import (
     RowKind,
 )
 from cluster.register.keys import is_part
-from cluster.register.lone_states import may_be_purged
+from cluster.register.lone_states import LEAST_TO_OUTVOTE, may_be_purged
 from cluster.register.messages import Query, Value
 
 # The duration of a pass that expects no work, in units of `cleanup_seconds`: by default a day, or ten minutes.
@@ -138,12 +139,12 @@ async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) 
     answers = await ask_ballots(
         copier, page.rows, lambda drive: drive.drive_id != own.drive_id and drive.state in VOTING
     )
-    lone = {answer.row for answer in answers} - {
-        answer.row for answer in answers if answer.held != BALLOT_ZERO
-    }
-    for row in page.rows if lone else ():
+    lacking = Counter(answer.row for answer in answers if answer.held == BALLOT_ZERO)
+    elsewhere = {answer.row for answer in answers if answer.held != BALLOT_ZERO} if lacking else ()
+    for row, count in lacking.items():
         if (
-            row in lone
+            count >= LEAST_TO_OUTVOTE
+            and row not in elsewhere
             and not is_part(row.row)
             and may_be_purged(row.ballot, copier.registers.clock.tick().hlc)
         ):

@@ -72,6 +72,20 @@ async def test_a_lost_write_on_one_drive_brings_no_purged_key_back(autojump_cloc
         assert not (await w.held(position)).register.state.live
 
 
+@pytest.mark.parametrize("position", range(2))
+async def test_a_lost_write_on_one_of_two_drives_does_not_delete_the_other_copy(
+    autojump_clock, position
+):
+    async with world(k=1, m=1) as w:
+        await w.put()
+        await trio.sleep(OLD_SECONDS)
+        w.drives[position].disk.index.apply(Batch(heads={w.ref().row: None}))
+        w.drives[position].drop_caches()
+        await compare_rows(w.copier, w.drives[1 - position])
+        await trio.sleep(1)
+        assert (await w.held(1 - position)).register.state.live
+
+
 async def test_an_old_row_is_not_ignored_because_a_drive_has_missed_it(autojump_clock):
     async with world() as w:
         with w.hung(0):

@@ -30,12 +30,12 @@ K, M = 2, 2
 
 
 class World:
-    """Four drives. The register client uses `layout`; each drive serves the epoch that it adopted."""
+    """k + m drives. The register client uses `layout`; each drive serves the epoch that it adopted."""
 
-    def __init__(self, nursery, **settings):
+    def __init__(self, nursery, k=K, m=M, **settings):
         self.nursery = nursery
         self.runtime = SimRuntime(Random(1))
-        self.layout = replace(make_layout(K + M, 1, K, M), feature_level=SUPPORTED_LEVEL)
+        self.layout = replace(make_layout(k + m, 1, k, m), feature_level=SUPPORTED_LEVEL)
         self.drives = [
             self.make(p.drive, i) for i, p in enumerate(self.layout.partitions[0].positions)
         ]
