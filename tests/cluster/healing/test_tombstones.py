@@ -78,10 +78,11 @@ async def test_a_lost_write_on_one_of_two_drives_does_not_delete_the_other_copy(
 ):
     async with world(k=1, m=1) as w:
         await w.put()
+        await w.collect()
         await trio.sleep(OLD_SECONDS)
         w.drives[position].disk.index.apply(Batch(heads={w.ref().row: None}))
         w.drives[position].drop_caches()
-        await compare_rows(w.copier, w.drives[1 - position])
+        assert (await compare_rows(w.copier, w.drives[1 - position])).rows == 1
         await trio.sleep(1)
         assert (await w.held(1 - position)).register.state.live
 

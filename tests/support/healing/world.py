@@ -115,10 +115,10 @@ class World:
         for position in positions:
             self.drives[position].faults.hung = False
 
-    async def adopt(self, layout, positions=range(K + M)):
+    async def adopt(self, layout, positions=None):
         """Lets the register client and these drives adopt a new layout."""
         self.layout = layout
-        for position in positions:
+        for position in range(len(self.drives)) if positions is None else positions:
             await self.drives[position].layout.keep(layout.epoch, encode_layout(layout))
 
     async def collect(self):
