@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -81,6 +82,17 @@ def test_files_that_were_deleted_by_hand_can_be_given_up(tmp_path):
         server.remove_minio("--yes", "--accept-loss", "--accept-missing=3").check_returncode()
     with server.serving():
         assert [server.ask("GET", f"/files/{key}")[0] for key in ("own", "parts")] == [200, 500]
+
+
+def test_a_key_whose_metadata_has_decayed_is_removed_only_with_consent(tmp_path):
+    server = server_on("single", tmp_path)
+    with server.serving("MinioImported"):
+        (tmp_path / "data/plain/described/xl.meta").write_bytes(b"decayed")
+        refusal = server.remove_minio("--yes", "--accept-loss").stderr
+        assert list(tmp_path.glob("data/plain/described/*/part.1"))
+        consent = re.search(r"--accept-missing=\d+", refusal)[0]
+        server.remove_minio("--yes", "--accept-loss", consent).check_returncode()
+    assert server.minio_files() == {}
 
 
 def test_an_interrupted_removal_goes_on_by_itself(tmp_path):

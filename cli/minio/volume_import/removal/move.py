@@ -59,6 +59,7 @@ async def move_data(run: ImportRun) -> MigrationReport:
         mover = _Mover(run)
         async for batch in run.walk():
             await run_for_each(batch, mover.move_key, _KEYS_AT_ONCE)
+        await mover.move_stranded()
         if mover.left.is_complete:
             break
         if not mover.has_moved:
@@ -82,9 +83,8 @@ class _Mover:
     _run: ImportRun
     left: MigrationReport = attrs.field(factory=MigrationReport)
     has_moved: bool = False
-    _large: trio.Lock = attrs.field(
-        factory=trio.Lock
-    )  # so that one spare copy is all that needs space
+    _large: trio.Lock = attrs.field(factory=trio.Lock)  # only one spare copy needs space
+    _stranded: list[VolumeKey] = attrs.field(factory=list)  # at most as many as were accepted
 
     async def copy_key(self, found: VolumeKey) -> None:
         key = await StoredKey.read(self._run, found)
@@ -93,28 +93,45 @@ class _Mover:
                 with suppress(NotImportedError):  # it stays external, and the removal reports it
                     await self._copy(key, original, stored)
 
-    async def move_key(self, found: VolumeKey) -> None:
+    async def move_stranded(self) -> None:
+        """Moves the keys that `move_key` has put off, unless more versions are stranded than the operator accepted."""
+        run, report = self._run, MigrationReport()
+        if not self._stranded:
+            return
+        count = await count_external(run, report, only_stranded=True)
+        for found in self._stranded:
+            if count <= run.state.accepted_stranded:
+                await self.move_key(found, may_be_stranded=True)
+            else:
+                self._leave(found, STRANDED)
+
+    async def move_key(self, found: VolumeKey, *, may_be_stranded: bool = False) -> None:
         run = self._run
         if not found.history and isinstance(run.originals.volume, FileVolume):
             return  # it is a link, or has no valid name
         try:
-            reason = await self._move_versions(found)
+            reason = await self._move_versions(found, may_be_stranded=may_be_stranded)
         except StorageFullError:
             reason = _NO_SPACE
         except NotImportedError as error:
             reason = f"{error} To do without it, delete it."
         except ClusterError as error:
             reason = f"This key could not be moved: {error}."
-        if reason:
-            self.left.add(Finding(is_loss=True, reason=reason, bucket=found.bucket, key=found.key))
+        if reason == STRANDED and len(self._stranded) < run.state.accepted_stranded:
+            self._stranded.append(found)
+        elif reason:
+            self._leave(found, reason)
         elif await run.originals.read(partial(unlinking.unlink_key, run.originals.volume, found)):
             self.has_moved = True
             await run.advance(moved_keys=run.state.moved_keys + 1)
 
-    async def _move_versions(self, found: VolumeKey) -> str:
+    def _leave(self, found: VolumeKey, reason: str) -> None:
+        self.left.add(Finding(is_loss=True, reason=reason, bucket=found.bucket, key=found.key))
+
+    async def _move_versions(self, found: VolumeKey, *, may_be_stranded: bool) -> str:
         """Returns why the key's files must stay, or an empty string."""
         originals, key = self._run.originals, await StoredKey.read(self._run, found)
-        if key.is_stranded and not self._run.state.accepted_stranded:
+        if key.is_stranded and not may_be_stranded:
             return STRANDED  # a drive may be missing, which would complete what is left
         if not key.pairs or any(pair.stored is None for pair in key.pairs):
             changed_ms = await originals.read(
