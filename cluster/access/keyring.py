@@ -29,8 +29,8 @@ from cluster.state.late_writes import write_eventually
 from cluster.state.secrets import ALLOW_WELL_KNOWN, KeyPair, MasterKeys, Vault, draw_key_pair, seal
 
 ROOT_IGNORED = (
-    "the root key pair with which this node was started is not in force: it was replaced, or a user has its access "
-    "key, or `storectl cluster upgrade` has yet to run. Restart the node with the cluster's pair, or with a new one"
+    "the root key pair with which this node was started is not in force: it may have been revoked, or a user has its "
+    "access key. Restart the node with the cluster's pair, after which it adopts a new one"
 )
 
 
@@ -134,6 +134,9 @@ class ClusterKeys:
             pair = await self._reconcile(self.given, pair, keys.current, has_peers=has_peers)
         if self._follows_changes and self.given == pair:
             await self._history.note_given(pair, keys.current)
+        if self._follows_changes and self.given in {None, pair}:
+            with suppress(ClusterError):  # another node or the next start will retry
+                await self._history.note_agreement()
         self._check_well_known(pair)
         self._vault.hold(keys)
         await self._save(pair)

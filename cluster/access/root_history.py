@@ -21,6 +21,7 @@ from cluster.state.mirror import read_mirrored, write_mirrored
 from cluster.state.secrets import KeyPair
 
 _KEPT = 1024  # former pairs
+_AGREED = b""  # an entry among them; see note_agreement
 _HASHES = msgspec.msgpack.Decoder(tuple[bytes, ...])
 
 
@@ -42,7 +43,18 @@ class RootHistory:
             return True  # also the way back to a former pair
         if last == _authenticate(given, master_key) or not self._is_kept:
             return False
-        return await self._hash(given) not in await self._former.read()
+        former = await self._former.read()
+        return _AGREED in former and await self._hash(given) not in former
+
+    async def note_agreement(self) -> None:
+        """Records that a node's configuration does not contradict the cluster.
+
+        Until then, it may hold a pair that was revoked before the history began.
+        """
+        if self._is_kept:
+            await self._former.update(
+                lambda former: former if _AGREED in former else (*former, _AGREED)
+            )
 
     async def note_given(self, pair: KeyPair, master_key: bytes) -> None:
         """Records that this node was given the cluster's pair. A full or failing disk does not prevent a start."""

@@ -23,13 +23,13 @@ def with_keyrings(test):
     async def run(world, make):
         with tempfile.TemporaryDirectory() as root:
 
-            def keyring(name, given=None, secret=None):
+            def keyring(name, given=None, secret=None, **options):
                 node, directory = make(), StateDirectory(Path(root) / name)
                 directory.path.mkdir(exist_ok=True)
                 node.vault._keys = None
                 return ClusterKeys(
                     directory, given, node.registers, node.vault, node.credentials, node.directory, node.runtime,
-                    members_secret=lambda: secret,
+                    members_secret=lambda: secret, **options,
                 )  # fmt: skip
 
             await test(world, keyring)
@@ -139,6 +139,23 @@ async def test_without_a_quorum_no_key_is_replaced(world, keyring):
     assert not locked.directory.has_key
     locked.directory.write_key(key)
     await locked.open()
+
+
+@with_keyrings
+async def test_a_root_pair_that_was_revoked_without_a_history_is_not_adopted(world, keyring):
+    async def start(name, given):
+        node = keyring(name, given, follows_changes=True)
+        share_key(old, node)
+        await node.open()
+        return file_of(node)
+
+    old = keyring("old", GIVEN)
+    await old.open()
+    rotated = await old._access.access_keys.rotate_root()  # as version 1.2 did
+    assert await start("a", GIVEN) == rotated
+    assert await start("a", rotated) == rotated
+    changed = KeyPair(access_key="AKGIVEN", secret_key="another-one")
+    assert await start("empty", changed) == changed
 
 
 @with_keyrings
