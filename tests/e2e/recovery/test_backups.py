@@ -31,6 +31,7 @@ BACK_UP, RESTORE, COPY_OUT, COPY_BACK = blocks_of("back-up-objects", "sh")
 SIZES = (None, 0, 900, 4000, 16_000, 16_000, 70_000)  # None deletes the key
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 NO_GRACE = {"STORECTL_DRIVE_READ_GRACE_SECONDS": "0"}
+pytestmark = pytest.mark.e2e
 LONG = pytest.mark.long
 
 
