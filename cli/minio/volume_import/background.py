@@ -7,9 +7,10 @@ from functools import partial
 import trio
 
 from cli.migrate.output import describe_subject
-from cli.migrate.report import FindingGroup
+from cli.migrate.report import FindingGroup, MigrationReport
 from cli.minio.volume_import import events
 from cli.minio.volume_import.activity import read_activity, require_unused
+from cli.minio.volume_import.changes import count_external
 from cli.minio.volume_import.removal import unlinking
 from cli.minio.volume_import.removal.api import MinioImportStatus, RemovalSurvey
 from cli.minio.volume_import.removal.move import copy_data, move_data
@@ -25,6 +26,10 @@ _RETRY_SECONDS = 5.0
 _RETRY_FACTOR, _MAX_RETRY_SECONDS = 10, 600.0  # of the time that a move has taken before it stalled
 _WATCH_SECONDS = 10.0
 _REMOVAL = "`storectl node remove-minio-files DIR...`"
+_UNSWEPT_COPY = (
+    "this store was copied before it knew all of MinIO's keys. If MinIO's files were being moved before that copy "
+    "ended, objects are absent that nothing can name: restore another backup in that case"
+)
 
 
 class BackgroundImport:
@@ -37,6 +42,15 @@ class BackgroundImport:
         self._surveyed_activity = self._activity = run.state.activity
         self._left: Sequence[FindingGroup] = ()
         self._is_due = trio.Event()
+        self._must_check_copy = run.node.restored_copy is not None and not run.state.is_copied
+        self._copy_warnings: list[
+            str
+        ] = []  # they stay until the next start, as that of the restore does
+        if self._must_check_copy and run.state.phase is ImportPhase.SWEEPING:
+            self._copy_warnings.append(_UNSWEPT_COPY)
+            run.emit(
+                events.MinioImportFinding(is_gap=False, count=1, reason=_UNSWEPT_COPY, examples="")
+            )
 
     async def work(self) -> None:
         """Returns when the import has ended."""
@@ -104,6 +118,7 @@ class BackgroundImport:
             return []
         is_spare = state.phase is ImportPhase.RESTING and state.is_copied
         warnings = [] if is_spare else [self._describe_progress()]
+        warnings += self._copy_warnings
         if run.problem:
             warnings.append(f"the import from MinIO has stalled, and keeps trying: {run.problem}")
         if state.gaps:
@@ -138,6 +153,8 @@ class BackgroundImport:
                 await self._take_survey()
                 # A stalled move gives the operator time to answer.
                 return math.inf if run.state.phase is ImportPhase.RESTING else _MAX_RETRY_SECONDS
+            case ImportPhase.RESTING if self._must_check_copy:
+                await self._check_copy()
             case ImportPhase.RESTING:
                 run.problem = ""
                 run.emit(events.MinioFilesRemain(self._describe_progress()))
@@ -152,6 +169,18 @@ class BackgroundImport:
                 run.emit(events.MinioFilesRemoved(run.state.moved_keys))
                 self._has_ended, self._is_surveying = True, False
         return 0.0
+
+    async def _check_copy(self) -> None:
+        """Reports the versions that a restored file copy lacks, because they were moved while it was made."""
+        report = MigrationReport()
+        if count := await count_external(self._run, report, only_stranded=True):
+            self._copy_warnings.append(
+                f"the restored copy lacks MinIO's files of {plural(count, 'version')}, and a GET of one fails: restore "
+                f"them from another backup, or give them up with {_REMOVAL}"
+            )
+        for event in events.describe_findings(report):
+            self._run.emit(event)
+        self._must_check_copy = False
 
     async def _take_survey(self) -> None:
         run = self._run

@@ -6,14 +6,19 @@ import random
 import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
 from tests.support.e2e.forking import run_forked
 from tests.support.e2e.moves import mounted
 from tests.support.migrate.stores import connect
-from tests.support.minio.importing import advised_variable, server_on, server_on_plain_files
+from tests.support.minio.importing import (
+    ImportingServer,
+    advised_variable,
+    server_on,
+    server_on_plain_files,
+)
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -82,6 +87,30 @@ def test_files_that_were_deleted_by_hand_can_be_given_up(tmp_path):
         server.remove_minio("--yes", "--accept-loss", "--accept-missing=3").check_returncode()
     with server.serving():
         assert [server.ask("GET", f"/files/{key}")[0] for key in ("own", "parts")] == [200, 500]
+
+
+def test_a_copy_that_the_move_has_overtaken_says_what_it_lacks(tmp_path):
+    server = server_on("single", tmp_path)
+    unswept, swept = (ImportingServer([tmp_path / name / "data"]) for name in ("unswept", "swept"))
+
+    def copy_all_but_buckets(copy):
+        for name in ".minio.sys", ".storectl":
+            with suppress(shutil.Error):  # for sockets, and files that vanish
+                shutil.copytree(server.drives[0] / name, copy.drives[0] / name)
+
+    server.pause_before_import()
+    with server.serving():
+        copy_all_but_buckets(unswept)
+        server.storectl("heal", "resume").check_returncode()
+        block_until(lambda: "MinioFilesRemain" in server.log.read_text())
+        copy_all_but_buckets(swept)
+        assert "backup" in server.remove_minio().stdout
+    with unswept.serving():
+        assert "objects are absent" in unswept.warnings()
+    with swept.serving("MinioFilesRemain"):
+        assert "the restored copy lacks MinIO's files" in swept.warnings()
+        assert "no longer have this version" in swept.log.read_text()
+        assert swept.ask("GET", "/plain/described")[0] == 500
 
 
 def test_a_key_whose_metadata_has_decayed_is_removed_only_with_consent(tmp_path):

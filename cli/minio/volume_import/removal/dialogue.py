@@ -48,7 +48,10 @@ def remove_minio_files(
             return
         if survey.missing > accepted_missing:
             _confirm_missing(survey.missing, can_ask=not yes)
-        paragraph("MinIO's files will be removed, and with them the way back to MinIO.")
+        paragraph(
+            "MinIO's files will be removed, and with them the way back to MinIO. A file copy that overlaps the move "
+            "is incomplete: let a running backup end first, and start none until the move has ended."
+        )
         confirm(yes=yes)
         call_node(state, api.RemoveMinioFiles(survey.begun_ms))
     elif is_dry_run and status.phase < ImportPhase.ENDED:
