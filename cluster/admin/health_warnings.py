@@ -32,7 +32,7 @@ from cluster.layout.names import node_names
 from cluster.node.core import Core
 from cluster.node.recent_writes import WriteLag
 from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warnings
-from cluster.node.restored_copy import find_journal_problem
+from cluster.node.restored_copy import find_journal_problem, has_unlisted_drive
 from cluster.node.running import Node
 from cluster.rpc.node import RemoteNode
 
@@ -130,6 +130,8 @@ def _warn_of_backups(node: Node) -> Iterator[str]:
             "the drive has no current journal, so its index cannot be rebuilt, and a file copy of the running store "
             f"is no backup: {problem}"
         )
+    if has_unlisted_drive(node.slots):
+        yield "a second drive was added, so a file copy of the running store is no backup, despite its journal"
 
 
 def _warn_of_secrets(node: Node) -> Iterator[str]:

@@ -82,6 +82,12 @@ def find_journal_problem(slots: DriveSlots) -> str:
     return next(filter(None, (drive.journal.problem for drive in drives)), "")
 
 
+def has_unlisted_drive(slots: DriveSlots) -> bool:
+    """Returns whether the node of a store of one drive has another drive, so that no start uses a restored journal."""
+    drives = (drive for drive in slots.drives if isinstance(drive, LocalDrive))
+    return len(slots.drives) > 1 and any(drive.directory.journal.is_wanted for drive in drives)
+
+
 async def wait_for_journal(slots: DriveSlots) -> None:
     """Waits up to ten seconds for a first journal, so that a small store can be copied as soon as it serves."""
     for drive in slots.drives:

@@ -66,7 +66,7 @@ class DriveDirectory:
         unjournaled: A commit that it has made under a version that keeps no journal.
         knows_last_commit: Whether the drive has certainly acknowledged no later commit.
         check_index: Whether to also read the whole index from the disk and verify it.
-        is_alone: Whether the node knows of no other drive, so that the index may be rebuilt from a journal.
+        is_alone: Whether the node knows of no other drive, so that a restored journal may be used, too.
         index_directories: Where an external index is looked for.
 
     Raises:
@@ -277,7 +277,11 @@ class DriveDirectory:
 
     def rewrite_journal(self) -> bool:
         """See Journal.rewrite_some."""
-        return self.journal.rewrite_some(partial(Index, self.index_root, vfs=self._vfs))
+        repair, cuts = self.repair, self.repair.cuts
+        return self.journal.rewrite_some(
+            partial(Index, self.index_root, vfs=self._vfs),
+            lambda: repair.is_whole and repair.cuts == cuts,
+        )
 
     def check_totals(self) -> None:
         """Raises apsw.Error if a lost write has cost the index rows that its journal has. It reads all registers."""

@@ -274,6 +274,19 @@ def test_a_running_store_rebuilds_its_index_with_its_users(node, fault):
 
 
 @LONG
+def test_a_store_with_an_unused_second_drive_rebuilds_its_index(node, tmp_path):
+    model, spare = Model(node), tmp_path / "spare"
+    model.begin_copy()
+    spare.mkdir()
+    run(node, "drive", "add", str(spare), "--yes", "--force")
+    assert any("is no backup" in text for text in node.status()["warnings"])
+    node.stop()
+    (node.drive(1) / INDEX_FILE).unlink()
+    node.start()
+    model.check(node)
+
+
+@LONG
 def test_a_full_drive_keeps_its_journal_or_says_that_it_has_none(tmp_path):
     def fill():
         count = 0

@@ -27,6 +27,7 @@ from cluster.engine.local.journal.entries import (
 from cluster.engine.local.journal.replay import build_index
 from cluster.engine.local.journal.writer import JOURNALED
 from cluster.engine.local.log_check import read_checkpointed_value
+from cluster.engine.local.opened_mark import was_opened
 from cluster.engine.os_errors import (
     INDEX_DAMAGED,
     DamagedIndexError,
@@ -46,6 +47,9 @@ _TORN_COPY = (
 _OUTDATED = (
     "{}. Its journal lacks the last commits. To do without them, stop the node, move {} out of the drive, start the "
     "node, and run `storectl cluster recover`"
+)
+_ONLY_JOURNAL = (
+    "it is missing or empty, and its journal is unreadable, or may be from before the store grew"
 )
 # Finds what the index from the journal has, and the other one lacks. Tombstones and parts go without a trace.
 _FIND_LOSS = """
@@ -108,7 +112,7 @@ class IndexOpening:
             unjournaled: A commit that it has made under a version that keeps no journal.
             was_open: Whether this process has had the drive open, so that it is no copy.
             has_failed: Whether the drive has left service with an error.
-            is_alone: Whether its node knows of no other drive. Otherwise, the journal is from before the store grew.
+            is_alone: Whether its node knows of no other drive. Otherwise, the journal may be from before it grew.
 
         Raises:
             DamagedIndexError: Neither the index nor the journal can be used. Both are left as they are.
@@ -116,7 +120,13 @@ class IndexOpening:
             OSError, apsw.Error: The disk fails, or is full.
         """
         is_copied = not was_open and is_index_copied(self._root, self._place)
-        if (end := self._find_end() if is_alone else None) is None:
+        end = self._find_end()
+        if end and not is_alone:
+            # Growth empties the journal, so one that was not restored shows that the other drives are not in use yet.
+            is_restored = is_copied or is_backdated(self._root / JOURNAL_FILE)
+            end = end if 0 < acknowledged <= end.entry.commit and not is_restored else None
+        if end is None:
+            self._refuse_empty_index()
             self._refuse_torn_copy(is_copied=is_copied)
             return PreparedIndex()
         index = self._inspect(is_copied=is_copied, was_open=was_open)
@@ -187,6 +197,15 @@ class IndexOpening:
             yield index
         finally:
             index.close(checkpoint=False)
+
+    def _refuse_empty_index(self) -> None:
+        """Keeps a new, empty index from superseding a journal whose fault may pass (I38)."""
+        if (
+            _has_content(self._root / JOURNAL_FILE)
+            and not _has_content(self._place / INDEX_FILE)
+            and was_opened(self._root, self._drive)
+        ):
+            raise DamagedIndexError(_ONLY_JOURNAL)
 
     def _refuse_torn_copy(self, *, is_copied: bool) -> None:
         if not is_copied or not (self._place / INDEX_FILE).exists():
@@ -264,6 +283,10 @@ class IndexOpening:
             if classify_error(error) is not ErrorClass.BROKEN:
                 raise
             return False
+
+
+def _has_content(path: Path) -> bool:
+    return path.exists() and path.stat().st_size > 0
 
 
 def _describe(error: Exception) -> str:

@@ -240,22 +240,27 @@ class Journal:
 
     # -- rewriting
 
-    def rewrite_some(self, open_index: Callable[[], Index]) -> bool:
+    def rewrite_some(self, open_index: Callable[[], Index], is_whole: Callable[[], bool]) -> bool:
         """Writes the next piece of a new journal while commits go on, and returns whether more pieces follow.
 
+        A rewrite keeps the arguments of its first call. `is_whole` says that no repair has changed the index since.
         Raises OSError, apsw.Error or RewriteInterruptedError, after which the next call begins again.
         """
-        steps, self._rewrite = self._rewrite or self._write_anew(open_index), None
+        steps, self._rewrite = self._rewrite or self._write_anew(open_index, is_whole), None
         if next(steps, False):
             self._rewrite = steps
         return self._rewrite is not None
 
-    def _write_anew(self, open_index: Callable[[], Index]) -> Generator[bool, None, None]:
+    def _write_anew(
+        self, open_index: Callable[[], Index], is_whole: Callable[[], bool]
+    ) -> Generator[bool, None, None]:
         path, backlog = self._root / NEXT_JOURNAL, deque[tuple[int, bytes]]()
 
         def catch_up(commit: int) -> None:
             if self._backlog is not backlog or not self.is_wanted:
                 raise RewriteInterruptedError("the commits have overtaken its rewrite")
+            if not is_whole():
+                raise RewriteInterruptedError("a page of the index is being repaired")
             while backlog and backlog[0][0] <= commit:
                 new.append(backlog.popleft()[1])
 

@@ -9,6 +9,7 @@ from random import Random
 
 import apsw
 import pytest
+from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
 from cluster.engine.index import whole_tables
@@ -19,9 +20,11 @@ from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.journal.entries import JOURNAL_FILE
 from cluster.engine.local.journal.scrub import JournalScrub
+from cluster.engine.local.journal.writer import RewriteInterruptedError
 from cluster.engine.local.journal_tasks import JournalSpace
 from cluster.engine.os_errors import DamagedIndexError
 from cluster.layout.encoding import encode_layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.register.counts import Counts
 from cluster.register.keys import object_row, system_row
 from cluster.register.messages import LIVE
@@ -299,6 +302,46 @@ def test_no_journal_is_used_after_the_store_has_grown(store):
     (store.root / INDEX_FILE).unlink()
     with pytest.raises(apsw.CorruptError):
         open_drive(store.root, is_alone=False)
+
+
+def test_a_journal_is_used_beside_a_drive_that_the_layout_does_not_list(store):
+    close(store.directory)
+    (store.root / INDEX_FILE).unlink()
+    with pytest.raises(DamagedIndexError):
+        open_drive(store.root, is_alone=False, acknowledged=store.last + 1)
+    with opened(store.root, is_alone=False, acknowledged=store.last) as directory:
+        assert (dump(directory), directory.rollback) == (store.states[-1], "")
+
+
+@pytest.mark.parametrize("knows_commits", [False, True])
+def test_a_journal_without_an_index_outlasts_a_fault_that_passes(store, knows_commits):
+    close(store.directory)
+    (store.root / INDEX_FILE).unlink()
+    journal, acknowledged = store.root / JOURNAL_FILE, store.last * knows_commits
+    start = journal.read_bytes()[:32]
+    overwrite(journal, 0, bytes(32))
+    with pytest.raises(apsw.CorruptError):
+        open_drive(store.root, acknowledged=acknowledged)
+    overwrite(journal, 0, start)
+    with opened(store.root, acknowledged=acknowledged) as directory:
+        assert (dump(directory), directory.rollback) == (store.states[-1], "")
+
+
+def test_a_cut_interrupts_the_first_journal(tmp_path):
+    layout = replace(make_layout(1, 1, 1, 0), feature_level=SUPPORTED_LEVEL)
+    store = Store(tmp_path / "drive", layout=encode_layout(layout))
+    directory = store.directory
+    directory.checkpoint(0, 0)
+    assert directory.rewrite_journal()
+    sql = "SELECT max(pgoffset) FROM dbstat WHERE name = 'head' AND pagetype = 'leaf'"
+    overwrite(store.root / INDEX_FILE, directory.writer.connection.execute(sql).get, b"damage")
+    with closing(directory.open_reader()) as reader:
+        reader.run(lambda index: index.checked_heads(b"", None, 999))
+    assert directory.repair.detachments
+    with pytest.raises(RewriteInterruptedError):
+        store.rewrite()
+    assert not directory.journal.is_current
+    close(directory)
 
 
 def test_a_damaged_journal_replaces_no_index(store):
