@@ -2,6 +2,9 @@
 
 The index is one state of the store, but the copy lacks the files of some objects that were written or deleted while it
 was made. These versions are deleted, so that they are absent instead of unreadable.
+
+A version that was moved from MinIO's files may lack its shards although no client has changed it. It stays, because its
+deletion would make older data current, and would let a resumed move unlink its original (ADR 118).
 """
 
 import os
@@ -49,7 +52,7 @@ class RecoveredFromCopy(msgspec.Struct, frozen=True):
     """Event: the store was restored from a file copy that was made while it ran."""
 
     as_of_ms: int  # the wall time of the state that the copy has
-    missing: int  # the versions and parts that were deleted, because the copy lacks their data
+    missing: int  # the versions and parts whose data the copy lacks
     set_aside: int  # the shard files of later objects
     message: str
 
@@ -61,7 +64,9 @@ async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | N
         return None
     root = drive.directory.root
     try:
-        missing = await _delete_without_data(core, drive)
+        buckets = {bucket.bucket_id: bucket for bucket in await core.store.list_buckets()}
+        deleted, has_kept = await _delete_without_data(core, drive, buckets)
+        kept = await _report_kept(core, drive, buckets) if has_kept else 0
         newer = await drive.examine_copy(partial(CopiedShards.set_aside_newer, as_of_ms=as_of_ms))
         await slots.store_watermarks()  # those of the copy may be ahead of its index
         if slots.marks.problem:
@@ -71,7 +76,8 @@ async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | N
         raise UnavailableError(
             f"the restored copy in {root} cannot be examined: {error}"
         ) from error
-    event = RecoveredFromCopy(as_of_ms, missing, newer, _describe(root, as_of_ms, missing, newer))
+    message = _describe(root, as_of_ms, deleted, kept, newer)
+    event = RecoveredFromCopy(as_of_ms, deleted + kept, newer, message)
     core.runtime.emit(event)
     return event
 
@@ -98,8 +104,10 @@ async def wait_for_journal(slots: DriveSlots) -> None:
             await trio.sleep(_POLL_SECONDS)
 
 
-async def _delete_without_data(core: Core, drive: LocalDrive) -> int:
-    buckets = {bucket.bucket_id: bucket for bucket in await core.store.list_buckets()}
+async def _delete_without_data(
+    core: Core, drive: LocalDrive, buckets: Mapping[BucketId, Bucket]
+) -> tuple[int, bool]:
+    """Returns how many versions and parts it has deleted, and whether it has kept any."""
     spilled: list[RowKey] = []
 
     async def delete(lost: tuple[HeadRow, Version]) -> None:
@@ -119,19 +127,41 @@ async def _delete_without_data(core: Core, drive: LocalDrive) -> int:
                 ref = healing_ref(head.row, core.layout.used_sets[0])
                 await core.registers.commit(ref, DeleteVersion(), expect=same)
 
+    count, has_kept = 0, False
+    cursor: RowKey | None = RowKey(b"")
+    while cursor is not None:
+        find = partial(CopiedShards.find_without_data, start=cursor)
+        found, cursor = await drive.examine_copy(find)
+        changed = [(head, version) for head, version in found if not version.is_imported_in_place]
+        has_kept |= len(changed) < len(found)
+        count += await _report(core, drive, buckets, changed)
+        await run_for_each(changed, delete, _DELETIONS_AT_ONCE)
+        if spilled:
+            cursor = min(spilled)  # a deletion may have moved versions to rows that were passed
+            spilled.clear()
+    return count, has_kept
+
+
+async def _report_kept(core: Core, drive: LocalDrive, buckets: Mapping[BucketId, Bucket]) -> int:
+    """This is a scan of its own, because the one that deletes may pass a row several times."""
     count = 0
     cursor: RowKey | None = RowKey(b"")
     while cursor is not None:
         find = partial(CopiedShards.find_without_data, start=cursor)
         found, cursor = await drive.examine_copy(find)
-        if lines := [_name(buckets, *lost) for lost in found if bucket_of(lost[0].row) in buckets]:
-            await core.runtime.offload(partial(_append, drive.directory.root / REPORT_FILE, lines))
-        await run_for_each(found, delete, _DELETIONS_AT_ONCE)
-        count += len(lines)
-        if spilled:
-            cursor = min(spilled)  # a deletion may have moved versions to rows that were passed
-            spilled.clear()
+        count += await _report(core, drive, buckets, found)
     return count
+
+
+async def _report(
+    core: Core,
+    drive: LocalDrive,
+    buckets: Mapping[BucketId, Bucket],
+    found: Sequence[tuple[HeadRow, Version]],
+) -> int:
+    if lines := [_name(buckets, *lost) for lost in found if bucket_of(lost[0].row) in buckets]:
+        await core.runtime.offload(partial(_append, drive.directory.root / REPORT_FILE, lines))
+    return len(lines)
 
 
 def _name(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Version) -> bytes:
@@ -151,13 +181,18 @@ def _append(path: Path, lines: Sequence[bytes]) -> None:
         os.fsync(report.fileno())
 
 
-def _describe(root: Path, as_of_ms: int, missing: int, newer: int) -> str:
+def _describe(root: Path, as_of_ms: int, missing: int, kept: int, newer: int) -> str:
     text = (
         f"the store was recovered from a copy that was made while it ran. Changes after {_format_time(as_of_ms)} are "
         "missing, so access keys that were revoked since then are valid again"
     )
     if missing:
         text += f". {missing:,} objects or parts are missing because the copy lacks their data: see {root / REPORT_FILE}"
+    if kept:
+        text += (
+            f". {kept:,} versions from MinIO cannot be read because the copy lacks their moved data: see "
+            f"{root / REPORT_FILE}, and upload them again or delete them. The copy may still have their originals"
+        )
     if newer:
         text += f". {newer:,} files of later objects were moved to {root / 'damaged'}, which you can salvage or delete"
     return text

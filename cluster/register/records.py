@@ -150,6 +150,11 @@ class Version(VersionOutline, frozen=True):
         return part if 0 < part.size <= part.k * min(part.block, SMALL_SHARD_BYTES) else None
 
     @property
+    def is_imported_in_place(self) -> bool:
+        """Whether it comes from MinIO's files, moved or not. Any other commit of a version sets its `op_hlc`."""
+        return self.is_imported and not self.op_hlc
+
+    @property
     def is_gap(self) -> bool:
         """Whether it only holds the place of a version that an import could not read."""
         return self.external is not None and bool(self.external.gap)

@@ -113,6 +113,40 @@ def test_a_copy_that_the_move_has_overtaken_says_what_it_lacks(tmp_path):
         assert swept.ask("GET", "/plain/described")[0] == 500
 
 
+def test_a_copy_that_lacks_the_shards_of_a_moved_version_keeps_it_and_its_original(tmp_path):
+    server = server_on_plain_files(tmp_path)
+    moving, ended = (ImportingServer([tmp_path / name / "data"]) for name in ("moving", "ended"))
+    for copy in moving, ended:
+        shutil.copytree(server.drives[0], copy.drives[0])
+
+    def copy_store_without_shards(copy):
+        source, target = (store.drives[0] / ".storectl" for store in (server, copy))
+        with suppress(shutil.Error):  # for sockets, and files that vanish
+            shutil.copytree(source, target, ignore=shutil.ignore_patterns("*.0"))
+
+    with ThreadPoolExecutor() as pool, server.serving("MinioFilesRemain"):
+        server.storectl("heal", "pause").check_returncode()
+        removal = pool.submit(server.remove_minio, "--yes")
+        block_until(lambda: "are being moved" in server.warnings())
+        (tmp_path / "data/files/late").write_text("This stalls the move.")
+        server.storectl("heal", "resume").check_returncode()
+        block_until(lambda: "MinioImportStalled" in server.log.read_text())
+        removal.result()
+        copy_store_without_shards(moving)
+        server.remove_minio("--yes", "--accept-missing=1").check_returncode()
+        copy_store_without_shards(ended)
+    for copy, event in (moving, "MinioImportStalled"), (ended, "MinioFilesRemoved"):
+        with copy.serving():
+            assert copy.ask("GET", "/files/parts")[0] >= 500
+            block_until(lambda log=copy.log, event=event: event in log.read_text())
+            assert "1 versions from MinIO cannot be read" in copy.warnings()
+            (report,) = copy.drives[0].rglob("missing-objects.jsonl")
+            assert json.loads(report.read_text())["key"] == "parts"
+            original = (copy.drives[0] / "files/parts").read_bytes()
+            assert copy.ask("PUT", "/files/parts", original)[0] == 200
+            assert copy.ask("GET", "/files/parts") == (200, bytes(5 << 20))
+
+
 def test_a_key_whose_metadata_has_decayed_is_removed_only_with_consent(tmp_path):
     server = server_on("single", tmp_path)
     with server.serving("MinioImported"):
