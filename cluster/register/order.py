@@ -113,7 +113,7 @@ def add_version(version: Version, base: KeyState, insertion: Insertion | None) -
     if insertion is None:
         left = remove_version(base, version.version_id, ballot)
         return spill_when_long(replace(left, versions=(version, *left.versions)), ballot)
-    others = (v for v in base.versions if v.order != version.order)
+    others = (v for v in base.versions if not (v.is_gap and v.order == version.order))
     versions = sorted((*others, version), key=lambda v: v.order, reverse=True)
     state = spill_late_version(replace(base, versions=tuple(versions)), ballot, insertion.joins)
     return spill_when_long(state, ballot)

@@ -24,7 +24,7 @@ MUTANTS = {
         order.add_version, "v: v.order", "v: v.version_ballot", "",
     ),
     "no-duplicate-check": (
-        order.may_insert, "find_inserted(insertion, base) is not None or ", "", "listed twice",
+        order.may_insert, "find_inserted(insertion, base)", "None", "listed twice",
     ),
     "spills-are-not-searched": (order.may_insert, "insertion.order >= spilled.edge", "True", ""),
     "deletions-are-forgotten": (order.was_deleted, "insertion.order in base.deleted", "False", "come back"),

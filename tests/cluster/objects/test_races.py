@@ -113,15 +113,24 @@ async def test_writers_of_one_key_get_their_own_version_and_the_last_stays(tmp_p
         assert await read_all(store, bucket, b"key") == versions[max(versions)]
 
 
-async def test_conditional_deletes_of_a_vanishing_key_succeed(tmp_path: Path) -> None:
+async def test_only_one_conditional_deletion_of_a_key_succeeds(tmp_path: Path) -> None:
     async with open_store(tmp_path) as local:
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"")
         version = await store.put(bucket, b"key", put_request(b"data"))
         expect = (ETagIn(etags=(version.etag,)),)
+        refusals = []
+
+        async def delete() -> None:
+            try:
+                await store.delete(bucket, b"key", expect)
+            except PreconditionError as error:
+                refusals.append(error.absent)
+
         async with trio.open_nursery() as nursery:
             for _ in range(8):
-                nursery.start_soon(store.delete, bucket, b"key", expect)
+                nursery.start_soon(delete)
+        assert refusals == [True] * 7
         with pytest.raises(NotFoundError):
             await store.get(bucket, b"key")
 

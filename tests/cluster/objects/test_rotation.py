@@ -8,7 +8,7 @@ from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.rotation import rotate_codec, split_codec
 from cluster.layout.levels import SECOND_LEVEL
-from cluster.offline.drives import OfflineDrive
+from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.shards import OfflineShards
 from tests.cluster.objects.page_cache import MI, forget_pages, open_cached
 from tests.cluster.objects.rebuilding import lose_and_rebuild
@@ -77,7 +77,10 @@ async def test_a_rotated_body_is_rebuilt_read_and_salvaged(tmp_path, rotation, s
         files[rotation].unlink()
         assert await read_all(local.store, cached.bucket, key) == data
         drives = [OfflineDrive(path=d.root, drive=d.drive_id, index=None) for d in local.drives]
-        offline = OfflineShards(local.store.context.layout(), drives)
+        layout = local.store.context.layout()
+        offline = OfflineShards(
+            layout, OfflineDrives(cluster=layout.cluster, drives=drives, problems=())
+        )
         assert b"".join(offline.read_part(ref.row, part)) == data
 
 

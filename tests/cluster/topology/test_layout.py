@@ -58,7 +58,9 @@ def test_the_stored_bytes_are_pinned():
         + b"\x91\x97\x00\x91\x9d" + position + b"\xa0\x00\x00\xc2" + b"\xc0\xc3\x00\x00\xc0"
         + rest + b"\x90\x90\x90\x00\xc0\x01"
     )  # fmt: skip
-    assert encode_layout(layout) == b"SCLY\x01\xdc\x00\x20" + fields + b"\x90\x90\x90\x00"
+    longer = fields.replace(b"\x9b" + node + b"\xa0\xc2", b"\x9d" + node + b"\xa0\xc2\xc0\x90")
+    assert encode_layout(layout) == b"SCLY\x01\xdc\x00\x21" + longer + b"\x90\x90\x90\x00\xa0"
+    assert decode_layout(b"SCLY\x01\xdc\x00\x20" + fields + b"\x90\x90\x90\x00") == layout  # 1.2
     assert decode_layout(b"SCLY\x01\xdc\x00\x1c" + fields) == layout  # as version 1.1 wrote it
     fields = start + b"\x91\x99" + node + b"\x91\x94\x00\x91\x99" + position + b"\xc0\xc3" + rest
     assert decode_layout(b"SCLY\x01\xdc\x00\x16" + fields) == layout  # as version 1.0 wrote it

@@ -21,6 +21,7 @@ from cluster.drives.drive import Drive, DriveState
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE
+from cluster.engine.local.copied_index import record_origin
 from cluster.engine.local.drive import LocalDrive, open_local_drive
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory
@@ -159,6 +160,7 @@ class LocalBench:
         db.execute("UPDATE head SET crc=crc+1 WHERE row=?", (row,))
         assert db.changes() == 1
         db.close()
+        record_origin(self.root, self.root)  # or the copy that `crash` has made would seem torn
 
 
 class MemoryBench:

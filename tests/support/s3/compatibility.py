@@ -105,7 +105,8 @@ on an upload or a deletion.
 ## Conditional uploads
 
 `If-Match` and `If-None-Match` are also accepted on CreateMultipartUpload, where minio-go sends them. They are evaluated
-at once, and again when the upload is completed.
+at once, and again when the upload is completed. A condition on the ETag, size or time fails with 404 if the key is
+missing or has a delete marker, also in a deletion.
 
 ## Applications
 
