@@ -26,7 +26,7 @@ from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import HeadRow
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.journal.copied_shards import CopiedShards
-from cluster.engine.local.journal_tasks import BEING_WRITTEN
+from cluster.engine.local.journal_tasks import JOURNAL_PENDING
 from cluster.healing.settings import healing_ref
 from cluster.node.core import Core
 from cluster.objects.model import Bucket
@@ -43,7 +43,7 @@ from cluster.register.mutations import AttributesAre, DeleteVersion
 from cluster.register.records import Version, decode_state
 from cluster.register.shared import is_shared
 
-REPORT_FILE = "missing-objects.jsonl"
+MISSING_OBJECTS_FILE = "missing-objects.jsonl"
 _DELETIONS_AT_ONCE = 32
 _JOURNAL_SECONDS, _POLL_SECONDS = 10.0, 0.01
 
@@ -100,7 +100,7 @@ async def wait_for_journal(slots: DriveSlots) -> None:
         if isinstance(drive, LocalDrive):
             drive.journal.wake()
     with trio.move_on_after(_JOURNAL_SECONDS):
-        while find_journal_problem(slots) == BEING_WRITTEN:  # noqa: ASYNC110 - drives come and go
+        while find_journal_problem(slots) == JOURNAL_PENDING:  # noqa: ASYNC110 - drives come and go
             await trio.sleep(_POLL_SECONDS)
 
 
@@ -160,7 +160,9 @@ async def _report(
     found: Sequence[tuple[HeadRow, Version]],
 ) -> int:
     if lines := [_name(buckets, *lost) for lost in found if bucket_of(lost[0].row) in buckets]:
-        await core.runtime.offload(partial(_append, drive.directory.root / REPORT_FILE, lines))
+        await core.runtime.offload(
+            partial(_append, drive.directory.root / MISSING_OBJECTS_FILE, lines)
+        )
     return len(lines)
 
 
@@ -187,11 +189,11 @@ def _describe(root: Path, as_of_ms: int, missing: int, kept: int, newer: int) ->
         "missing, so access keys that were revoked since then are valid again"
     )
     if missing:
-        text += f". {missing:,} objects or parts are missing because the copy lacks their data: see {root / REPORT_FILE}"
+        text += f". {missing:,} objects or parts are missing because the copy lacks their data: see {root / MISSING_OBJECTS_FILE}"
     if kept:
         text += (
             f". {kept:,} versions from MinIO cannot be read because the copy lacks their moved data: see "
-            f"{root / REPORT_FILE}, and upload them again or delete them. The copy may still have their originals"
+            f"{root / MISSING_OBJECTS_FILE}, and upload them again or delete them. The copy may still have their originals"
         )
     if newer:
         text += f". {newer:,} files of later objects were moved to {root / 'damaged'}, which you can salvage or delete"

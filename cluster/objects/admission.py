@@ -228,7 +228,7 @@ class UploadQueue:
         return OverloadedError(f"{self.waiting} uploads are waiting for this node")
 
 
-class Admission:
+class UploadQueues:
     """The queues of a process whose buffers hold `most` bytes of uploads.
 
     Bodies of up to 64 KiB have their own, so that a lock file or a manifest never waits behind bulk uploads.

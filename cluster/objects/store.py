@@ -20,7 +20,7 @@ from cluster.layout.partitions import SYSTEM
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.usage import read_usage
 from cluster.objects import multipart
-from cluster.objects.admission import Admission
+from cluster.objects.admission import UploadQueues
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE, Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
@@ -91,7 +91,7 @@ class ObjectStore:
             buffers=BufferPool(settings.buffer_budget),
             slow_uploads=BufferPool(settings.buffer_budget),
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
-            uploads=Admission(settings.buffer_budget * 2 // 3),  # parity needs the rest
+            uploads=UploadQueues(settings.buffer_budget * 2 // 3),  # parity needs the rest
             write_monitor=WriteMonitor(nursery, runtime.emit, settings.lag_seconds),
             full_drives=FullDrives(),
             records=records,

@@ -20,7 +20,7 @@ from cluster.engine.index.schema import SCHEMA_VERSION
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.file_ops import FileOps
 from cluster.offline.pages import RawPages
-from cluster.offline.trees import Key, KeyRange, RawTree
+from cluster.offline.trees import Key, PageBounds, RawTree
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_SYSTEM
 
@@ -62,7 +62,7 @@ class ReadOnlyIndex:
         for head in chain(self.heads(FIRST_ROW, AFTER_SYSTEM), self.heads(AFTER_SYSTEM, None)):
             if self.is_damaged or None in map(self.body, unpack_bodies(head.bodies).values()):
                 return True
-        small = (_read_integer(row, 5) for row in self._trees["shard"].scan(KeyRange()))
+        small = (_read_integer(row, 5) for row in self._trees["shard"].scan(PageBounds()))
         return (
             None in map(self.body, filter(None, small))
             or self.is_damaged
@@ -104,9 +104,9 @@ class ReadOnlyIndex:
                 yield max(versions, key=attrgetter("ballot"))
 
     def _scan(self, start: RowKey, stop: RowKey | None) -> Iterator[HeadRow]:
-        lost, size = [KeyRange((gap.start,), (gap.stop,)) for gap in self._losses.ranges], 0
+        lost, size = [PageBounds((gap.start,), (gap.stop,)) for gap in self._losses.ranges], 0
         for columns in self._trees["head"].scan(
-            KeyRange((start,), (stop,) if stop else None), lost
+            PageBounds((start,), (stop,) if stop else None), lost
         ):
             if (head := _check_head(columns)) is None:
                 self._lacks_rows = True
@@ -115,11 +115,11 @@ class ReadOnlyIndex:
                 yield head
         # A page whose last write was lost may be valid in every other respect.
         if (start, stop) == (AFTER_SYSTEM, None) and self._losses.miscounted is None:
-            totals = self._trees["usage"].scan(KeyRange((start,)))
+            totals = self._trees["usage"].scan(PageBounds((start,)))
             self._lacks_rows |= size != sum(_read_integer(row, 5) for row in totals)
 
     def _find(self, table: str, key: Key) -> Iterator[list[Column]]:
-        wanted = KeyRange(key, key)
+        wanted = PageBounds(key, key)
         yield from self._trees[table].scan(wanted)
         if self._has_cuts and table in {"body", "shard"}:
             yield from self._trees[table].scan(wanted, [wanted])

@@ -32,7 +32,7 @@ Key: TypeAlias = tuple[Any, ...]  # the columns of the primary key; () is below 
 _Entry: TypeAlias = tuple[Key, Cell]
 
 
-class KeyRange(NamedTuple):
+class PageBounds(NamedTuple):
     """The keys from `low` to `high`, both included. A `high` of None is no bound."""
 
     low: Key = ()
@@ -42,10 +42,10 @@ class KeyRange(NamedTuple):
         """Returns whether a key is in the range."""
         return self.low <= key and (self.high is None or key <= self.high)
 
-    def intersect(self, other: "KeyRange") -> "KeyRange":
+    def intersect(self, other: "PageBounds") -> "PageBounds":
         """Returns the keys that are in both ranges."""
         highs = (high for high in (self.high, other.high) if high is not None)
-        return KeyRange(max(self.low, other.low), min(highs, default=None))
+        return PageBounds(max(self.low, other.low), min(highs, default=None))
 
 
 class _Node(NamedTuple):
@@ -65,23 +65,23 @@ class RawTree:
         self._node = lru_cache(_CACHED_PAGES)(self._parse)
         self.is_damaged = False
 
-    def scan(self, wanted: KeyRange, lost: Sequence[KeyRange] = ()) -> Iterator[list[Column]]:
+    def scan(self, wanted: PageBounds, lost: Sequence[PageBounds] = ()) -> Iterator[list[Column]]:
         """Yields rows in order, with several versions of some. `lost` has the gaps that the node has cut out."""
         detached = (self._fill(wanted.intersect(gap)) for gap in lost)
         for _, cell in heapq.merge(self._scan(wanted), *detached, key=itemgetter(0)):
             yield self._decode(self._read_payload(cell))
 
-    def _scan(self, wanted: KeyRange) -> Iterator[_Entry]:
-        for item in self._walk([self._root], KeyRange(), wanted):
-            if isinstance(item, KeyRange):
+    def _scan(self, wanted: PageBounds) -> Iterator[_Entry]:
+        for item in self._walk([self._root], PageBounds(), wanted):
+            if isinstance(item, PageBounds):
                 self.is_damaged = True
                 yield from self._fill(wanted.intersect(item))
             elif not isinstance(item, int):
                 yield item
 
     def _walk(
-        self, path: list[int], bounds: KeyRange, wanted: KeyRange
-    ) -> Iterator[int | _Entry | KeyRange]:
+        self, path: list[int], bounds: PageBounds, wanted: PageBounds
+    ) -> Iterator[int | _Entry | PageBounds]:
         """Yields the trusted pages, the entries and the gaps of the subtree at the end of `path`."""
         node = self._node(path[-1])
         entries = node.entries
@@ -95,7 +95,7 @@ class RawTree:
         for at in range(bisect_left(entries, wanted.low, key=itemgetter(0)), len(entries) + 1):
             is_last = at == len(entries)
             if node.children:
-                below = KeyRange(
+                below = PageBounds(
                     entries[at - 1][0] if at else bounds.low,
                     bounds.high if is_last else entries[at][0],
                 )
@@ -105,35 +105,35 @@ class RawTree:
             if node.has_rows:
                 yield entries[at]
 
-    def _fill(self, gap: KeyRange) -> Iterator[_Entry]:
+    def _fill(self, gap: PageBounds) -> Iterator[_Entry]:
         pages = (
             page for page, keys in self._orphans if keys.includes(gap.low) or gap.includes(keys.low)
         )
         return heapq.merge(*(self._read_orphan(page, gap) for page in pages), key=itemgetter(0))
 
-    def _read_orphan(self, page: int, wanted: KeyRange) -> Iterator[_Entry]:
+    def _read_orphan(self, page: int, wanted: PageBounds) -> Iterator[_Entry]:
         node = self._node(page)
         if node.is_intact:
-            items = self._walk([page], KeyRange(), wanted)
-            return (item for item in items if not isinstance(item, int | KeyRange))
+            items = self._walk([page], PageBounds(), wanted)
+            return (item for item in items if not isinstance(item, int | PageBounds))
         return (entry for entry in node.entries if node.has_rows and wanted.includes(entry[0]))
 
     @cached_property
-    def _orphans(self) -> list[tuple[int, KeyRange]]:
+    def _orphans(self) -> list[tuple[int, PageBounds]]:
         """The top page of each detached subtree, with its keys. The search needs a byte of memory for each page."""
-        is_known, tops = self._pages.mark_free(), dict[int, KeyRange]()
-        for item in self._walk([self._root], KeyRange(), KeyRange()):
+        is_known, tops = self._pages.mark_free(), dict[int, PageBounds]()
+        for item in self._walk([self._root], PageBounds(), PageBounds()):
             if isinstance(item, int):
                 is_known[item] = True
         for page in range(2, self._pages.count + 1):
             if not is_known[page] and self._node(page).entries:
-                for item in self._walk([page], KeyRange(), KeyRange()):
+                for item in self._walk([page], PageBounds(), PageBounds()):
                     if isinstance(item, int):
                         is_known[item] = True
                         tops.pop(item, None)
-                keys = (key for key, _ in self._read_orphan(page, KeyRange()))
+                keys = (key for key, _ in self._read_orphan(page, PageBounds()))
                 if first := next(keys, None):
-                    tops[page] = KeyRange(first, max(keys, default=first))
+                    tops[page] = PageBounds(first, max(keys, default=first))
         return list(tops.items())
 
     def _parse(self, page: int) -> _Node:

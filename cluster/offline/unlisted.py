@@ -14,7 +14,7 @@ import attrs
 
 from cluster.base.ids import DataId
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.shards.files import SET_ASIDE, read_identity
+from cluster.engine.local.shards.files import SET_ASIDE, read_shard_identity
 from cluster.erasure.shard_format import ShardFormatError, ShardHeader
 from cluster.offline.drives import OfflineDrives
 
@@ -47,7 +47,7 @@ def find_unlisted(found: OfflineDrives, listed: Iterable[DataId]) -> Iterator[Un
 
     def identify(path: Path) -> tuple[ShardHeader, int] | None:
         with suppress(ShardFormatError, OSError):
-            return read_identity(path, found.origin, FileOps())
+            return read_shard_identity(path, found.origin, FileOps())
         return None
 
     try:

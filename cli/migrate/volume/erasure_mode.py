@@ -17,7 +17,7 @@ from cli.migrate.volume.files import (
     open_regular,
     path_of_key,
 )
-from cli.migrate.volume.versions import VolumeVersion, describe_stored, describe_unreadable
+from cli.migrate.volume.versions import VolumeVersion, describe_gap_version, describe_stored
 from cli.migrate.volume.xl_meta import XlVersion, parse_xl_meta
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 from ext.remotes.listing import ListedVersion
@@ -97,7 +97,7 @@ class ErasureVolume(Volume):
             else:
                 size = sum(stored.layout.part_sizes) if stored and stored.layout else 0
                 metadata = stored.metadata if stored else {}
-                found.add(describe_unreadable(version_id, mtime_ns, outcome, metadata, size))
+                found.add(describe_gap_version(version_id, mtime_ns, outcome, metadata, size))
         found.history.sort(key=lambda version: not version.version_id)  # it may hide the newest
         return found
 

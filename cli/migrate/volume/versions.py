@@ -47,7 +47,7 @@ class UnreadableVersion(ListedVersion, frozen=True, kw_only=True):
     attributes: VersionAttributes | None = None
 
 
-def describe_unreadable(
+def describe_gap_version(
     version_id: str, mtime_ns: int, reason: str, metadata: Mapping[str, bytes], size: int
 ) -> UnreadableVersion:
     """Returns what is known of a version for which `describe_stored` has failed. `size` is that of its stored data."""

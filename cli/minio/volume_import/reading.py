@@ -26,7 +26,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Reader
 from cluster.register.records import Version
 
-BLOCK_BYTES = 1 << 20
+MINIO_BLOCK_BYTES = 1 << 20
 STRANDED = (
     "MinIO's files no longer have this version. Restore them from a backup, or delete the version."
 )
@@ -47,7 +47,7 @@ class OriginalData:
         data = original.content.data
         # The ETag of a replica may be that of other parts.
         is_md5 = re.fullmatch(f"[0-9a-f]{{32}}(-{len(data.part_sizes)})?", original.etag)
-        etag = original.etag if is_md5 or original.size <= BLOCK_BYTES else None
+        etag = original.etag if is_md5 or original.size <= MINIO_BLOCK_BYTES else None
         reader = OriginalReader(self._originals, self._context, data, span, etag)
         try:
             reader.give_back(list(await reader.next() or ()))
@@ -133,7 +133,7 @@ class OriginalReader:
             self._release()
             if self._at >= self._stop:
                 return None
-            await self._pool.reserve(size := min(self._size, BLOCK_BYTES))
+            await self._pool.reserve(size := min(self._size, MINIO_BLOCK_BYTES))
             self._reserved, self._loaded, self._scope = size, trio.Event(), trio.CancelScope()
             self._nursery.start_soon(self._load, self._loaded)
         if self._loaded is not None:
@@ -178,7 +178,7 @@ class OriginalReader:
         """Returns the next bytes, up to the end of their block. It blocks. Raises GapError."""
         data, is_hashed = self._data, False
         if self._etag is not None and isinstance(data, StripedData):
-            if self._size <= BLOCK_BYTES:
+            if self._size <= MINIO_BLOCK_BYTES:
                 data = data.verified(self._etag)
             else:  # a block that the pool has reclaimed is read twice
                 is_hashed = (self._at, self._stop) == (self._running.size, self._size)

@@ -347,7 +347,7 @@ class DriveDirectory:
             is_too_large = self.checkpointer.log_file_bytes > file_limit
             if self.checkpointer.log_bytes <= limit and not is_too_large:
                 return False
-            self.journal.sync()  # see Evidence.may_follow_power_failure
+            self.journal.sync()  # see JournalEvidence.may_follow_power_failure
             self._check_log()
             try:
                 self.checkpointer.checkpoint(truncate=is_too_large)

@@ -20,7 +20,7 @@ from cluster.engine.local.journal.entries import JOURNAL_FILE
 from cluster.engine.local.journal.writer import RewriteInterruptedError
 from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
 
-BEING_WRITTEN = "it is being written"
+JOURNAL_PENDING = "it is being written"
 _SLACK_BYTES = 8 << 20  # a journal may always be this much longer than its index, space permitting
 _IDLE_SECONDS = 10.0
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 2.0, 3600.0
@@ -86,7 +86,7 @@ class JournalTasks:
         journal = self._directory.journal
         if not journal.is_wanted or (journal.is_current and not journal.is_suspect):
             return ""
-        return self._obstacle or ("" if journal.is_current else BEING_WRITTEN)
+        return self._obstacle or ("" if journal.is_current else JOURNAL_PENDING)
 
     def report_opening(self) -> None:
         """Reports if the index was rebuilt when the drive was opened."""

@@ -33,7 +33,7 @@ from cluster.healing.repair.shards import RoundPacing
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Layout
-from cluster.objects.admission import Admission
+from cluster.objects.admission import UploadQueues
 from cluster.objects.buffers import as_background_work
 from cluster.objects.context import StoreContext
 from cluster.register.holdings import DriveRole
@@ -96,7 +96,7 @@ class Recoder:
     ) -> None:
         # The recoder reads and writes as clients do. It must neither yield to its own waits, nor queue behind all
         # of their uploads.
-        uploads = Admission(context.settings.buffer_budget // 2)
+        uploads = UploadQueues(context.settings.buffer_budget // 2)
         self._context = msgspec.structs.replace(context, waits=ClientWaits(), uploads=uploads)
         self._context.waits.in_cluster = context.waits.in_cluster
         self._own, self._settings, self._switch = own, settings, switch

@@ -30,7 +30,7 @@ _VALUE = Version(
 )  # fmt: skip
 
 
-async def write_aliases(
+async def write_version_aliases(
     registers: RegisterClient, ref: RegisterRef, versions: Sequence[Version]
 ) -> None:
     """Gives those versions of the key `ref` an alias that have a foreign id. Raises ClusterError."""
@@ -42,7 +42,7 @@ async def write_aliases(
         await run_for_each(foreign, write, MOST_VERSIONS)
 
 
-async def read_aliases(
+async def read_version_aliases(
     registers: RegisterClient, ref: RegisterRef, foreign_id: bytes
 ) -> list[bytes]:
     """Returns the stored ids that a spilled version with this foreign id may have. Raises UnavailableError."""

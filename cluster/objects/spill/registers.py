@@ -13,7 +13,7 @@ from cluster.metadata.commit import Revise, refusal_error
 from cluster.metadata.register_client import Reading, RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.context import StoreContext
-from cluster.objects.spill.aliases import read_aliases, write_aliases
+from cluster.objects.spill.aliases import read_version_aliases, write_version_aliases
 from cluster.register.changes import Announcement
 from cluster.register.external import AdoptData
 from cluster.register.keys import owner_row, spill_ballot, spill_oldest, spill_row, spills_from
@@ -106,7 +106,7 @@ async def find_foreign(
         return version.order + foreign_id, state
     if state.spilled is None or not foreign_id:
         return None
-    for version_id in await read_aliases(registers, ref, foreign_id):
+    for version_id in await read_version_aliases(registers, ref, foreign_id):
         _, holder = await find_register(registers, ref, state, version_id)
         if find_version(holder, version_id) is not None:
             return version_id, holder
@@ -238,7 +238,7 @@ async def _move_out(
     filled = (await registers.commit(spill, fill, bodies=bodies)).state
     if not filled.ring:
         return None  # the fill arrived after `until_ms`
-    await write_aliases(registers, ref, filled.versions)
+    await write_version_aliases(registers, ref, filled.versions)
     after = Spilled(below=spilled.edge, edge=spilled.edge, changed=BALLOT_ZERO)
     # Another node may have filled the register, so the record drops what is really there.
     drops = frozenset(version.order for version in filled.versions)

@@ -17,7 +17,7 @@ import pytest
 
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.journal.entries import JOURNAL_FILE
-from cluster.node.restored_copy import REPORT_FILE
+from cluster.node.restored_copy import MISSING_OBJECTS_FILE
 from tests.support.docs.code_blocks import blocks_of
 from tests.support.drives.file_copy import copy_slowly
 from tests.support.e2e.client import Client, ask, client_of
@@ -226,7 +226,8 @@ def test_the_start_says_what_a_copy_lacks(node, tmp_path, is_shared, versions):
     assert ask(node, "GET", "/data/replaced") == (200, b"old" * 70_000)
     assert ask(node, "HEAD", "/data/short")[0] == 404
     report = [
-        json.loads(line)["key"] for line in (node.drive(1) / REPORT_FILE).read_text().splitlines()
+        json.loads(line)["key"]
+        for line in (node.drive(1) / MISSING_OBJECTS_FILE).read_text().splitlines()
     ]
     assert sorted(report) == ["open", *["replaced"] * versions, "short"]
     assert any(f"{len(report)} objects or parts" in text for text in node.status()["warnings"])

@@ -7,7 +7,7 @@ import attrs
 import pytest
 
 from cluster.layout.levels import FOURTH_LEVEL
-from cluster.objects.spill.aliases import read_aliases
+from cluster.objects.spill.aliases import read_version_aliases
 from cluster.objects.spill.registers import finish_move
 from ext.doctor.buckets import check_buckets
 from s3.policies.language import Grants, parse_policy
@@ -117,7 +117,7 @@ async def test_deleting_page_by_page_visits_each_version_once_and_leaves_no_alia
     context = history.objects.context
     ref = context.key_ref(await history.objects.get_bucket("bkt"), b"k")
     for version_id in IDS:
-        assert not await read_aliases(context.registers, ref, UUID(version_id).bytes)
+        assert not await read_version_aliases(context.registers, ref, UUID(version_id).bytes)
 
 
 async def test_no_other_spelling_evades_a_deny_of_the_id(client):

@@ -17,7 +17,7 @@ from cli.migrate.volume.file_mode import FileVolume
 from cli.migrate.volume.versions import VolumeVersion
 from cli.minio.volume_import.changes import count_external
 from cli.minio.volume_import.originals import position_behind
-from cli.minio.volume_import.reading import BLOCK_BYTES, STRANDED
+from cli.minio.volume_import.reading import MINIO_BLOCK_BYTES, STRANDED
 from cli.minio.volume_import.removal import unlinking
 from cli.minio.volume_import.removal.stored_key import StoredKey
 from cli.minio.volume_import.run import ImportRun
@@ -154,7 +154,7 @@ class _Mover:
         return ""
 
     async def _copy(self, key: StoredKey, original: ListedVersion, stored: Version) -> None:
-        if stored.size <= BLOCK_BYTES:
+        if stored.size <= MINIO_BLOCK_BYTES:
             await key.copy(original, stored)
         else:
             async with self._large:

@@ -36,7 +36,7 @@ class FoundIndex:
 
 
 @attrs.frozen(kw_only=True)
-class Evidence:
+class JournalEvidence:
     """An index, the end of its journal, and the commits that the state directory knows of (see DriveDirectory).
 
     Only the journal is copied if a restore has skipped meta.db, because no checkpoint had changed that.

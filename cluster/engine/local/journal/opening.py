@@ -16,7 +16,7 @@ from cluster.engine.local.ballast import BALLAST_FILE
 from cluster.engine.local.copied_index import is_backdated, is_index_copied
 from cluster.engine.local.external.location import NEXT_INDEX, switch_index
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.journal.choice import COPIED, Evidence, FoundIndex
+from cluster.engine.local.journal.choice import COPIED, FoundIndex, JournalEvidence
 from cluster.engine.local.journal.entries import (
     JOURNAL_FILE,
     DamagedJournalError,
@@ -130,7 +130,7 @@ class IndexOpening:
             self._refuse_torn_copy(is_copied=is_copied)
             return PreparedIndex()
         index = self._inspect(is_copied=is_copied, was_open=was_open)
-        found = Evidence(
+        found = JournalEvidence(
             index=index,
             end=end,
             acknowledged=acknowledged,
@@ -157,13 +157,13 @@ class IndexOpening:
                 f"its rebuild needs about {end.offset // 2**20 + 1} MiB"
             ) from error
 
-    def _keep(self, found: Evidence) -> PreparedIndex:
+    def _keep(self, found: JournalEvidence) -> PreparedIndex:
         if found.lead and isinstance(found.end.entry, JournalCommit):
             with self._open() as index:
                 index.apply(Batch(changes=found.end.entry.changes))
         return PreparedIndex(end=found.end, is_current=True)
 
-    def _keep_without_journal(self, found: Evidence) -> PreparedIndex:
+    def _keep_without_journal(self, found: JournalEvidence) -> PreparedIndex:
         index = found.index
         try:
             self._refuse_torn_copy(is_copied=index.is_copied)
@@ -242,7 +242,7 @@ class IndexOpening:
             synced=synced, mtime_ns=0 if was_open else status.st_mtime_ns, damage=damage,
         )  # fmt: skip
 
-    def _rebuild(self, found: Evidence, reason: str, *, has_failed: bool) -> PreparedIndex:
+    def _rebuild(self, found: JournalEvidence, reason: str, *, has_failed: bool) -> PreparedIndex:
         """Replaces an existing index only by one that has all commits of the journal."""
         new, files, index = self._place / NEXT_INDEX, self._files, found.index
         try:

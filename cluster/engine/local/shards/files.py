@@ -388,7 +388,7 @@ def verify_unknown_shard(
     """
     files.evict(path)
     try:
-        header, payload_bytes = read_identity(path, cluster, files)
+        header, payload_bytes = read_shard_identity(path, cluster, files)
     except ShardFormatError:
         return None
     blocks, rest = divmod(payload_bytes, header.block)
@@ -404,13 +404,13 @@ def verify_unknown_shard(
 def is_incomplete(path: Path, cluster: ClusterId, files: FileOps) -> bool:
     """Returns whether a shard file is missing, or is only the beginning of one. Raises OSError."""
     try:
-        read_identity(path, cluster, files)
+        read_shard_identity(path, cluster, files)
     except (FileNotFoundError, ShardFormatError):
         return True
     return False
 
 
-def read_identity(path: Path, cluster: ClusterId, files: FileOps) -> tuple[ShardHeader, int]:
+def read_shard_identity(path: Path, cluster: ClusterId, files: FileOps) -> tuple[ShardHeader, int]:
     """Returns the header and the payload size of a shard file. Raises ShardFormatError or OSError."""
     fd = files.open_read(path)
     try:
