@@ -3,7 +3,6 @@
 Run as a program, it prints the directory that a type checker needs on its path.
 """
 
-from cluster.objects.model import version_text
 from storectl._private import claim_server_packages, find_server_directory
 
 claim_server_packages()
@@ -19,7 +18,7 @@ from cluster.feed.model import ObjectChange, SubscriberUnavailableError
 from cluster.node.coordinator import Coordinator
 from cluster.node.queries import ProcessQuery
 from cluster.node.running import Node
-from cluster.objects.model import Bucket
+from cluster.objects.model import Bucket, version_text
 from cluster.register.changes import Resubscribe, Subscription
 from cluster.register.records import ChangeKind
 from ext.api import Extension
