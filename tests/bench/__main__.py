@@ -18,8 +18,6 @@ import time
 import traceback
 from pathlib import Path
 
-import attrs
-
 from tests.bench import (
     cases,
     cleanup,
@@ -30,8 +28,8 @@ from tests.bench import (
     gateways,
     hard_disks,
     heavy,
-    minio,
     overload,
+    overview,
     paired,
     permissions,
     postgres,
@@ -42,7 +40,6 @@ from tests.bench import (
 )
 from tests.bench.aims import CPU_AIMS, CPU_LIMITS, FIRST_VERSION, FLOORS, FORMER_DATA_PATH
 from tests.bench.baselines import measure_baselines
-from tests.bench.chart import draw_chart
 from tests.bench.core import Bench
 from tests.bench.report import Row, table
 from tests.support.disks.store import Shape
@@ -102,7 +99,9 @@ def _make_parser():
     other.add_argument("--peer", metavar="minio|COMMIT", help="compare deployments, in turn")
     parser.add_argument("--minutes", type=float, default=10, help="of a comparison (default: 10)")
     parser.add_argument("--pairs", type=int, help="run so many pairs, however long that takes")
-    parser.add_argument("--chart", type=Path, default=Path(".cache/minio.svg"), help="for --peer")
+    parser.add_argument(
+        "--chart", type=Path, help="measure and draw the README's chart; needs root"
+    )
     parser.add_argument(
         "--disks", choices=["xfs", "ext4", "btrfs"], help="for --peer: on model disks; needs root"
     )
@@ -123,8 +122,8 @@ def main(arguments):
     """Runs the benchmarks, and returns the exit status."""
     parser = _make_parser()
     options = parser.parse_args(arguments)
-    if options.disks and options.peer != "minio":
-        parser.error("--disks needs --peer=minio")
+    if (options.disks or options.chart) and options.peer != "minio":
+        parser.error("--disks and --chart need --peer=minio")
     known = hard_disks.CASES if options.disks else versus.SETUPS if options.peer else CASES
     if options.overload:
         known = overload.CASES
@@ -141,19 +140,8 @@ def main(arguments):
     scratch = Path(tempfile.mkdtemp(dir=SCRATCH)).absolute()
     try:
         pairs = _count_pairs(options.pairs, options.minutes)
-        if options.overload:
-            other = options.peer or options.base
-            return overload.compare(options.cases or list(known), other, scratch, pairs)
-        if options.disks:
-            shape = Shape(options.disks, options.nodes, ssds=options.ssds)
-            return _compare_on_disks(
-                options.cases or list(known), shape, pairs, quick=options.quick
-            )
-        if options.peer:
-            bench = Bench(scratch, {}, options.quick, seconds=0.3 if options.quick else 3.0)
-            return _compare_with_peer(
-                options.peer, options.cases or list(known), bench, pairs, options.chart
-            )
+        if options.overload or options.peer:
+            return int(_compare_deployments(options, options.cases or list(known), scratch, pairs))
         if options.base is not None:
             usual = WITH_CPU_LIMITS if options.base.startswith(FORMER_DATA_PATH) else COMPARED
             status = _compare(options.cases or usual, scratch, options.base, pairs)
@@ -193,40 +181,19 @@ def _count_pairs(wanted, minutes):
             return
 
 
-def _compare_with_peer(peer, chosen, bench, pairs, chart):
-    """Runs each setup on both stores back to back, alternating which goes first."""
-    source = bench.scratch / "peer"
-    other = versus.MINIO if peer == "minio" else paired.check_out(peer, source)
-    servers = [(bench, versus.OURS), (attrs.evolve(bench, source=source), other)]
-    samples, has_failed, others = [], False, OtherWork()
-    for number in pairs:
-        for setup in map(versus.choose_setup, chosen):
-            order = servers if number % 2 else servers[::-1]
-            try:
-                samples += [x for one in order for x in versus.measure_server(*one, setup)]
-            except Exception:  # the other setups are still of interest
-                has_failed = True
-                traceback.print_exc()
-    cells = versus.compare(samples)
-    title = f"MinIO {minio.release()}" if peer == "minio" else f"Commit {other}"
-    caption = (
-        f"{title}. Six drives have 4+2. Synced writes. All nodes and the load share {versus.CORES} cores. "
-        f"Medians of {number} pairs."
-    )
-    print(f"\n{caption} Other programs had {others.share():.0%} of the processors' time.\n")
-    print(versus.cells_table(cells, other))
-    if peer == "minio":
-        chart.write_text(draw_chart(cells, caption))
-        print(f"\nThe chart is in {chart}")
-    return 1 if has_failed else 0
-
-
-def _compare_on_disks(chosen, shape, pairs, *, quick):
-    figures, has_failed = hard_disks.compare(chosen, shape, pairs, is_quick=quick)
-    print(
-        f"\nModels of hard disks, {shape}, 4+2. MinIO {minio.release()}. MB/s are those of one drive.\n\n{figures}"
-    )
-    return 1 if has_failed else 0
+def _compare_deployments(options, chosen, scratch, pairs):
+    """Returns whether a case has failed."""
+    bench = Bench(scratch, {}, options.quick, seconds=0.3 if options.quick else 3.0)
+    if options.chart:
+        return overview.measure_and_draw(options.chart, bench, options.pairs or 3)
+    if options.overload:
+        _, has_failed = overload.compare(chosen, options.peer or options.base, scratch, pairs)
+    elif options.disks:
+        shape = Shape(options.disks, options.nodes, ssds=options.ssds)
+        _, has_failed = hard_disks.compare(chosen, shape, pairs, is_quick=options.quick)
+    else:
+        _, has_failed = versus.compare(chosen, options.peer, bench, pairs)
+    return has_failed
 
 
 def _compare(chosen, scratch, commit, pairs):

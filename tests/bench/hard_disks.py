@@ -21,6 +21,7 @@ import attrs
 from tests.bench.core import KIB, MIB
 from tests.bench.disk_servers import SERVERS
 from tests.bench.load import run_load, signed
+from tests.bench.minio import release
 from tests.bench.paired import format_figure
 from tests.support.disks.bucket import BUCKET, Bucket, hashed_keys
 from tests.support.disks.namespace import enter_mount_namespace
@@ -235,7 +236,10 @@ CASES = {
 
 
 def compare(chosen, shape, pairs, *, is_quick):
-    """Runs each case on both stores, in alternating order. Returns a Markdown table, and whether a case has failed."""
+    """Runs each case on both stores, in alternating order, and prints a table.
+
+    Returns the samples by title and aim, store and pair, and whether a case has failed.
+    """
     enter_mount_namespace()
     rows, has_failed = defaultdict(lambda: {name: {} for name in SERVERS}), False
     for number in pairs:
@@ -253,7 +257,9 @@ def compare(chosen, shape, pairs, *, is_quick):
             except Exception:  # the other cases are still of interest
                 has_failed = True
                 traceback.print_exc()
-    return _table(rows), has_failed
+    print(f"\nModels of hard disks, {shape}, 4+2. MinIO {release()}. MB/s are those of one drive.")
+    print(f"\n{_table(rows)}")
+    return rows, has_failed
 
 
 def _table(rows):

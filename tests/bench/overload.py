@@ -71,7 +71,10 @@ _COLUMNS = "MiB/s", "bytes sent for each", "bystander, s", "peak MiB", "failed",
 
 
 def compare(chosen, other, scratch, pairs):
-    """Prints the figures and their floors, and returns the exit status. `other` is "minio", a commit or None."""
+    """Prints the figures and their floors. `other` is "minio", a commit or None.
+
+    Returns the samples by store and case, and whether a request to this checkout has failed.
+    """
     enter_mount_namespace()  # its watchdog ends the servers if this process is killed
     sources = {OURS: None}
     if other == "minio":
@@ -96,7 +99,7 @@ def compare(chosen, other, scratch, pairs):
         for server, cases in samples.items()
     }
     print(f"\nMedians of {number} runs.\n\n{_figures_table(medians)}\n\n{_floors_table(medians)}")
-    return 1 if any(one.failed for runs in samples[OURS].values() for one in runs) else 0
+    return samples, any(run.failed for runs in samples[OURS].values() for run in runs)
 
 
 @contextlib.contextmanager

@@ -17,7 +17,7 @@ import cli
 from s3.signatures.sigv4 import signing_key
 from tests.bench.__main__ import CASES, main, run_cases
 from tests.bench.aims import AIMS, CPU_AIMS, CPU_LIMITS, FLOORS, aim_text
-from tests.bench.chart import draw_chart
+from tests.bench.chart import Bar, draw_chart
 from tests.bench.chunked import ChunkedBody
 from tests.bench.core import KIB, MIB, Bench, NoSpaceError
 from tests.bench.heavy import _count_keys, fill_stopped
@@ -25,7 +25,7 @@ from tests.bench.load import run_load, signed
 from tests.bench.paired import REQUIREMENTS, Pair, check_out, other_pins, summary
 from tests.bench.report import COLUMNS, Row, json_line, table
 from tests.bench.stream import get_stream, put_stream
-from tests.bench.versus import Sample, cells_table, compare
+from tests.bench.versus import Sample, cells_table, make_cells
 from tests.support.checkout import ROOT
 from tests.support.disks.fill import body_of, key_of
 from tests.support.e2e.client import Client
@@ -168,14 +168,15 @@ def test_pairs_are_compared_one_by_one():
 
 def test_the_comparison_with_minio_shows_wins_and_losses():
     rates = {"PUT": [(100, 200), (50, 200), (300, 300)], "GET": [(400, 100)]}
-    cells = compare(
+    cells = make_cells(
         Sample(server, "one node", request, ops, 1, 2, 3, 4)
         for request, pairs in rates.items()
         for pair in pairs
         for server, ops in zip(("storectl", "MinIO"), pair, strict=True)
     )
     assert "| one node | PUT | 0.50 | 0.25 … 1.00 | 100 | 200 | 1 | 1 |" in cells_table(cells)
-    chart = ET.fromstring(draw_chart(cells, "a < b"))
+    bars = [Bar(request, *zip(*pairs, strict=True)) for request, pairs in rates.items()]
+    chart = ET.fromstring(draw_chart({"one node": bars}, "a < b"))
     assert {"0.50×", "4.00×", "400 / 100", "a < b"} <= set(chart.itertext())
     loss, win = ({n: int(bar.get(n)) for n in ("x", "width")} for bar in chart.findall("*/{*}rect"))
     assert (loss["x"] + loss["width"], 2 * loss["width"]) == (win["x"], win["width"])

@@ -3,14 +3,16 @@
 import json
 import os
 import statistics
+import traceback
 from collections import defaultdict
 
 import attrs
 
 from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
 from tests.bench.core import DRIVES, KIB, MIB, coded
-from tests.bench.minio import fresh_minio
-from tests.bench.paired import format_figure
+from tests.bench.minio import fresh_minio, release
+from tests.bench.paired import check_out, format_figure
+from tests.support.e2e.process_usage import OtherWork
 
 CORES = len(os.sched_getaffinity(0))
 OURS, MINIO = "storectl", "MinIO"
@@ -89,6 +91,32 @@ class Sample:
     rss_mib: float
 
 
+def compare(chosen, peer, bench, pairs):
+    """Runs each setup on both stores back to back, alternating which goes first, and prints a table.
+
+    `peer` is "minio" or a commit. Returns the samples, and whether a setup has failed.
+    """
+    source = bench.scratch / "peer"
+    other = MINIO if peer == "minio" else check_out(peer, source)
+    servers = [(bench, OURS), (attrs.evolve(bench, source=source), other)]
+    samples, has_failed, others = [], False, OtherWork()
+    for number in pairs:
+        for setup in map(choose_setup, chosen):
+            order = servers if number % 2 else servers[::-1]
+            try:
+                samples += [x for server in order for x in measure_server(*server, setup)]
+            except Exception:  # the other setups are still of interest
+                has_failed = True
+                traceback.print_exc()
+    title = f"MinIO {release()}" if peer == "minio" else f"Commit {other}"
+    print(
+        f"\n{title}. Six drives have 4+2. Synced writes. All nodes and the load share {CORES} cores. "
+        f"Medians of {number} pairs. Other programs had {others.share():.0%} of the processors' time.\n"
+    )
+    print(cells_table(make_cells(samples), other))
+    return samples, has_failed
+
+
 def measure_server(bench, server, setup):
     """Runs all loads on a new store, and returns their samples. It also prints each as a line of JSON."""
     needed_bytes = coded(sum(load.size * load.count for load in LOADS.values()))
@@ -145,7 +173,7 @@ class Cell:
         return statistics.median(self.ratios)
 
 
-def compare(samples):
+def make_cells(samples):
     """Returns a cell for each setup and request that both servers have samples of."""
     grouped = defaultdict(lambda: ([], []))
     for sample in samples:
