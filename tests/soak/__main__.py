@@ -30,9 +30,17 @@ from tests.soak.stores import Stores
 
 _ON_ANY_NODE = ("grow and shrink", "rolling restart")  # faults that may restart any node
 # Every run begins with these, however short it is, and before a node is spared.
-_OPENING = ("rolling restart", "rotate secrets", "copy node", "grow and shrink", "change the code")
+_OPENING = (
+    "rolling restart",
+    "overload",
+    "rotate secrets",
+    "copy node",
+    "grow and shrink",
+    "change the code",
+)
 _SPARED_FROM = 0.25  # the part of the run after which one node is no longer restarted
 _FULL_MINUTES = 45  # a shorter run need not be flat, or inject every kind of fault
+_OVERLOAD_INTERVAL = (1 - _SPARED_FROM) / 4  # each of the quarters that are compared has one phase
 _QUIET_SECONDS = 10  # after each fault
 _VERSIONS_DUTY_CYCLE = 0.08
 _BUG = re.compile(r"^.* (?:bug|stop_hangs) .*$|^Traceback.*$", re.MULTILINE)
@@ -90,12 +98,16 @@ class Soak:
     def _schedule(self, begun):
         """Yields the kinds of faults until the time is up, and begins to spare a node when that is due."""
         yield from _OPENING
-        kinds, rng = list(self._stores.scenarios), self._cluster.rng
+        kinds = [kind for kind in self._stores.scenarios if kind != "overload"]
+        rng, next_overload = self._cluster.rng, _SPARED_FROM
         order = [kind for kind in rng.sample(kinds, len(kinds)) if kind not in _OPENING]
         while (part := (time.monotonic() - begun) / (60 * self._minutes)) < 1:
             if part > _SPARED_FROM and self._spared_since is None:
                 say(f"node {self._spared.number} is no longer restarted")
                 self._spared_since = time.time()
+            if part > next_overload:
+                next_overload = part + _OVERLOAD_INTERVAL
+                yield "overload"
             order = order or rng.sample(kinds, len(kinds))
             yield order.pop()
 
@@ -127,7 +139,7 @@ class Soak:
             return True
         if kind == "fill drive":  # it kills another node
             return drive.node is self._spared
-        if kind in {"kill node", "kill gateway", "copy node"}:
+        if kind in {"kill node", "kill gateway", "copy node", "overload"}:
             return drive.node is not self._spared
         return kind not in _ON_ANY_NODE
 

@@ -158,6 +158,7 @@ class FinalChecks:
         )
         time.sleep(max(0.0, emptied + 45 - time.monotonic()))  # the grace period, and more
         failed = sum(client.failed_bytes for client in (*self._clients, self._probes))
+        failed += self._stores.failed_bytes
         allowed = 1 + _STORED_PER_BYTE * failed / MIB
 
         def left():

@@ -24,11 +24,13 @@ from cluster.admin.api.tiers import AddTier, TierLocation
 from cluster.state.secrets import KeyPair
 from ext.notifications.api import AddTarget, TargetSettings, target_arn
 from tests.soak.changes import change_code_and_back, rotate_secrets
+from tests.soak.overload import overload
 from tests.support.certificates import make_files
 from tests.support.checkout import ROOT
 from tests.support.e2e.cluster import free_port
 from tests.support.e2e.node import NO_RESERVE, NodeProcess
 from tests.support.grpc.client import new_token
+from tests.support.load.clients import LOAD_BUCKET
 from tests.support.metrics.scraping import fetch
 from tests.support.notifications.receivers import Receiver
 from tests.support.replication.sites import ON, add_remote, create_versioned, rule, set_rules
@@ -148,7 +150,9 @@ class Stores:
             "suspend node": Scenario("node", _suspend_node),
             "change the code": Scenario("cluster", change_code_and_back),
             "rotate secrets": Scenario("cluster", self._rotate_secrets),
+            "overload": Scenario("node", self._overload),
         }
+        self.failed_bytes = 0  # of the uploads in phases of overload
 
     @contextlib.contextmanager
     def running(self):
@@ -182,7 +186,7 @@ class Stores:
         s3 = self.s3
         for bucket in BUCKET, SharingClient.bucket, ENCRYPTED, TIERED, EXPIRING:
             s3.create_bucket(Bucket=bucket)
-        for bucket in LIMITED, WEBSITE, LOGS:
+        for bucket in LIMITED, WEBSITE, LOGS, LOAD_BUCKET:
             s3.create_bucket(Bucket=bucket)
         s3.create_bucket(Bucket=VERSIONS_BUCKET, ObjectLockEnabledForBucket=True)
         create_versioned(REPLICATED, s3)
@@ -246,6 +250,9 @@ class Stores:
         self._issue_token()
         assert statuses(former) == {401}, "a token has outlived its master key"
         assert statuses(self.token) == {200}, "a token of the new master key is refused"
+
+    def _overload(self, cluster, drive):
+        self.failed_bytes += overload(cluster, drive)
 
     def _kill_remote(self, *_):
         self.remote.kill()

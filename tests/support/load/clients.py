@@ -5,6 +5,7 @@ import functools
 import http.client
 import random
 import re
+import ssl
 import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -17,13 +18,13 @@ from tests.support.e2e.client import Client, ask, client_of
 KIB, MIB = 1 << 10, 1 << 20
 PATIENCE_SECONDS = 60  # without a byte, as in the AWS SDKs
 OK, SLOW_DOWN, WRONG_BYTES = "ok", "SlowDown", "wrong bytes"
-_BUCKET = "/load"
+LOAD_BUCKET = "load"
 _PAUSE_AFTER_FAILURE_SECONDS = 0.5
 
 
 @attrs.frozen
 class Request:
-    """A PUT or a GET of an object of up to 8 MiB, whose content follows from its key."""
+    """A PUT, GET or DELETE of an object of up to 8 MiB, whose content follows from its key."""
 
     method: str
     key: str
@@ -98,7 +99,7 @@ class Clients:
 
 def create_bucket(node) -> None:
     """Creates the bucket that the clients use."""
-    status, body = ask(node, "PUT", _BUCKET)
+    status, body = ask(node, "PUT", f"/{LOAD_BUCKET}")
     assert status == 200, body
 
 
@@ -110,18 +111,18 @@ def count_bytes(replies: Iterable[Reply]) -> int:
 def _send(client: Client, request: Request) -> str:
     unsent = request.content if request.method == "PUT" else b""
     try:
-        connection = client.begin(request.method, f"{_BUCKET}/{request.key}", unsent, 0)
-        with contextlib.suppress(ConnectionError):  # a refusal may arrive before the body is sent
+        connection = client.begin(request.method, f"/{LOAD_BUCKET}/{request.key}", unsent, 0)
+        with contextlib.suppress(ConnectionError, ssl.SSLEOFError):  # a refusal may come first
             while unsent:  # the timeout of sendall would apply to the whole body
                 unsent = unsent[connection.sock.send(unsent) :]
         response = connection.getresponse()
         body = response.read()
     except (OSError, http.client.HTTPException) as error:
         return type(error).__name__
-    if response.status != 200:
+    if response.status not in {200, 204}:
         code = re.search(rb"<Code>(\w+)<", body)
         return code[1].decode() if code else f"status {response.status}"
-    return OK if request.method == "PUT" or body == bytes(request.content) else WRONG_BYTES
+    return OK if request.method != "GET" or body == bytes(request.content) else WRONG_BYTES
 
 
 @functools.cache

@@ -1,0 +1,69 @@
+"""A phase of overload: many clients upload as fast as they can, and a node is lost at the height of it."""
+
+import itertools
+import time
+from collections import Counter
+from types import SimpleNamespace
+
+from cli.client import send_request
+from cluster.admin.api.nodes import CheckNodeStop, ListNodes
+from tests.support.load.clients import KIB, MIB, OK, SLOW_DOWN, Clients, Request
+from tests.support.waiting import block_until
+
+_WRITERS, _READERS = 100, 8
+_SECONDS = 20
+_SIZES = 8 * MIB, 4 * KIB, MIB, 64 * KIB
+
+
+def overload(cluster, drive):
+    """Loads all nodes, kills that of `drive` if the store can spare it, and reads and deletes what was stored.
+
+    Raises AssertionError if an upload fails with anything but SlowDown before the kill, or if an object is lost.
+    Returns the size of the uploads that the kill has interrupted, whose shards may stay for a day.
+    """
+    victim, prefix = drive.node, time.time_ns()
+    survivors = _endpoints(cluster, [node for node in cluster.nodes if node is not victim])
+    name = next(row.name for row in send_request(victim.state, ListNodes()) if row.is_asked)
+    batches = [_uploads(f"{prefix}/{number}", number) for number in range(_WRITERS)]
+    writers = Clients(_endpoints(cluster, cluster.nodes), batches)
+    with writers.running():
+        time.sleep(_SECONDS)
+        block_until(lambda: len(writers.replies) >= _WRITERS)
+        may_stop = send_request(victim.state, CheckNodeStop(name)).ok
+        uploads = _count(writers.replies)
+        if may_stop:
+            victim.process.kill()
+            victim.process.wait()
+    reads = _send_again(survivors, "GET", [x for x in writers.replies if x.outcome == OK])
+    if may_stop:
+        victim.start()
+    deletions = _send_again(survivors, "DELETE", writers.replies)
+    print(f"           uploads {uploads}, node killed: {may_stop}, reads {reads}", flush=True)
+    assert uploads.keys() - {SLOW_DOWN} == {OK}, f"uploads have failed: {uploads}"
+    assert reads.keys() == {OK}, f"objects are lost: {reads}"
+    assert deletions.keys() == {OK}, f"deletions have failed: {deletions}"
+    return sum(x.request.size for x in writers.replies if x.outcome not in {OK, SLOW_DOWN})
+
+
+def _endpoints(cluster, nodes):
+    keys = cluster.keys()
+    return [
+        SimpleNamespace(
+            endpoint=node.endpoint, access_key=keys.access_key, secret_key=keys.secret_key
+        )
+        for node in nodes
+    ]
+
+
+def _uploads(prefix, first):
+    for number in itertools.count(first):
+        yield Request("PUT", f"{prefix}/{number}", _SIZES[number % len(_SIZES)])
+
+
+def _send_again(endpoints, method, replies):
+    requests = [Request(method, reply.request.key, reply.request.size) for reply in replies]
+    return _count(Clients(endpoints, [requests[n::_READERS] for n in range(_READERS)]).run_all())
+
+
+def _count(replies):
+    return dict(Counter(reply.outcome for reply in list(replies)))
