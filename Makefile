@@ -15,7 +15,7 @@ DEBIAN_PACKAGES := rclone restic rsync curl nginx-light chromium-headless-shell 
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop kubernetes disks disk-packages load bench soak fuzz dist env clients debian-packages application-packages lock clean
+.PHONY: start cluster chaos docs test suite bytecode quick check fmt lint types long sim e2e postgres interop kubernetes disks disk-packages load bench soak fuzz proofs dist env clients debian-packages application-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -122,9 +122,10 @@ docs: $(STAMP) .cache/zensical/.installed
 	@$(BIN)/python -m tests.e2e.grpc.schema
 	@.cache/zensical/bin/python -m tests.docs.site
 
-# The tests that take too long for `make test`: searches for planted bugs, and whole scenarios with real clusters.
+# The tests that take too long for `make test`, except those of the simulator. CASES= selects tests, as -k does.
 long: $(STAMP) clients debian-packages
-	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) --dist worksteal -m "long and not interop" -o faulthandler_timeout=1200
+	@$(BIN)/pytest --quiet --numprocesses $(WORKERS) --dist worksteal -m "long and not interop and not sim" \
+	  -k "$(CASES)" -o faulthandler_timeout=1200
 
 # tests/sim/worlds.py shares out the seeds. EFFORT=10 runs ten times as many.
 EFFORT ?= 1
@@ -232,6 +233,10 @@ soak: $(STAMP)
 SECONDS = 300
 fuzz: .venv/.fuzzer
 	@$(BIN)/python -m tests.fuzz --seconds $(SECONDS) $(TARGET)
+
+# Runs all checks of a release that have not passed on this code, one at a time. See docs/releasing.md.
+proofs: $(STAMP)
+	@$(BIN)/python -m tests.proofs $(PROOFS)
 
 # Builds the wheel and the sdist in dist/. Then it installs each with each of PYTHONS, and stores an object in a node.
 PYTHONS ?= $(PYTHON)

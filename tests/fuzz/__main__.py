@@ -6,6 +6,7 @@ input again: `.venv/bin/python -m tests.fuzz TARGET --replay FILE`.
 
 import hashlib
 import multiprocessing
+import os
 import re
 import resource
 import sys
@@ -45,19 +46,21 @@ AWKWARD_VALUES = [
 @click.option("--seconds", default=300, help="For each target.")
 @click.option("--replay", type=click.File("rb"), help="Run this input once.")
 def main(names, seconds, replay):
-    """Fuzzes the named targets, or all, one after the other."""
+    """Fuzzes the named targets, or all, as many at a time as there are cores."""
     assert set(INSTRUMENTED) <= set(sys.modules), "a module in INSTRUMENTED has moved"
     if replay is not None:
         try_input(TARGETS[names[0]], replay.read(), always_measure=True)
         return
-    failed = []
-    for name in names or TARGETS:
-        # libFuzzer ends the process that it runs in.
-        child = multiprocessing.get_context("fork").Process(target=fuzz, args=(name, seconds))
-        child.start()
-        child.join()
-        if child.exitcode:
-            failed.append(name)
+    failed, waiting, cores = [], list(names or TARGETS), len(os.sched_getaffinity(0))
+    fork = multiprocessing.get_context("fork")  # libFuzzer ends the process that it runs in
+    while waiting:
+        batch, waiting = waiting[:cores], waiting[cores:]
+        children = [fork.Process(name=name, target=fuzz, args=(name, seconds)) for name in batch]
+        for child in children:
+            child.start()
+        for child in children:
+            child.join()
+        failed += [child.name for child in children if child.exitcode]
     print(f"findings in: {', '.join(failed)}" if failed else "no findings")
     sys.exit(bool(failed))
 

@@ -47,7 +47,7 @@ class Sweep:
     quick: Sequence[int] = ()
 
     def count_seeds(self, effort: float) -> int:
-        """Returns the number of seeds for a multiple of `minutes`. With 0, it is the number for `make long`."""
+        """Returns the number of seeds for a multiple of `minutes`. With 0, two are added to the quick ones."""
         return max(len(self.quick) + 2, round(effort * self.minutes * 60 / self.seconds))
 
 

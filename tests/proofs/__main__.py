@@ -1,0 +1,92 @@
+"""Runs the checks of a release one at a time, and records the commit and the result of each.
+
+A proof that has passed on the present product code is skipped, so an interrupted run can simply be started again. The
+exit status is 0 if all chosen proofs have passed. Some need root, and all need the machine to themselves.
+"""
+
+import argparse
+import fcntl
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from tests.proofs.record import Record, Result
+
+LOGS = Path(".cache/proofs")
+# The arguments of make. The short ones come first, because a fix of the product outdates all earlier results.
+PROOFS = {
+    "upgrade": ["long", "WORKERS=0", "CASES=undone_once_fails_no_request[3]"],
+    "postgres": ["postgres"],
+    "chaos": ["chaos"],
+    "fuzz": ["fuzz", "SECONDS=60"],
+    "sim": ["sim"],
+    "long": ["long"],
+    "load": ["load"],
+    "disks": ["disks"],
+    "interop": ["interop"],
+    "kubernetes": ["kubernetes"],
+    "soak": ["soak"],
+}
+# These variables would make a target run less than all of its tests.
+_SELECTORS = {"MAKEFLAGS", "CASES", "EFFORT", "MINUTES", "SOURCE", "TARGET", "PYTEST_ADDOPTS"}
+
+
+def main() -> int:
+    """Runs the proofs in the working directory, and returns the exit status."""
+    parser = argparse.ArgumentParser(prog="python -m tests.proofs", description=__doc__)
+    parser.add_argument("--show", action="store_true", help="only show the recorded results")
+    parser.add_argument("names", nargs="*", default=list(PROOFS), help=" ".join(PROOFS))
+    options = parser.parse_args()
+    if unknown := [name for name in options.names if name not in PROOFS]:
+        parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(PROOFS)}")
+    record = Record(Path())
+    if not options.show:
+        _run_missing(record, options.names)
+    for name in PROOFS:
+        print(_describe(record, name))
+    return int(any(record.state_of(name) != "passed" for name in options.names))
+
+
+def _run_missing(record: Record, names: list[str]) -> None:
+    LOGS.mkdir(parents=True, exist_ok=True)
+    with (LOGS / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit("the proofs are running already")
+        for name in names:
+            if record.state_of(name) != "passed":
+                record.add(name, _run(record, name))
+                print(f"      {record.state_of(name)}", flush=True)
+
+
+def _run(record: Record, name: str) -> Result:
+    if (commit := record.find_commit()) is None:
+        sys.exit("a result must belong to a commit; commit your changes first")
+    log, began = LOGS / f"{name}.txt", time.monotonic()
+    print(f"{time.strftime('%H:%M')} running {name}, with its output in {log}", flush=True)
+    with log.open("w") as output:
+        status = subprocess.call(
+            ["make", "--no-print-directory", *PROOFS[name]],
+            env={key: value for key, value in os.environ.items() if key not in _SELECTORS},
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+        )
+    if record.find_commit() != commit:
+        sys.exit(f"the checkout has changed while {name} ran, so its result is not recorded")
+    minutes = round((time.monotonic() - began) / 60, 1)
+    return Result(commit, status == 0, time.strftime("%Y-%m-%d"), minutes)
+
+
+def _describe(record: Record, name: str) -> str:
+    line = f"{name:12}{record.state_of(name)}"
+    if result := record.results.get(name):
+        return f"{line:22}{result.commit}  {result.date}  {result.minutes:g} minutes"
+    return line
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,62 @@
+"""The record of the checks of a release, and whether each result still holds for a checkout."""
+
+import subprocess
+from pathlib import Path
+
+import msgspec
+
+RESULTS = Path("tests/proofs/results.json")
+# What users get. A result holds until one of these changes in more than the version number.
+_PRODUCT = "cli", "cluster", "deploy", "ext", "s3", "storectl", "pyproject.toml", "requirements.txt"
+_VERSION_LINE = "^__version__ = "
+_WRITTEN_BY_PROOFS = RESULTS, "docs"
+
+
+class Result(msgspec.Struct, frozen=True):
+    """The latest complete run of one proof."""
+
+    commit: str
+    passed: bool
+    date: str
+    minutes: float
+
+
+class Record:
+    """The results in a checkout, by the names of their proofs. The file is meant to be committed."""
+
+    def __init__(self, checkout: Path) -> None:
+        self._checkout, self._path = checkout, checkout / RESULTS
+        stored = self._path.read_bytes() if self._path.exists() else b"{}"
+        self.results = msgspec.json.decode(stored, type=dict[str, Result])
+
+    def add(self, name: str, result: Result) -> None:
+        """Replaces the result of a proof, also in the file."""
+        self.results[name] = result
+        temporary = self._path.with_suffix(".new")
+        temporary.write_bytes(msgspec.json.format(msgspec.json.encode(self.results)) + b"\n")
+        temporary.replace(self._path)
+
+    def state_of(self, name: str) -> str:
+        """Returns "passed", "failed", "not run", or "outdated" if the product has changed since the run."""
+        if (result := self.results.get(name)) is None:
+            return "not run"
+        changes = self._git("diff", f"-I{_VERSION_LINE}", result.commit, "--", *_PRODUCT)
+        if changes.returncode or changes.stdout:  # the commit may be gone after a rebase
+            return "outdated"
+        return "passed" if result.passed else "failed"
+
+    def find_commit(self) -> str | None:
+        """Returns the commit that a proof would test now, or None if there are uncommitted changes."""
+        exclusions = (f":!{path}" for path in _WRITTEN_BY_PROOFS)
+        if self._git("status", "--porcelain", "--", *exclusions).stdout:
+            return None
+        return self._git("rev-parse", "--short=10", "HEAD").stdout.strip() or None
+
+    def _git(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            ["git", *arguments],
+            cwd=self._checkout,
+            capture_output=True,
+            errors="replace",
+            check=False,
+        )

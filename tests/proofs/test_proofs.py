@@ -1,0 +1,66 @@
+"""Runs the proofs of a small repository, whose targets only leave their names in a file."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.proofs.record import RESULTS, Record
+from tests.support.checkout import ROOT
+
+MAKEFILE = """\
+sim chaos:
+\t@echo $@ $(CASES) >>.cache/ran; test ! -e .cache/$@-fails
+soak:
+\t@echo changed >>storectl/__init__.py
+"""
+
+
+def commit(checkout, files):
+    for name, text in files.items():
+        (checkout / name).parent.mkdir(parents=True, exist_ok=True)
+        (checkout / name).write_text(text)
+    script = "git init -q && git add . && git -c user.name=a -c user.email=a@b commit -qm change"
+    subprocess.run(["sh", "-c", script], cwd=checkout, check=True)
+
+
+def prove(checkout, *arguments):
+    """Returns the exit status, and the targets that were run."""
+    ran = checkout / ".cache/ran"
+    ran.write_text("")
+    status = subprocess.call(
+        [sys.executable, "-m", "tests.proofs", *arguments],
+        cwd=checkout,
+        env=os.environ | {"PYTHONPATH": str(ROOT), "CASES": "few"},
+    )
+    return status, ran.read_text().split()
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    files = {"Makefile": MAKEFILE, ".gitignore": ".cache", ".cache/ran": "", RESULTS: "{}"}
+    commit(tmp_path, files | {"storectl/__init__.py": '__version__ = "1.dev0"\n'})
+    return tmp_path
+
+
+def test_a_run_goes_on_after_a_failure_and_the_next_repeats_only_that(checkout):
+    (checkout / ".cache/sim-fails").touch()
+    assert prove(checkout, "sim", "chaos") == (1, ["sim", "chaos"])
+    assert prove(checkout, "--show") == (1, [])
+    (checkout / ".cache/sim-fails").unlink()
+    assert prove(checkout, "sim", "chaos") == (0, ["sim"])
+
+
+def test_a_result_holds_until_the_product_changes_in_more_than_its_version(checkout):
+    assert prove(checkout, "sim") == (0, ["sim"])
+    commit(checkout, {"storectl/__init__.py": '__version__ = "1"\n', "CHANGELOG.md": "1"})
+    assert Record(checkout).state_of("sim") == "passed"
+    commit(checkout, {"storectl/__init__.py": '__version__ = "1"\nimport trio\n'})
+    assert Record(checkout).state_of("sim") == "outdated"
+
+
+def test_nothing_is_recorded_for_uncommitted_code(checkout):
+    assert prove(checkout, "soak") == (1, [])
+    assert prove(checkout, "sim") == (1, [])
+    assert not Record(checkout).results
