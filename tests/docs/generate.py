@@ -2,6 +2,8 @@
 
 import inspect
 import json
+import textwrap
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -29,11 +31,8 @@ _COMMANDS_INTRODUCTION = """\
 Every command accepts `--help`. Most commands talk to the running node whose state directory `--state` names; see
 [Run commands](../how-to/start-a-node.md#run-commands) and [Exit statuses](exit-statuses.md). These options
 mean the same in every command whose synopsis shows them:"""
-_COMMON_OPTIONS = [
-    ("--state PATH", "The node's state directory (or STORECTL_STATE)."),
-    ("--json", "Print the result as JSON."),
-    ("--yes", "Do not ask for confirmation."),
-]
+# An option is described once, at the top, if this many commands have it with the same help.
+_MIN_COMMON_USES = 5
 
 _SETTINGS_INTRODUCTION = """\
 A node reads its settings from a TOML file (`--config`), from the environment and from the flags of `node start`. Flags
@@ -86,50 +85,65 @@ def render_pages() -> dict[Path, str]:
 
 
 def _render_commands() -> Iterator[str]:
+    contexts = list(_walk_commands(click.Context(main, info_name="storectl")))
+    uses = Counter(option for context in contexts for option in _list_options(context))
+    usual_help = dict(option for option, _ in reversed(uses.most_common()))
+    common = [option for option in sorted(usual_help.items()) if uses[option] >= _MIN_COMMON_USES]
     yield from ("# Commands", _NOTICE.format("the help of the commands"), _COMMANDS_INTRODUCTION)
-    yield _option_table(_COMMON_OPTIONS)
-    groups = list(_subcommands(click.Context(main, info_name="storectl")))
-    yield _table(
-        ("command", "purpose"),
-        [
-            (f"[`{one.info_name}`](#storectl-{one.info_name})", one.command.get_short_help_str(200))
-            for one in groups
-        ],
+    yield _render_options(common)
+    names = [context.info_name for context in contexts if context.parent.command is main]
+    yield _fill(
+        "The commands are " + ", ".join(f"[{name}](#storectl-{name})" for name in names) + "."
     )
-    for context in groups:
-        yield from _render_command(context, "##")
+    for context in contexts:
+        yield from _render_command(context, common)
 
 
-def _subcommands(parent: click.Context) -> Iterator[click.Context]:
+def _walk_commands(parent: click.Context) -> Iterator[click.Context]:
     if isinstance(parent.command, click.Group):
         for name in parent.command.list_commands(parent):
             command = parent.command.get_command(parent, name)
             if not command.hidden:
-                yield click.Context(command, parent=parent, info_name=name)
+                context = click.Context(command, parent=parent, info_name=name)
+                yield context
+                yield from _walk_commands(context)
 
 
-def _render_command(context: click.Context, heading: str) -> Iterator[str]:
-    command = context.command
-    options = [
-        one.get_help_record(context)
-        for one in command.params
-        if isinstance(one, click.Option) and not one.hidden
+def _list_options(context: click.Context) -> list[tuple[str, str]]:
+    return [
+        option.get_help_record(context)
+        for option in context.command.params
+        if isinstance(option, click.Option) and not option.hidden
     ]
-    own = [option for option in options if option not in _COMMON_OPTIONS]
-    yield f"{heading} {context.command_path}"
-    if not isinstance(command, click.Group) or command.invoke_without_command:
-        common = [f"[{name}]" for name, text in _COMMON_OPTIONS if (name, text) in options]
-        usage = [one for one in command.collect_usage_pieces(context) if own or one != "[OPTIONS]"]
-        yield "    " + " ".join([context.command_path, *common, *usage])
+
+
+def _render_command(context: click.Context, common: list[tuple[str, str]]) -> Iterator[str]:
+    """Yields the section of a command. The synopsis of a subcommand is also its heading."""
+    command = context.command
+    options = _list_options(context)
+    own = [option for option in options if option not in common]
+    usage = [
+        piece for piece in command.collect_usage_pieces(context) if own or piece != "[OPTIONS]"
+    ]
+    shared = [f"[{name}]" for name, text in common if (name, text) in options]
+    synopsis = " ".join([context.command_path, *usage, *shared])
+    if context.parent.command is not main:
+        yield f"### `{synopsis}`"
+    else:
+        yield f"## {context.command_path}"
+        if not isinstance(command, click.Group) or command.invoke_without_command:
+            yield f"    {synopsis}"
     yield inspect.cleandoc(command.help).replace("\b\n", "")
     if own:
-        yield _option_table(own)
-    for child in _subcommands(context):
-        yield from _render_command(child, "###")
+        yield _render_options(own)
 
 
-def _option_table(options: list[tuple[str, str]]) -> str:
-    return _table(("option", "meaning"), [(f"`{name}`", text) for name, text in options])
+def _render_options(options: list[tuple[str, str]]) -> str:
+    return "\n".join(_fill(f"- `{name}`: {' '.join(text.split())}", "  ") for name, text in options)
+
+
+def _fill(text: str, indent: str = "") -> str:
+    return textwrap.fill(text, 120, subsequent_indent=indent, break_on_hyphens=False)
 
 
 def _render_settings() -> Iterator[str]:
@@ -139,16 +153,15 @@ def _render_settings() -> Iterator[str]:
         name = field.metadata["name"]
         sections.setdefault(name.partition(".")[0], []).append(
             (
-                f"`{name}`",
+                f"`{name}`" + (" (reloadable)" if field.metadata["reloads"] else ""),
                 f"`{json.dumps(field.default)}`",
                 accepted_values(field),
-                "yes" if field.metadata["reloads"] else "no",
                 field.metadata["text"],
             )
         )
     for section, rows in sections.items():
         yield f"## `[{section}]`"
-        yield _table(("setting", "default", "values", "reloadable", "meaning"), rows)
+        yield _table(("setting", "default", "values", "meaning"), rows)
 
 
 def _render_metrics() -> Iterator[str]:
@@ -158,14 +171,13 @@ def _render_metrics() -> Iterator[str]:
         meters = [left.pop(name) for name in list(left) if not words or name.split("_")[0] in words]
         rows = [
             (
-                f"`{meter.exported_name}`",
+                f"`{meter.exported_name}{{{','.join(meter.labels)}}}`".replace("{}", ""),
                 type(meter).__name__.removesuffix("Meter").lower(),
-                ", ".join(f"`{label}`" for label in meter.labels),
                 meter.help,
             )
             for meter in meters
         ]
-        yield from (f"## {section}", _table(("metric", "type", "labels", "meaning"), rows))
+        yield from (f"## {section}", _table(("metric and labels", "type", "meaning"), rows))
 
 
 def _table(header: tuple[str, ...], rows: list[tuple[str, ...]]) -> str:

@@ -17,8 +17,8 @@ what an operator should do.
 
 ## Method
 
-The file systems are real, and the disks are models. Six drives have the code 4+2. The store has feature level 4, and is one
-node on XFS, or three nodes on ext4 for the files that only a cluster has. State directories are on ext4.
+The file systems are real, and the disks are models. Six drives have the code 4+2. The store is one node on XFS, or
+three nodes on ext4 for the files that only a cluster has. State directories are on ext4.
 
 For each cell, the store starts with the fault and with empty caches. A client that never retries reads, lists, writes
 and deletes objects, and the drive is scrubbed. Then the disk is read again, and the drive's index is compared with that
@@ -27,9 +27,9 @@ lack of space (`ENOSPC` from the device) affect all writes of that kind, and end
 while the node runs, and leaves the sector as it was. A lost write leaves an earlier content of a page, and a misdirected
 one that of another page. In the last table, the other drive is away until a passing fault has ended and all reads work.
 
-**ok** means that the fault was hit, no request failed, no answer was wrong, no process ended, the drive stayed in service,
-and the damage was logged and repaired without an operator. Any other entry names the only part of this that does not
-hold. A dash marks a cell that is not run, mostly because another cell takes the same path through the code.
+**ok** means that the fault was hit, no request failed, no answer was wrong, no process ended, the drive stayed in
+service, and the damage was logged and repaired without an operator. Any other entry names the only part of this that
+does not hold. A dash marks a cell that is not run, mostly because another cell takes the same path through the code.
 
 ## Results
 
@@ -73,13 +73,14 @@ def render_disk_faults() -> str:
 
 def _render_table(targets: Sequence[Target]) -> str:
     faults = [fault for fault in Fault if any(fault in target.faults for target in targets)]
+    places: dict[tuple[str, ...], list[str]] = {}  # those with the same results share a row
+    for target in targets:
+        cells = tuple(_render_cell(target, fault) for fault in faults)
+        places.setdefault(cells, []).append(f"`{target.name}`")
     rows = [
-        ["place", *(fault.replace("_", " ") for fault in faults)],
+        ["places", *(fault.replace("_", " ") for fault in faults)],
         ["---"] * (1 + len(faults)),
-        *(
-            [f"`{target.name}`", *(_render_cell(target, fault) for fault in faults)]
-            for target in targets
-        ),
+        *([", ".join(names), *cells] for cells, names in places.items()),
     ]
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
