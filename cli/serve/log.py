@@ -50,7 +50,7 @@ _WARNINGS = frozenset({
     "ShardDamaged", "IndexPageLost", "TwoNodeCluster", "AdminListenerUnencrypted", "NodeAdmitted",
     "GrpcListenerUnencrypted", "MinioBucketShadowed", "MinioVariablesIgnored", "StateVariableTaken",
     "MinioSettingUnused", "MinioRootMissing", "MinioFilesNotServed", "RootKeyPairReplaced", "RootSecretWellKnown",
-    "IndexRebuilt", "JournalNotWritten", "RecoveredFromCopy",
+    "IndexRebuilt", "JournalNotWritten", "LostWriteFound", "RecoveredFromCopy",
     "NodeStaysRoot", "LdapGroupMissing", "LdapSignInFailed", "LdapSyncFailed", "LowRedundancy",
     "TierTaskFailed", "TransitionFailed", "DeadLettersAdded", "EventsDropped", "TargetFails",
     "SynchronousCommitForced", "ProviderUnreachable", "QueueOverflowed", "ReadEventsLost", "CopySuspected",

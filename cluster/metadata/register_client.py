@@ -143,7 +143,7 @@ class RegisterClient:
         self.directory: MemberDirectory = current
         self.clock = clock
         self.wall_ms = runtime.wall_ms  # for user-visible dates only
-        self.rng = runtime.rng
+        self.rng, self.emit = runtime.rng, runtime.emit
         self._runtime = runtime
         self._settings = settings if settings is not None else RegisterSettings()
         self._fetch_layout = fetch_layout

@@ -25,11 +25,11 @@ from cluster.drives.drive import VOTING, Drive, DriveError
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.rows.scan_cursors import ScanCursors
 from cluster.healing.anti_entropy.closed_parts import drop_closed_parts
+from cluster.healing.anti_entropy.lone_rows import settle_lone_row
 from cluster.healing.anti_entropy.pages import ScannedPage, ask_ballots, find_missing, list_rows
 from cluster.healing.anti_entropy.schedule import ScanSchedule
 from cluster.healing.anti_entropy.tombstones import purge
 from cluster.healing.row_repair import Copier
-from cluster.healing.settings import healing_ref
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM
 from cluster.register.anti_entropy import (
@@ -37,7 +37,6 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.keys import is_part
 from cluster.register.lone_states import LEAST_TO_OUTVOTE, may_be_purged
-from cluster.register.messages import Query, Value
 
 # The duration of a pass that expects no work, in units of `cleanup_seconds`: by default a day, or ten minutes.
 _PERIODS = {RowKind.CHOSEN: 1440, RowKind.TOMBSTONE: 10, RowKind.STRAY_PART: 10}
@@ -142,22 +141,13 @@ async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) 
     lacking = Counter(answer.row for answer in answers if answer.held == BALLOT_ZERO)
     elsewhere = {answer.row for answer in answers if answer.held != BALLOT_ZERO} if lacking else ()
     for row, count in lacking.items():
+        if row in elsewhere:
+            continue
+        voters = copier.registers.members_of(copier.locate(row.row)).readers
         if (
-            count >= LEAST_TO_OUTVOTE
-            and row not in elsewhere
+            count >= min(LEAST_TO_OUTVOTE, len(voters) - 1)
             and not is_part(row.row)
             and may_be_purged(row.ballot, copier.registers.clock.tick().hlc)
         ):
-            await _bury_if_purged(copier, own, row.row)
+            await settle_lone_row(copier, own, row)
     return ScannedPage(len(find_missing(answers)), page.next)
-
-
-async def _bury_if_purged(copier: Copier, own: Drive, row: RowKey) -> None:
-    """Replaces a state that a lost write has brought back with a new tombstone. See cluster.register.lone_states."""
-    ref = healing_ref(row, copier.set_id)
-    held = await copier.ask(
-        own, Query(row=row, epoch=copier.epoch, bucket_epoch=ref.bucket_epoch, set_id=ref.set_id)
-    )
-    has_data = isinstance(held, Value) and not held.register.state.is_tombstone
-    if has_data and (await copier.registers.read(ref)).ballot == BALLOT_ZERO:
-        await copier.registers.confirm(ref, rewrite=True)

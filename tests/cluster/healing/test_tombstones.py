@@ -49,9 +49,14 @@ async def test_a_tombstone_stays_while_its_key_could_be_imported_again(autojump_
             assert (await purge(w.copier, layout, w.drives[0], after_ms=AGE_MS)).rows == purged
 
 
-@pytest.mark.parametrize("position", range(4))
-async def test_a_lost_write_on_one_drive_brings_no_purged_key_back(autojump_clock, position):
-    async with world() as w:
+def list_outcomes(w):
+    found = (event for event in w.runtime.events if type(event).__name__ == "LostWriteFound")
+    return [(event.key, event.outcome) for event in found]
+
+
+@pytest.mark.parametrize(("m", "position"), [(m, at) for m in (1, 2) for at in range(2 + m)])
+async def test_a_lost_write_on_one_drive_brings_no_purged_key_back(autojump_clock, m, position):
+    async with world(k=2, m=m) as w:
         drive, row = w.drives[position], w.ref().row
         await w.put()
         await w.collect()
@@ -70,10 +75,36 @@ async def test_a_lost_write_on_one_drive_brings_no_purged_key_back(autojump_cloc
         await compare_rows(w.copier, drive)
         await trio.sleep(1)
         assert not (await w.held(position)).register.state.live
+        assert list_outcomes(w) == [("key", "deleted")]
+
+
+@pytest.mark.parametrize("evidence", ["floor", "hint"])
+async def test_a_missed_write_and_a_lost_write_do_not_delete_the_last_copy(
+    autojump_clock, evidence
+):
+    async with world(k=2, m=1, rows=2) as w:
+        with w.hung(0):
+            for key in b"kea", b"keb", b"key":
+                await w.put(key, inline=b"data")
+            await trio.sleep(5)
+        await w.collect()
+        if evidence == "hint":  # the purge of another key raises all floors
+            await w.put(b"other")
+            await w.delete(b"other")
+        else:
+            w.drives[2].disk.index.apply(Batch(hints={w.ref().row: 0}))
+        await trio.sleep(OLD_SECONDS)
+        assert await run(w) == (evidence == "hint")
+        w.drives[1].disk.index.apply(Batch(heads={w.ref().row: None}))
+        w.drives[1].drop_caches()
+        await compare_rows(w.copier, w.drives[2], w.ref().row)
+        with w.hung(2):
+            assert [*(await w.registers.read(w.ref(), bodies=True)).bodies.values()] == [b"data"]
+        assert list_outcomes(w) == [("key", "restored")]
 
 
 @pytest.mark.parametrize("position", range(2))
-async def test_a_lost_write_on_one_of_two_drives_does_not_delete_the_other_copy(
+async def test_a_lost_write_on_one_of_two_drives_is_repaired_from_the_other_copy(
     autojump_clock, position
 ):
     async with world(k=1, m=1) as w:
@@ -85,6 +116,7 @@ async def test_a_lost_write_on_one_of_two_drives_does_not_delete_the_other_copy(
         assert (await compare_rows(w.copier, w.drives[1 - position])).rows == 1
         await trio.sleep(1)
         assert (await w.held(1 - position)).register.state.live
+        assert (await w.held(position)).register.state.live
 
 
 async def test_an_old_row_is_not_ignored_because_a_drive_has_missed_it(autojump_clock):
