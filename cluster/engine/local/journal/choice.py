@@ -83,6 +83,15 @@ class JournalEvidence:
         index = self.index
         return self.lead > 0 and index.synced <= self.end.entry.commit and not index.damage
 
+    @property
+    def is_end_unconfirmed(self) -> bool:
+        """Whether neither a clean stop nor the index shows that no commit has followed the journal's last one.
+
+        That does not matter in a live copy, whose restore reports the time of that commit.
+        """
+        is_closed = self.end.phase is JournalPhase.CLOSED and not self.end.is_torn
+        return self.lead < 0 and not is_closed and not self.is_live_copy
+
     def explain_rebuild(self) -> str:
         """Returns why the index is to be replaced, or "" if it stays."""
         index, last = self.index, self.end.entry

@@ -73,6 +73,7 @@ class JournalEnd(msgspec.Struct, frozen=True):
     entry: JournalCommit | JournalMark
     offset: int
     salt: bytes
+    is_torn: bool  # other bytes follow, which may have been acknowledged commits
 
     @property
     def phase(self) -> JournalPhase:
@@ -137,7 +138,7 @@ class JournalReader:
             while (at := data.rfind(self.salt, 0, at)) >= 0:
                 found = self.read_frame(start + at)
                 if found and isinstance(found[0], JournalCommit | JournalMark):
-                    return JournalEnd(found[0], found[1], self.salt)
+                    return JournalEnd(found[0], found[1], self.salt, found[1] < self.size)
         return None
 
     def _read(self, offset: int, length: int) -> bytearray:

@@ -264,6 +264,12 @@ class IndexOpening:
         rollback = ""
         if loss or found.is_outdated:
             rollback = "its index was rebuilt from a journal that lacks the last commits"
+        elif found.is_end_unconfirmed and found.end.is_torn:
+            rollback = "its index was rebuilt from a journal whose end is damaged"
+        elif found.is_end_unconfirmed and not has_failed:
+            reason += (
+                ". If the power has failed, the writes of the last second before that may be lost"
+            )
         return PreparedIndex(
             end=found.end, is_current=not rollback, rebuilt_because=reason, rollback=rollback,
             is_live_copy=found.is_live_copy,

@@ -263,6 +263,44 @@ def test_commits_that_a_power_failure_takes_from_the_journal_are_kept(store, tmp
         assert "lacks the last commits" in directory.rollback
 
 
+@pytest.mark.parametrize("lost", ["meta.db*", "meta.db-[wl]*", "nothing"])
+def test_a_damaged_end_of_the_journal_is_a_loss_unless_the_index_has_its_commits(store, lost):
+    store.directory.checkpoint(0, 0)
+    store.write(5)
+    close(store.directory, cleanly=False)
+    journal = store.root / JOURNAL_FILE
+    overwrite(journal, journal.stat().st_size - 20, b"damage")
+    for path in store.root.glob(lost):
+        path.unlink()
+    with opened(store.root) as directory:
+        assert bool(directory.rollback) == (directory.durable < store.last) == (lost != "nothing")
+
+
+def test_a_loss_is_reported_although_the_opening_fails_after_the_rebuild(store):
+    class FailingFiles(Files):
+        def open_update(self, path):
+            raise OSError(errno.EMFILE, "too many open files")
+
+    close(store.directory, cleanly=False)
+    journal = store.root / JOURNAL_FILE
+    overwrite(journal, journal.stat().st_size - 20, b"damage")
+    (store.root / INDEX_FILE).unlink()
+    with pytest.raises(OSError, match="too many"):
+        open_drive(store.root, FailingFiles())
+    assert (store.root / INDEX_FILE).exists()
+    with opened(store.root) as directory:
+        assert (
+            directory.restored_ms
+        )  # as for a copy, the start reports from when on changes are missing
+
+
+def test_a_rebuild_after_a_power_failure_says_what_may_be_missing(store):
+    store.cut_power()
+    (store.root / INDEX_FILE).unlink()
+    with opened(store.root) as directory:
+        assert "the last second" in directory.prepared.rebuilt_because
+
+
 def test_a_change_of_a_system_register_is_durable_in_the_journal_at_once(store):
     row = system_row(b"access/key")
     store.commit(Batch(heads={row: HeadRow(row, Ballot(1, 0, 0), 0, b"revoked", b"")}))
