@@ -100,10 +100,9 @@ def open_offline_drives(
                 OfflineDrive(path=path, drive=drive, index=index, is_marked=drive in marked)
             )
             try:
-                if (path / JOURNAL_FILE).exists() and (index is None or index.find_damage()):
-                    drives.append(_replay_journal(path, drive, stack))
-            except (DamagedJournalError, UnreadableIndexError, OSError, apsw.Error) as error:
-                problems.append(f"the journal of {path} cannot be replayed into TMPDIR: {error}")
+                drives += replay_journal(drives[-1], stack)
+            except UnreadableIndexError as error:
+                problems.append(str(error))
             for former, place in find_former_indexes(path).items():
                 with suppress(UnreadableIndexError, IndexUnavailableError, OSError):
                     index = _open_index(place, index_directories, stack)
@@ -116,13 +115,24 @@ def open_offline_drives(
         )
 
 
-def _replay_journal(root: Path, drive: DriveId | None, stack: ExitStack) -> OfflineDrive:
-    """Returns a temporary index with the rows of a journal. It may lack commits, so it only adds to the real one."""
-    place = Path(stack.enter_context(TemporaryDirectory(prefix="storectl-")))
-    build_index(root, place / INDEX_FILE, FileOps())
-    return OfflineDrive(
-        path=place, drive=drive, index=_open_index(place, (), stack), is_marked=True
-    )
+def replay_journal(drive: OfflineDrive, stack: ExitStack) -> list[OfflineDrive]:
+    """Returns a temporary drive with the rows of a drive's journal, if it has one and its index is damaged.
+
+    It lasts as long as `stack`. It may lack commits, so it only adds to the real one. Raises UnreadableIndexError.
+    """
+    journal = drive.path / JOURNAL_FILE
+    try:
+        has_journal = journal.exists() and journal.stat().st_size
+        if not has_journal or (drive.index is not None and not drive.index.find_damage()):
+            return []
+        place = Path(stack.enter_context(TemporaryDirectory(prefix="storectl-")))
+        build_index(drive.path, place / INDEX_FILE, FileOps())
+        index = _open_index(place, (), stack)
+    except (DamagedJournalError, UnreadableIndexError, OSError, apsw.Error) as error:
+        raise UnreadableIndexError(
+            f"the journal of {drive.path} cannot be replayed into TMPDIR: {error}"
+        ) from error
+    return [OfflineDrive(path=place, drive=drive.drive, index=index, is_marked=True)]
 
 
 def _open_index(root: Path, directories: Sequence[Path], stack: ExitStack) -> ReadOnlyIndex:

@@ -7,7 +7,7 @@ removed last.
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import attrs
@@ -28,9 +28,10 @@ from cluster.engine.local.external.location import (
 )
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
+from cluster.engine.local.journal.entries import JOURNAL_FILE
 from cluster.engine.local.whereabouts import WHEREABOUTS_FILE, read_whereabouts
 from cluster.layout.document import Layout
-from cluster.offline.drives import OfflineDrive
+from cluster.offline.drives import OfflineDrive, replay_journal
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.offline.keys import KeyEvidence, read_key_evidence
 from cluster.state.backup import Backup
@@ -288,11 +289,12 @@ def open_copied_node(
     with ExitStack() as stack:
         indexes = {path: _find_own_index(path, index_directories) for path in paths}
         for path in dict.fromkeys((*paths, *indexes.values())):
-            if (path / INDEX_FILE).exists() and (path / INDEX_FILE).lstat().st_nlink > 1:
-                raise ConfigError(
-                    f"{path / INDEX_FILE} has a hard link in another directory, so the fork would change that one "
-                    "too: copy the drive without hard links"
-                )
+            for file in path / INDEX_FILE, path / JOURNAL_FILE:
+                if file.exists() and file.lstat().st_nlink > 1:
+                    raise ConfigError(
+                        f"{file} has a hard link in another directory, so the fork would change that one too: copy "
+                        "the drive without hard links"
+                    )
             try:
                 stack.callback(DriveLock(path).release)
             except ConfigError:
@@ -341,19 +343,21 @@ def _read_indexes(
     formats: Mapping[Path, Format], indexes: Mapping[Path, Path]
 ) -> tuple[Layout, KeyEvidence]:
     with ExitStack() as stack:
-        copies, drives = [], []
+        drives, problem = [], ""
         for path, form in formats.items():
-            try:
-                index = ReadOnlyIndex(indexes[path])
-            except UnreadableIndexError:
-                continue  # the node rebuilds this drive from the others
-            stack.callback(index.close)
-            copies.append(read_copy(index.value("layout") or b""))
+            index = None
+            with suppress(UnreadableIndexError):  # the node rebuilds it
+                index = stack.enter_context(closing(ReadOnlyIndex(indexes[path])))
             drives.append(OfflineDrive(path=path, drive=form.drive, index=index))
+            try:
+                drives += replay_journal(drives[-1], stack)
+            except UnreadableIndexError as error:
+                problem = f" ({error})"
+        copies = [read_copy(drive.index.value("layout") or b"") for drive in drives if drive.index]
         if not any(copies):
             raise ConfigError(
-                "none of these drives has a readable index, so no node could start with them. Copy the drives of a "
-                "stopped node, or snapshots of their file systems"
+                f"none of these drives has a readable index{problem}, so no node could start with them. Copy the "
+                "drives of a stopped node, or snapshots of their file systems"
             )
         layout = max(filter(None, copies), key=lambda layout: layout.epoch)
         return layout, read_key_evidence(layout, drives)

@@ -58,6 +58,24 @@ def test_a_copied_state_directory_is_enough_and_metrics_show_what_is_off(origina
         metrics.has("fork_turned_off", 2)
 
 
+@pytest.mark.long
+def test_a_live_copy_of_one_drive_is_forked_from_its_journal(tmp_path):
+    with running_node(tmp_path / "original", drives=1) as node:
+        ask(node, "PUT", "/data")
+        ask(node, "PUT", "/data/key", DATA)
+        parent, copy = node.status()["cluster"], copy_of(node, tmp_path / "copy")
+    copy.process = None  # that of the original
+    for path in copy.drive(1).glob("meta.db*"):
+        path.unlink()
+    (tmp_path / "link").hardlink_to(copy.drive(1) / "journal")
+    assert "has a hard link" in fork(copy, parent, status=exits.CONFIG)
+    (tmp_path / "link").unlink()
+    fork(copy, parent)
+    with running(copy):
+        assert_is_fork(copy, parent)
+        assert ask(copy, "GET", "/data/key")[1] == DATA
+
+
 def test_a_fork_from_a_backup_leaves_the_state_directory_of_the_original_alone(original, tmp_path):
     node, parent = original
     backup, passphrase = tmp_path / "backup", tmp_path / "passphrase"
