@@ -6,7 +6,7 @@ from pathlib import Path
 import apsw
 
 from cluster.engine.index.damage import btree
-from cluster.engine.index.free_list import count_free_pages, offset_of
+from cluster.engine.index.free_list import count_free_pages, follow_trunks, offset_of
 from cluster.engine.index.log_frames import offset_of_frame
 from cluster.engine.index.page_checksums import find_mismatches
 from cluster.engine.index.schema import INDEX_SCHEMA
@@ -70,7 +70,7 @@ class RawPages:
         with closing(apsw.Connection(":memory:")) as db:
             db.execute(INDEX_SCHEMA)
             roots: dict[str, int] = dict(db.execute("SELECT name, rootpage FROM sqlite_schema"))
-        if self.is_intact(1, first := self.read(1)):
+        if first := self._read_intact(1):
             with suppress(ValueError, IndexError):
                 for cell in btree.parse_node(first, _HEADER_BYTES).cells:
                     match list(btree.decode_columns(cell.local)):
@@ -80,12 +80,14 @@ class RawPages:
 
     def mark_free(self) -> bytearray:
         """Returns a flag for each page number, which is set if the intact part of the free list has the page."""
-        is_free, first = bytearray(self.count + 1), self.read(1)
-        trunk = count_free_pages(first)[0] if self.is_intact(1, first) else 0
-        while self.is_intact(trunk, content := self.read(trunk)) and not is_free[trunk]:
-            is_free[trunk] = True
-            for at in range(8, btree.USABLE_BYTES, 4)[: btree.read_number(content, 4)]:
-                if (leaf := btree.read_number(content, at)) <= self.count:
-                    is_free[leaf] = True
-            trunk = btree.read_number(content)
+        is_free, first = bytearray(self.count + 1), self._read_intact(1)
+        start = count_free_pages(first)[0] if first else 0
+        for number, trunk in follow_trunks(start, self._read_intact):
+            for page in number, *trunk.leaves:
+                if page <= self.count:
+                    is_free[page] = True
         return is_free
+
+    def _read_intact(self, page: int) -> bytes | None:
+        content = self.read(page)
+        return content if self.is_intact(page, content) else None

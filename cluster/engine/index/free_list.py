@@ -6,7 +6,7 @@ https://sqlite.org/fileformat2.html.
 """
 
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 import apsw
@@ -60,10 +60,25 @@ def without_free_list(first_page: bytes) -> bytes:
 def parse_trunk(page: bytes) -> Trunk:
     """Returns the content of a trunk page. Raises apsw.CorruptError."""
     _verify(page)
+    trunk = _unpack_trunk(page)
+    if _TRUNK_HEADER.unpack_from(page)[1] > _MAX_LEAVES or min(trunk.leaves, default=2) < 2:
+        raise apsw.CorruptError("a page of the free list is malformed")
+    return trunk
+
+
+def follow_trunks(page: int, read: Callable[[int], bytes | None]) -> Iterator[tuple[int, Trunk]]:
+    """Yields the unverified trunks from `page` on, with their numbers, until one repeats or `read` returns None."""
+    seen = {0}
+    while page not in seen and (content := read(page)):
+        seen.add(page)
+        trunk = _unpack_trunk(content)
+        yield page, trunk
+        page = trunk.following
+
+
+def _unpack_trunk(page: bytes) -> Trunk:
     following, count = _TRUNK_HEADER.unpack_from(page)
     leaves = struct.unpack_from(f">{min(count, _MAX_LEAVES)}I", page, _TRUNK_HEADER.size)
-    if count > _MAX_LEAVES or min(leaves, default=2) < 2:
-        raise apsw.CorruptError("a page of the free list is malformed")
     return Trunk(following, leaves)
 
 

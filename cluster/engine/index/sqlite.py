@@ -176,6 +176,7 @@ class Index(SqlIndex[apsw.Connection]):
 
     def apply(self, batch: Batch) -> None:
         """Writes a batch durably. If this raises apsw.Error, the batch may or may not be durable."""
+        self._check_long_keys(batch)
         with self._quota_as_full():
             commit_changes(self._db, batch.changes or list(list_changes(batch)))
 
@@ -311,6 +312,13 @@ class Index(SqlIndex[apsw.Connection]):
         """Raises apsw.CorruptError if a key that has lost its end misleads a search, which then ends just after it."""
         if len(key) > _LOCAL_KEY_BYTES:
             self._check_previous(key)
+
+    def _check_long_keys(self, batch: Batch) -> None:
+        """Checks the searches of a commit, which could otherwise store a row twice. Cached rows are not read first."""
+        keys = *batch.heads, *batch.states
+        if keys and max(map(len, keys)) > _LOCAL_KEY_BYTES:
+            for key in keys:
+                self._check_search(key)
 
     def _check_previous(self, key: RowKey) -> None:
         sql = "SELECT row, flags, ballot FROM head WHERE row < ? ORDER BY row DESC LIMIT 1"

@@ -4,13 +4,14 @@ import errno
 import os
 from collections.abc import Container, Mapping
 from contextlib import suppress
+from functools import partial
 
 from cluster.engine.index.check import TREES
 from cluster.engine.index.damage.btree import parse_node, read_number
 from cluster.engine.index.damage.cuts import BadPageError
 from cluster.engine.index.damage.page_access import FRAME_HEADER_BYTES
 from cluster.engine.index.damage.shapes import fits_tree
-from cluster.engine.index.free_list import count_free_pages, offset_of
+from cluster.engine.index.free_list import count_free_pages, follow_trunks, offset_of
 from cluster.engine.index.key_order import MisplacedPageError
 from cluster.engine.index.log_frames import offset_of_frame
 from cluster.engine.index.page_checksums import find_mismatches
@@ -59,8 +60,7 @@ class LivePages:
 
     def read_cached(self, page: int) -> bytes | None:
         """Returns what SQLite would get from the database file, or None if that is damaged."""
-        content = self._file.read_cached(offset_of(page), PAGE_BYTES)
-        return content if content and _is_intact(content) else None
+        return _read_cached(self._file, page)
 
     def confirm(self, damage: BadPageError) -> None:
         """Raises unless the damage is that of a single page in the database file.
@@ -93,19 +93,27 @@ class LivePages:
         Zeros are a valid last trunk, which SQLite may have changed or used up since. All that shows is a list that is
         too short, so the result is then the page at which it ends.
         """
-        page, left = count_free_pages(first_page)
-        if left and not page:
-            return BadPageError(1)
-        while left > 0 and page in among:
-            try:
-                content = self.read(page)
-            except BadPageError as damage:
-                return damage
-            left -= 1 + read_number(content, 4)
-            if left and not read_number(content):
-                return BadPageError(page)
-            page = read_number(content)
+        start, left = count_free_pages(first_page)
+        if not (left and start):
+            return BadPageError(1) if left else None
+        trunks = follow_trunks(start, lambda page: self.read(page) if page in among else None)
+        try:
+            for page, trunk in trunks:
+                left -= 1 + len(trunk.leaves)
+                if left and not trunk.following:
+                    return BadPageError(page)
+                if left <= 0:
+                    break
+        except BadPageError as damage:
+            return damage
         return None
+
+
+def prefetch_free_list(file: DirectFile) -> None:
+    """Brings the trunks of the last checkpoint into the page cache, one for each 4 MiB. Commits may go on."""
+    if first := _read_cached(file, 1):
+        for _ in follow_trunks(count_free_pages(first)[0], partial(_read_cached, file)):
+            pass
 
 
 def refresh_page(file: DirectFile, page: int) -> bool:
@@ -131,6 +139,11 @@ def check_roots(index: Index, file: DirectFile) -> None:
             is_foreign = len(content) == PAGE_BYTES and not fits_tree(name, parse_node(content))
             if is_foreign and _is_intact(content):
                 raise MisplacedPageError(name)
+
+
+def _read_cached(file: DirectFile, page: int) -> bytes | None:
+    content = file.read_cached(offset_of(page), PAGE_BYTES)
+    return content if content and _is_intact(content) else None
 
 
 def _is_intact(content: bytes) -> bool:

@@ -68,7 +68,6 @@ class IndexRecovery:
     _on_loss: Callable[[str], None]
     _idle: trio.lowlevel.ParkingLot = attrs.field(factory=trio.lowlevel.ParkingLot, init=False)
     _has_bad_body: trio.Event = attrs.field(factory=trio.Event, init=False)
-    _has_lost_bodies: bool = attrs.field(default=False, init=False)
 
     def report(self) -> None:
         """Reports the pages that have been cut out since the last call, and wakes the jobs."""
@@ -80,16 +79,16 @@ class IndexRecovery:
             )
             self._health.report_error(DiskErrorKind.of_read(error), place, error)
             self._emit(IndexPageLost(str(self._directory.root), table, str(damage)))
-            self._has_lost_bodies |= table == "body"
             self._on_loss(table)
             self._idle.unpark_all()
 
     def report_bad_body(self) -> None:
         """Counts a corrupt body, unless a cut explains it. Zeros in its last page pass the checksum of that page."""
-        if not self._has_lost_bodies:
+        detachments = self._directory.repair.detachments
+        if all(detachment.tree != "body" for detachment in detachments):
             place = f"{INDEX_FILE} table body"
             self._health.report_error(DiskErrorKind.CHECKSUM, place, "a row fails its checksum")
-            if not self._directory.repair.detachments:
+            if not detachments:
                 self._has_bad_body.set()
 
     async def explain_bad_body(self) -> None:

@@ -47,7 +47,7 @@ from cluster.engine.index.rows import Batch, HeadRow
 from cluster.engine.index.sqlite import PAGE_BYTES, Index
 from cluster.engine.index.totals import create_total_triggers
 from cluster.engine.index.writes import transaction
-from cluster.engine.local.index_pages import LivePages, refresh_page
+from cluster.engine.local.index_pages import LivePages, prefetch_free_list, refresh_page
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.os_errors import DamagedIndexError, is_damaged_page
 from cluster.engine.rows.layout_copy import read_layout
@@ -276,6 +276,7 @@ class IndexRepair:
 
     def check_free_list(self) -> bool:
         """Reads the whole free list. Returns whether it was damaged, and has been dropped."""
+        prefetch_free_list(self._file)  # so that no commit waits for a seek to each trunk
         with self._without_writes(), self._open() as access:
             return self._drop_damaged_free_list(
                 access, LivePages(access, self._file), range(1 << 32)

@@ -68,6 +68,7 @@ class PageAccess(IndexCheck):
         """Reads the pages that the commit of a batch would read."""
         create_triggers(self._db)
         create_total_triggers(self._db)
+        self._check_long_keys(batch)
         rehearse_batch(self._db, batch)
 
     def replace_first_page(self, content: bytes) -> None:

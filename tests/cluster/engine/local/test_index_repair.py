@@ -7,6 +7,7 @@ from contextlib import closing, contextmanager, suppress
 from functools import partial
 from random import Random
 from statistics import median_low
+from types import SimpleNamespace
 
 import apsw
 import msgspec
@@ -26,6 +27,7 @@ from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.index_pages import LivePages
+from cluster.engine.local.index_recovery import IndexRecovery
 from cluster.engine.local.index_trees import IndexTrees
 from cluster.erasure.profile import Profile
 from cluster.layout.encoding import encode_layout
@@ -513,6 +515,55 @@ def test_zeros_in_place_of_the_end_of_a_long_key_do_not_put_it_into_a_gap(direct
     damage(directory, [at // PAGE_BYTES + 1], b"\0")
     before, _ = read(directory, lambda index: index.neighbours(object_row(BUCKETS[9], b"kl")))
     assert before >= key or key in directory.repair.losses
+
+
+def test_zeros_in_place_of_the_end_of_a_long_key_mislead_no_write(directory):
+    """A cached row is written without being read."""
+    keys = [object_row(BUCKETS[9], b"k" * 1000 + b"end%02d" % number) for number in range(12)]
+
+    def write(ballot):
+        heads = {key: HeadRow(key, ballot, CHOSEN | LIVE, b"s", b"") for key in keys}
+        directory.apply(Batch(heads=heads))
+
+    write(Ballot(1, 0, 0))
+    directory.checkpoint(0, 0)
+    content = directory.index_file.read_cached(0, 8 << 20)
+    damage(directory, [content.rindex(key[-9:]) // PAGE_BYTES + 1 for key in keys[2::3]], b"\0")
+    write(Ballot(2, 0, 0))
+    rows = read(directory, lambda index: index.scan_flags(b"", None, 1000))
+    assert [(row, ballot.hlc) for row, ballot, _ in rows if row in keys] == [
+        (key, 2) for key in keys
+    ]
+
+
+def test_the_free_list_is_read_from_the_disk_before_commits_are_held(sample, tmp_path):
+    first_reads = {}
+
+    class WatchedFiles(FileOps):
+        directory = None
+
+        def read(self, fd, buffers, offset):
+            if self.directory:
+                first_reads.setdefault(offset, self.directory._committing.locked())
+            return super().read(fd, buffers, offset)
+
+    with copied(sample, tmp_path, files := WatchedFiles()) as files.directory:
+        assert not files.directory.repair.check_free_list()
+        assert [*first_reads.values()] == [False, False]  # page 1 and the trunk
+
+
+def test_corrupt_bodies_count_again_once_a_cut_is_repaired(sample, directory):
+    errors = []
+    health = SimpleNamespace(report_error=lambda *error: errors.append(error))
+    recovery = IndexRecovery(directory, None, None, None, health, None, [].append, [].append)
+    damage(directory, find(sample, "body", "leaf")[:1])
+    read(directory, lambda index: index.body(1))
+    recovery.report()
+    recovery.report_bad_body()
+    assert len(errors) == 1
+    directory.repair.release(directory.repair.cuts)
+    recovery.report_bad_body()
+    assert len(errors) == 2
 
 
 class BadSectorFiles(FileOps):
