@@ -20,8 +20,8 @@ systems, six drives and the code 4+2. Use them to plan, and expect a full disk t
 
 ## Disks and file systems
 
-Give each drive a disk of its own, without RAID. Avoid shingled (SMR) disks, network file systems, and mount options that
-turn write barriers off.
+Give each drive a disk of its own, without RAID. Avoid shingled (SMR) disks, network file systems, and mount options
+that turn write barriers off.
 
 {figures.FILE_SYSTEM_ADVICE}
 
@@ -36,8 +36,8 @@ and so at least {_CACHE_GB / figures.CACHE_SHARE:g} GB of memory. [Indexes on SS
 
 ## SSDs
 
-Every write waits for a flush, so choose SSDs with power-loss protection. An index also holds objects of up to 4 KiB, and
-shards of up to 16 KiB, or 64 KiB in a store of several nodes. A store of small objects is therefore mostly index.
+Every write waits for a flush, so choose SSDs with power-loss protection. An index also holds objects of up to 4 KiB,
+and shards of up to 16 KiB, or 64 KiB in a cluster. A store of small objects is therefore mostly index.
 
 | File system | Written to each index for a PUT of 4 KiB | In a year, at {figures.PUTS_PER_SECOND} such PUTs a second |
 |---|---:|---:|
