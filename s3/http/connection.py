@@ -53,11 +53,11 @@ class Connection:
         remote: str,
         emit: Callable[[object], None],
         resolve: Callable[[RequestHead], RequestHead],
-        count_idle: Callable[[int], None],
+        note_idle: Callable[..., None],
     ) -> None:
         self._client, self._handler, self.remote, self._emit = client, handler, remote, emit
         self._resolve = resolve  # finds the client behind a proxy
-        self._count_idle = count_idle  # called with 1 when `busy` ends, and with -1 when it begins
+        self._note_idle = note_idle  # called with this connection and `is_idle` if `busy` changes
         self._tls = ""  # see RequestHead
         self._pending = bytearray()  # received but not yet parsed
         self.scope = trio.CancelScope()
@@ -175,7 +175,7 @@ class Connection:
 
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
         if busy != self.busy:
-            self._count_idle(-1 if busy else 1)
+            self._note_idle(self, is_idle=not busy)
         self.busy, self.reading_head, self._is_handling = busy, False, handling
         self.since = trio.current_time()
         if busy:  # otherwise the client may still be reading the last response

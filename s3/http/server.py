@@ -4,7 +4,6 @@ Each connection has a task of its own. One more task checks all of them for thei
 whitespace to the clients of long operations.
 """
 
-import heapq
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Sequence
@@ -21,6 +20,7 @@ from s3.http.certificate import Certificate
 from s3.http.client_socket import ClientSocket
 from s3.http.connection import Connection
 from s3.http.connection_counts import ConnectionCounts
+from s3.http.idle_connections import IdleConnections
 from s3.http.proxies import TrustedProxies
 from s3.http.tls import TlsClientSocket
 from s3.protocol.messages import Handler, RequestHead
@@ -82,6 +82,7 @@ class HttpServer:
         self._connections: set[Connection] = set()
         self._counts = counts if counts is not None else ConnectionCounts()
         self._counts.clear()  # the process that this one replaces may have counted until it was killed
+        self._idle = IdleConnections(self._counts)
         self._accepting = trio.CancelScope()
         self._refused = 0  # since the last sweep
         self._no_clients = trio.lowlevel.ParkingLot()  # where the sweep waits while idle
@@ -154,7 +155,7 @@ class HttpServer:
                     except (BlockingIOError, ConnectionAbortedError):
                         break
                     except OSError:  # out of file descriptors: wait until some are closed
-                        self._close_idle()
+                        self._idle.close_oldest()
                         await trio.sleep(0.1)
                         break
                     # sets TCP_NODELAY
@@ -183,9 +184,9 @@ class HttpServer:
         is_full = self._counts.total > settings.max_connections
         is_at_limit = self._counts.of_address(group) > settings.max_connections_per_address
         if is_at_limit and remote not in settings.proxies:  # a proxy carries many clients
-            is_full, has_place = True, self._close_idle(remote)
+            is_full, has_place = True, self._idle.close_oldest(group)
         else:
-            has_place = not is_full or self._close_idle()
+            has_place = not is_full or self._idle.close_oldest()
         if not has_place:
             self._refused += 1
             self._counts.add(group, -1)
@@ -196,10 +197,9 @@ class HttpServer:
             if self._certificate is None
             else TlsClientSocket(sock, self._certificate.context)
         )
-        connection = Connection(
-            client, self._handler, remote, self._emit, self._resolve, self._counts.add_idle
-        )
-        self._counts.add_idle(1)
+        note_idle = partial(self._idle.note, group)
+        connection = Connection(client, self._handler, remote, self._emit, self._resolve, note_idle)
+        note_idle(connection, is_idle=True)
         connection.closing = self._accepting.cancel_called
         self._connections.add(connection)
         connections.start_soon(self._run, connection, sock, remote)
@@ -208,21 +208,6 @@ class HttpServer:
     def _resolve(self, head: RequestHead) -> RequestHead:
         """Reads the setting for each request, so that a reload also applies to open connections."""
         return self._settings.proxies.resolve(head)
-
-    def _close_idle(self, remote: str | None = None) -> bool:
-        """Closes the connections that have been idle longest. Returns False if none is idle.
-
-        It closes several at once, because scanning all connections for each new client would be too slow. One that is
-        already being closed does not count: its place has gone to another client. With `remote`, it closes only
-        connections from that address that were kept alive after a request.
-        """
-        idle = [c for c in self._connections if not (c.busy or c.scope.cancel_called)]
-        if remote is not None:
-            idle = [c for c in idle if c.requests and c.remote == remote]
-        several = heapq.nsmallest(1 + len(idle) // 32, idle, key=lambda c: c.since)
-        for connection in several:
-            connection.scope.cancel()
-        return bool(several)
 
     async def _run(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
         """Serves one client. An error ends only its connection."""
@@ -235,9 +220,10 @@ class HttpServer:
         finally:
             OPEN_CONNECTIONS.add(-count)
             self._connections.discard(connection)
-            self._counts.add(address_group(remote), -1)
+            group = address_group(remote)
+            self._counts.add(group, -1)
             if not connection.busy:
-                self._counts.add_idle(-1)
+                self._idle.note(group, connection, is_idle=False)
             sock.close()
 
     async def _sweep(self) -> None:

@@ -62,7 +62,7 @@ def serve_connection(data):
                 "10.0.0.1",
                 store.events.append,
                 PROXIES.resolve,
-                lambda _: None,
+                lambda *_, **__: None,
             )
             await connection.serve(REQUESTS_PER_CONNECTION)
         return all(event.method != "-" for event in store.events if isinstance(event, Answered))

@@ -1,0 +1,46 @@
+"""The idle connections of one process, which give way to new ones at a limit."""
+
+from collections import OrderedDict, defaultdict
+from typing import TypeAlias
+
+from s3.http.connection import Connection
+from s3.http.connection_counts import ConnectionCounts
+
+_Queue: TypeAlias = OrderedDict[Connection, None]  # the one that has been idle longest comes first
+
+
+class IdleConnections:
+    """Orders idle connections by age, so that closing one takes constant time. A `group` is an `address_group`."""
+
+    def __init__(self, counts: ConnectionCounts) -> None:
+        self._counts = counts
+        self._all: _Queue = OrderedDict()
+        self._kept_alive: defaultdict[str, _Queue] = defaultdict(OrderedDict)  # by group
+
+    def note(self, group: str, connection: Connection, *, is_idle: bool) -> None:
+        """Notes that a connection has become idle, or that an idle one has become busy or has ended."""
+        self._counts.add_idle(1 if is_idle else -1)
+        if is_idle:
+            self._all[connection] = None
+            if connection.requests:
+                self._kept_alive[group][connection] = None
+        else:
+            self._all.pop(connection, None)
+            self._kept_alive[group].pop(connection, None)
+            if not self._kept_alive[group]:
+                del self._kept_alive[group]
+
+    def close_oldest(self, group: str | None = None) -> bool:
+        """Closes the connections that have been idle longest. Returns False if none is idle.
+
+        It closes several at once, so that a burst of new clients can be accepted in batches. With `group`, it closes
+        only connections from there that were kept alive after a request.
+        """
+        queue = self._all if group is None else self._kept_alive.get(group, OrderedDict())
+        wanted, closed = 1 + len(queue) // 32, 0
+        while queue and closed < wanted:
+            connection, _ = queue.popitem(last=False)
+            if not connection.scope.cancel_called:  # otherwise its place is already given away
+                connection.scope.cancel()
+                closed += 1
+        return closed > 0
