@@ -163,7 +163,8 @@ async def _copy(
                 conditions["if-match"] = f'"{current.etag}"'
         content = run.source.original(bucket.name, key, original)
         transfer = VersionCopy(bucket, key, original, content, conditions, identity)
-        await _record(bucket, key, original, await transfer.run())
+        new_id = await transfer.run() or (NULL if bucket.is_suspended else "")
+        await _record(bucket, key, original, new_id)
     counts.copied_markers += original.is_marker
     counts.copied_versions += not original.is_marker
 

@@ -21,6 +21,7 @@ from s3.objects.metadata import ObjectMeta, decode
 from s3.policies.acl import allows
 from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import ARN, Statements, bucket_arn, object_arn
+from s3.protocol.names import is_bucket_name
 from s3.request import Context, Identity, Need
 
 # A body that has arrived within this time is committed without reading the buckets again.
@@ -86,14 +87,14 @@ class RequestAccess:
         With `anywhere` it is enough that they may be granted on some object of the bucket, or on some bucket.
 
         Raises:
-            S3Error: AccessDenied.
+            S3Error: AccessDenied or NoSuchBucket.
             UnavailableError: The bucket cannot be read.
         """
         self._possible = needs, anywhere
         for need in needs:
             if await self._may(replace(need, arguments=None), optimistic=True, anywhere=anywhere):
                 return
-        raise S3Error("AccessDenied")
+        raise self._refusal(needs[0])
 
     async def require(self, needs: Sequence[Need]) -> None:
         """See Access."""
@@ -204,7 +205,14 @@ class RequestAccess:
         return self._versions[name]
 
     def _refusal(self, need: Need) -> Exception:
-        """Chooses the error. As in AWS, a caller who may list the bucket is told that a key is missing."""
+        """Chooses the error. As in AWS, a caller who may list the bucket is told that a key is missing.
+
+        An anonymous caller is told that a bucket is missing, except in MinIO's dialect, because MinIO conceals that.
+        """
+        bucket = self._buckets.get(need.bucket)
+        is_concealed = self._facts.identity.access_key or self._context.dialect
+        if isinstance(bucket, NotFoundError) and is_bucket_name(need.bucket) and not is_concealed:
+            return S3Error("NoSuchBucket", BucketName=need.bucket)
         found = self._versions.get((need.bucket, need.key, None))
         is_missing = isinstance(found, NotFoundError) and found.kind == "key"
         is_plain_read = (

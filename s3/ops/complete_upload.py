@@ -45,7 +45,7 @@ from s3.protocol.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, co
 from s3.protocol.documents import parse_document
 from s3.protocol.messages import Headers, Response
 from s3.protocol.preconditions import etags, write_conditions
-from s3.protocol.version_ids import version_headers
+from s3.protocol.version_ids import new_version_headers
 from s3.protocol.xml import element, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_large_body
 
@@ -194,11 +194,12 @@ async def complete_multipart_upload(
         own = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
         meta = decrypt_checksum(meta, own)
     xml += checksum_xml(meta)
-    headers = *checksum_headers(meta), *encryption_headers(meta), *version_headers(bucket, version)
+    headers = *checksum_headers(meta), *encryption_headers(meta)
     return xml_response(
         "CompleteMultipartUploadResult",
         xml,
         *headers,
+        *new_version_headers(bucket, version),
         *expiry_headers(bucket, request.key, version),
     )
 

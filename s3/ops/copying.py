@@ -64,7 +64,7 @@ from s3.protocol.messages import Headers, Response
 from s3.protocol.names import check_key, is_bucket_name
 from s3.protocol.preconditions import check_read, write_conditions
 from s3.protocol.ranges import parse_copy_range
-from s3.protocol.version_ids import parse_version_id, version_headers
+from s3.protocol.version_ids import new_version_headers, parse_version_id, version_headers
 from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
 
@@ -213,7 +213,7 @@ class CopyObject(Parsed, frozen=True):
 
 async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
     """Parses CopyObject, and finds its source, from which the copy may take its tags. Raises S3Error."""
-    new, expect = parse_new_object(context, request), write_conditions(request.headers)
+    new, expect = await parse_new_object(context, request), write_conditions(request.headers)
     metadata, tagging = _directive(request, "metadata"), _directive(request, "tagging")
     source, source_bucket, found = await _find_source(context, request)
     old, meta = decode(found.version.attributes), new.meta
@@ -282,7 +282,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
             version = await store_object(context, bucket, request.key, put, key, meta.encryption)
         checksum = checksum_xml(with_checksum(meta, copied.checksum))
     response = _copy_result("CopyObjectResult", version.etag, version.mtime_ms, checksum)
-    response.headers += known + version_headers(bucket, version)
+    response.headers += known + new_version_headers(bucket, version)
     response.headers += expiry_headers(bucket, request.key, version)
     return response
 

@@ -111,7 +111,7 @@ async def parse_create_upload(context: Context, request: S3Request) -> CreateMul
     Only this request describes the object. The upload keeps its condition keys, by which the parts and the completion
     are authorized. It also keeps the preconditions, which minio-go sends here and may omit from the completion.
     """
-    new, expect = parse_new_object(context, request), write_conditions(request.headers)
+    new, expect = await parse_new_object(context, request), write_conditions(request.headers)
     meta = msgspec.structs.replace(new.meta, arguments=new.all_arguments, origin=new.origin)
     needs = new.needs(request.target, PREPARES) + condition_needs(request.target, expect)
     return CreateMultipartUpload(meta, expect, needs=needs)

@@ -22,7 +22,7 @@ from s3.errors import S3Error, invalid_argument
 from s3.objects.imports import MAY_IMPORT, Origin, change_times_of_headers, origin_of_headers
 from s3.objects.lock import lock_of_headers
 from s3.objects.metadata import STANDARD, WEBSITE_REDIRECT, ObjectMeta, from_headers
-from s3.policies.acl import acl_of_headers, names_grantees
+from s3.policies.acl import acl_of_headers, names_grantees, without_owner
 from s3.request import Context, Need, S3Request
 from s3.signatures.presigned import with_descriptions_of_query
 
@@ -69,8 +69,8 @@ CREATES = {"s3:objectcreationoperation": "true"}
 PREPARES = {"s3:objectcreationoperation": "false"}
 
 
-def parse_new_object(context: Context, request: S3Request) -> NewObject:
-    """Parses the headers that describe a new object. Raises S3Error."""
+async def parse_new_object(context: Context, request: S3Request) -> NewObject:
+    """Parses the headers that describe a new object. Raises S3Error, NotFoundError("bucket")."""
     if "versionId" in request.query:
         raise invalid_argument(
             "versionId",
@@ -94,8 +94,11 @@ def parse_new_object(context: Context, request: S3Request) -> NewObject:
         actions.append("s3:PutObjectLegalHold")
     if acl is not None:
         arguments |= acl_arguments(acl, headers.get(b"x-amz-acl"), request.identity.owner)
-    if names_grantees(acl):
-        actions.append("s3:PutObjectAcl")
+    if acl is not None and names_grantees(acl):
+        # A grant to the bucket's owner gives no more than bucket-owner-full-control, which needs no permission.
+        bucket = await request.access.bucket(request.bucket)
+        if names_grantees(without_owner(acl, bucket.owner)):
+            actions.append("s3:PutObjectAcl")
     if origin is not None:
         actions.append(MAY_IMPORT)
         meta = replace(meta, changed=change_times_of_headers(headers))

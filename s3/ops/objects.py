@@ -62,7 +62,7 @@ from s3.protocol.preconditions import (
     write_conditions,
 )
 from s3.protocol.ranges import parse_range
-from s3.protocol.version_ids import DELETE_MARKER, VERSION_ID, version_headers
+from s3.protocol.version_ids import DELETE_MARKER, VERSION_ID, new_version_headers, version_headers
 from s3.request import Context, Need, Parsed, S3Request, find_bucket
 
 # A read is retried if the object is replaced, and its old data removed, before the first byte has been read.
@@ -93,7 +93,7 @@ class PutObject(Parsed, frozen=True):
 
 async def parse_put_object(context: Context, request: S3Request) -> PutObject:
     """Parses PutObject. Raises S3Error."""
-    new, expect = parse_new_object(context, request), write_conditions(request.headers)
+    new, expect = await parse_new_object(context, request), write_conditions(request.headers)
     return PutObject(
         new.meta, expect, new.origin, needs=new.needs_to_commit(request.target, expect)
     )
@@ -140,7 +140,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         *checksum_headers(stored),
         *encryption_headers(stored, is_new=True),
     ]
-    headers += version_headers(bucket, version) + expiry_headers(bucket, request.key, version)
+    headers += new_version_headers(bucket, version) + expiry_headers(bucket, request.key, version)
     return Response(status=200, headers=headers)
 
 

@@ -36,3 +36,10 @@ def version_headers(
     if version.version_id is None and bucket.versioning is Versioning.UNVERSIONED:
         return []
     return [(name, version_text(version.version_id).encode())]
+
+
+def new_version_headers(bucket: Bucket, version: Version) -> list[tuple[bytes, bytes]]:
+    """Returns the header with the id of a new object. As in AWS, there is none while versioning is suspended."""
+    if version.version_id is None and bucket.versioning is not Versioning.ENABLED:
+        return []
+    return version_headers(bucket, version)

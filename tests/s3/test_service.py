@@ -250,7 +250,7 @@ async def test_the_health_path_needs_no_signature_and_is_not_a_bucket():
     answer = await gateway(FakeObjects(), []).handle(
         request("GET", "/-/live", "none", host="bucket.s3.test"), Empty()
     )
-    assert answer.status == 403
+    assert b"<Code>NoSuchBucket<" in answer.body
     assert hashlib.sha256(b"").hexdigest() == EMPTY_SHA256
 
 

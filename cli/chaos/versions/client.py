@@ -116,7 +116,7 @@ class KeyClient:
             elif rival == "abort":
                 nursery.start_soon(race, HttpRequest("DELETE", self._path, query), aborts)
         anomalies, is_aborted = self._key.anomalies, any(r.status == 204 for r in aborts)
-        ids = {reply.headers[_VERSION_ID] for reply in completions if reply.status == 200}
+        ids = {_new_id(reply) for reply in completions if reply.status == 200}
         if len(ids) + is_aborted > 1:
             anomalies.append(f"{query} ended twice: versions {sorted(ids)}, aborted: {is_aborted}")
         if not aborts and all(reply.status in {400, 404} for reply in completions):
@@ -135,8 +135,8 @@ class KeyClient:
     def _end_put(self, put: Put, reply: HttpReply) -> None:
         self._end(put, _outcome(reply))
         if put.outcome is Outcome.OK:
-            put.version_ids = (reply.headers[_VERSION_ID],)
-            self._key.known[reply.headers[_VERSION_ID]] = put.content
+            put.version_ids = (_new_id(reply),)
+            self._key.known[_new_id(reply)] = put.content
 
     def _copy_source(self, version_id: str) -> dict[str, str]:
         return {"x-amz-copy-source": f"{self._path}?versionId={version_id}"}
@@ -253,6 +253,11 @@ class KeyClient:
 
     def _end(self, operation: KeyOperation, outcome: Outcome) -> None:
         operation.end, operation.outcome = self._key.tick(), outcome
+
+
+def _new_id(reply: HttpReply) -> str:
+    """Returns the id of the version that a write has created. A response does not name a new null version."""
+    return reply.headers.get(_VERSION_ID, "null")
 
 
 def _outcome(reply: HttpReply) -> Outcome:

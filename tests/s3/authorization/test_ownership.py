@@ -197,3 +197,12 @@ async def test_a_conditional_write_does_not_confirm_the_content_of_a_foreign_obj
     assert await store.status("nobody", method, "/bkt/own", if_match=etag(b"secret")) < 300
     # A listing shows the ETag anyway.
     assert await store.status("rob", method, "/bkt/k", if_match=etag(b"secret")) < 300
+
+
+async def test_a_grant_to_the_buckets_owner_needs_no_permission_for_acls(store):
+    await store.ask("rob", "PUT", "/bkt?acl", x_amz_acl="private")
+    await store.ask("rob", "PUT", "/bkt?policy", policy(allow(SALES, "PutObject")))
+    everyone = "uri=http://acs.amazonaws.com/groups/global/AllUsers"
+    for grant, status in ("id=root", 200), (f"id=root, {everyone}", 403):
+        assert await store.status("ann", "PUT", "/bkt/k", x_amz_grant_full_control=grant) == status
+    assert await store.status("rob", "GET", "/bkt/k") == 200

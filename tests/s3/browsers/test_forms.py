@@ -130,10 +130,10 @@ async def test_every_condition_is_enforced_and_a_refused_form_stores_nothing(
     )
 
 
-async def test_a_form_without_a_signature_is_refused():
+async def test_a_form_without_a_signature_is_refused(client):
     unsigned = {"key": "in/k"}
     unknown = signed(POLICY, unsigned) | {"AWSAccessKeyId": "AKOTHER"}
-    assert (await post(Client(), encode(unsigned)))[0] == 403
+    assert (await post(client, encode(unsigned)))[0] == 403
     for fields, status in (
         (unknown, 403),
         (unsigned | {"signature": "x"}, 400),

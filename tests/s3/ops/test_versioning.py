@@ -136,7 +136,8 @@ async def test_a_suspended_bucket_writes_and_marks_the_null_version(client: Clie
     kept = (await client.put("/bkt/k", b"kept")).headers[VERSION]
     await configure(client, "Suspended")
     for body in (b"one", b"two"):
-        assert (await client.put("/bkt/k", body)).headers[VERSION] == "null"
+        assert VERSION not in (await client.put("/bkt/k", body)).headers
+    assert (await client("HEAD", "/bkt/k")).headers[VERSION] == "null"
     assert (await client("GET", "/bkt/k", "versionId=null")).body == b"two"
     deleted = await client("DELETE", "/bkt/k")
     assert (deleted.headers[VERSION], deleted.headers[MARKER]) == ("null", "true")

@@ -44,7 +44,7 @@ async def test_anonymous_callers_can_read_a_public_object_but_not_a_private_one(
             assert await status(client, method, "/bkt/missing", kind) == 403
         for method, target in (
             ("GET", "/bkt"), ("GET", "/"), ("PUT", "/bkt/public"), ("DELETE", "/bkt/public"), ("GET", "/bkt/public?tagging"),
-            ("GET", "/bkt/public?acl"), ("GET", "/nosuch/public"), ("GET", "/bkt?torrent"), ("PUT", "/new"),
+            ("GET", "/bkt/public?acl"), ("GET", "/bkt?torrent"), ("PUT", "/new"),
         ):  # fmt: skip
             assert await status(client, method, target, kind) in {403, 501}, target
     assert await status(client, "GET", "/bkt/public?response-content-type=text/html") == 400
@@ -58,6 +58,7 @@ async def test_a_public_bucket_is_listed_and_written_as_its_acl_says(client):
     await client("PUT", "/bkt", "acl", headers={"x-amz-acl": "public-read"})
     assert await status(client, "GET", "/bkt") == 200
     assert await status(client, "GET", "/bkt/missing") == 404
+    assert await status(client, "GET", "/nosuch/public") == 404
     assert await status(client, "GET", "/bkt/private") == 403
     assert await status(client, "PUT", "/bkt/new", body=b"x") == 403
     await client("PUT", "/bkt", "acl", headers={"x-amz-acl": "public-read-write"})

@@ -309,7 +309,7 @@ def versions():
     assert client.get_object(Bucket=bucket, Key="key")["Body"].read() == bodies[2]
 
     client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
-    assert client.put_object(Bucket=bucket, Key="key", Body=b"after")["VersionId"] == "null"
+    assert "VersionId" not in client.put_object(Bucket=bucket, Key="key", Body=b"after")
     assert listed(bucket) == ["null", *ids[::-1]]
     assert client.delete_object(Bucket=bucket, Key="key")["VersionId"] == "null"
     assert code_of(client.delete_bucket, Bucket=bucket) == "BucketNotEmpty"
