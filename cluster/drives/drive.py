@@ -303,6 +303,7 @@ class Drive(Protocol):
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """Returns the payload size of a durable shard in bytes, or None if the drive does not hold it.
 
+        It also tells the drive that the body is in use, so that no write displaces it for a minute (ADR 119).
         Raises DriveError if the drive cannot tell, as when it has yet to verify a file that its index does not know.
         """
         ...

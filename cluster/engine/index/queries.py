@@ -352,10 +352,11 @@ class SqlIndex(ABC, Generic[_Db]):
                 found[row] = int(hint[0])
         return found
 
-    def due_garbage(self, now_ms: int, limit: int) -> list[tuple[DataId, int]]:
+    def due_garbage(self, now_ms: int, limit: int, after_ms: int = -1) -> list[tuple[DataId, int]]:
         """See IndexReads."""
-        sql = "SELECT data_id, due_ms FROM garbage WHERE due_ms <= ? ORDER BY due_ms LIMIT ?"
-        return [(DataId(data_id), due) for data_id, due in self._db.execute(sql, (now_ms, limit))]
+        sql = "SELECT data_id, due_ms FROM garbage WHERE due_ms > ? AND due_ms <= ? ORDER BY due_ms LIMIT ?"
+        rows = self._db.execute(sql, (after_ms, now_ms, limit))
+        return [(DataId(data_id), due) for data_id, due in rows]
 
     def due_checks(self, kind: int, now_ms: int, limit: int) -> list[bytes]:
         """See IndexReads."""

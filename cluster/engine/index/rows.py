@@ -272,8 +272,8 @@ class IndexReads(Protocol):
         """Returns, for each given row that has a hint, the bitmap of the drives that missed it."""
         ...
 
-    def due_garbage(self, now_ms: int, limit: int) -> list[tuple[DataId, int]]:
-        """Returns the bodies whose grace period has ended, with their due times in milliseconds, oldest first."""
+    def due_garbage(self, now_ms: int, limit: int, after_ms: int = -1) -> list[tuple[DataId, int]]:
+        """Returns the bodies whose grace period has ended since `after_ms`, with their due times, oldest first."""
         ...
 
     def due_checks(self, kind: int, now_ms: int, limit: int) -> list[bytes]:

@@ -315,7 +315,7 @@ class LocalDrive(IndexedDrive):
         """Takes note of a gateway's reads of shard files, of their bodies, and of the age of its oldest call in progress."""
         self._shards.reads += reads
         for body in bodies:
-            self._garbage.note_read(body)
+            self._garbage.reads.note(body)
         if oldest_seconds:
             self._busy_gateways.add(gateway)
         else:
@@ -333,7 +333,7 @@ class LocalDrive(IndexedDrive):
         """See Drive."""
         try:
             self._check_answering()
-            self._garbage.note_read(header.data_id)
+            self._garbage.reads.note(header.data_id)
             return await self._shards.read_blocks(header, first, lengths, into)
         except DriveError:
             if self.state not in _WITHOUT_INDEX:
@@ -355,7 +355,7 @@ class LocalDrive(IndexedDrive):
         if self.state not in ANSWERING:
             return None
         self._shards.reads += 1
-        self._garbage.note_read(header.data_id)
+        self._garbage.reads.note(header.data_id)
         return LocalShardFile(
             self.directory.root,
             self._cluster,
@@ -367,6 +367,7 @@ class LocalDrive(IndexedDrive):
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""
+        self._garbage.downloads.note(data_id)
         self._check_answering()
         is_unscanned = self._reconciler.is_ahead((data_id, position))
         size = await self._shards.stat(data_id, position)

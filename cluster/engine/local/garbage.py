@@ -4,7 +4,6 @@ import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from itertools import islice
 
 import trio
 
@@ -16,10 +15,32 @@ from cluster.engine.rows.shards import ShardKey, ShardRows
 
 # The polling interval during a change of the code, when the originals of the copies would soon fill a small drive.
 _RECODING_SECONDS = 0.2
-_MAX_NOTED_READS = 4096
+_MAX_NOTED = 4096
 # Younger garbage may have a reader that has yet to ask for its first block, or that a gateway has yet to report.
 _YOUNG_MS = 2000
-_STALLED_SECONDS = 5.0  # a download that has read nothing for this long yields to a write
+_READ_SECONDS = (
+    5.0  # how long a read protects a body; by then, a longer download has announced itself
+)
+
+
+class RecentBodies:
+    """The bodies that were noted within the last `seconds`, or the latest 4,096 of them."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._expiries: OrderedDict[DataId, float] = OrderedDict()  # Trio times, oldest first
+
+    def note(self, body: DataId) -> None:
+        """Adds a body, or renews it."""
+        self._expiries[body] = trio.current_time() + self._seconds
+        self._expiries.move_to_end(body)
+        if len(self._expiries) > _MAX_NOTED:
+            self._expiries.popitem(last=False)
+
+    def has_any(self, bodies: Sequence[DataId]) -> bool:
+        """Returns whether one of the bodies is recent."""
+        now = trio.current_time()
+        return any(self._expiries.get(body, now) > now for body in bodies)
 
 
 class GarbageCollector:
@@ -39,46 +60,48 @@ class GarbageCollector:
         self._rows, self._unlink, self._throttle = rows, unlink, throttle
         self._set_aside, self._space, self._settings = set_aside, space, settings
         self._measure = measure
-        self._last_reads: OrderedDict[DataId, float] = OrderedDict()  # Trio times, oldest first
+        # These protect a body, and the other parts of its object, from an early removal.
+        self.reads = RecentBodies(_READ_SECONDS)
+        self.downloads = RecentBodies(settings.short_grace_ms / 1000)  # see Drive.stat_shard
         self._lock = trio.Lock()  # a shard must not be removed twice
-
-    def note_read(self, body: DataId) -> None:
-        """Protects a body, and the other parts of its object, from an early removal."""
-        self._last_reads[body] = trio.current_time()
-        self._last_reads.move_to_end(body)
-        if len(self._last_reads) > _MAX_NOTED_READS:
-            self._last_reads.popitem(last=False)
 
     async def free_space_for(self, size: int, *, in_index: bool) -> None:
         """Removes garbage that nobody reads until a shard of `size` bytes fits (ADR 119). Raises as `run`."""
         is_needed = partial(self._space.is_tight, size, in_index=in_index)
-        for unread_seconds in self._settings.short_grace_ms / 1000, _STALLED_SECONDS:
-            for age_ms in _YOUNG_MS, 0:
-                await self._remove_unread(is_needed, age_ms, unread_seconds)
+        for age_ms in _YOUNG_MS, 0:
+            await self._remove_unread(is_needed, age_ms)
 
-    async def _remove_unread(
-        self, is_needed: Callable[[], bool], age_ms: int, unread_seconds: float
-    ) -> None:
-        """Removes the oldest garbage that has this age, and no recent read, for as long as that is needed."""
-        async with self._lock:
-            if not (is_needed() and self._rows.may_have_garbage):
-                return
-            groups = await self._rows.list_garbage(self._settings.read_grace_ms - age_ms)
-            since = trio.current_time() - unread_seconds
-            in_use = {body for body, at in self._last_reads.items() if at > since}
-            unread = (body for group in groups if in_use.isdisjoint(group) for body in group)
-            while is_needed() and (bodies := list(islice(unread, self._settings.collect_batch))):
-                # The lock must be held until the rows are gone, even if the write is cancelled.
-                with trio.CancelScope(shield=True):
-                    await self._rows.remove_garbage(bodies, self._unlink)
-                await self._measure()
+    async def _remove_unread(self, is_needed: Callable[[], bool], age_ms: int) -> None:
+        """Removes the oldest garbage that has this age, and no reader, for as long as that is needed.
+
+        The lock is taken for one batch at a time, so a write does not wait for more space than it needs itself.
+        """
+        due_within_ms, after_ms = self._settings.read_grace_ms - age_ms, -1
+        while is_needed() and self._rows.may_have_garbage:
+            async with self._lock:
+                if not is_needed():
+                    return
+                groups = await self._rows.list_garbage(due_within_ms, after_ms)
+                if not groups:
+                    return
+                unread = [
+                    body
+                    for group in groups.values()
+                    if not (self.reads.has_any(group) or self.downloads.has_any(group))
+                    for body in group
+                ]
+                if batch := unread[: self._settings.collect_batch]:
+                    # The lock must be held until the rows are gone, even if the write is cancelled.
+                    with trio.CancelScope(shield=True):
+                        await self._rows.remove_garbage(batch, self._unlink)
+                    await self._measure()
+                if batch == unread:
+                    after_ms = max(groups)
 
     async def run(self) -> None:
         """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError."""
         await self._collect_due()
-        if self._space.is_short:
-            unread_seconds = self._settings.short_grace_ms / 1000
-            await self._remove_unread(lambda: self._space.is_short, _YOUNG_MS, unread_seconds)
+        await self._remove_unread(lambda: self._space.is_short, _YOUNG_MS)
         while self._rows.is_recoding:
             await trio.sleep(_RECODING_SECONDS)
             await self._collect_due()

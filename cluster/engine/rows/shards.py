@@ -29,7 +29,7 @@ ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
 _DueGarbage: TypeAlias = tuple[DataId, int, list[ShardRow]]  # data id, due time, shards
 BEING_WRITTEN = "the shard is still being written, or removed again"
 ROW_CORRUPT = "the shard's row fails its checksum"
-_MAX_LISTED = 12_000  # garbage bodies; more than the parts of one object
+_GARBAGE_PAGE = 256  # bodies
 _GARBAGE_SAMPLE = 128
 
 _WRITTEN = CounterMeter(
@@ -226,14 +226,24 @@ class ShardRows:
         is_empty = self._no_garbage.is_known and not self._commits.batch.garbage
         return not (is_empty or self._registers.is_gc_paused)
 
-    async def list_garbage(self, due_within_ms: int) -> list[list[DataId]]:
-        """Returns the oldest garbage bodies, in groups that were discarded together. Raises DriveError."""
+    async def list_garbage(self, due_within_ms: int, after_ms: int) -> dict[int, list[DataId]]:
+        """Returns a page of the garbage bodies that are due after `after_ms`, by their due time. Raises DriveError.
+
+        The parts of an object have the same due time, and are never split between pages.
+        """
         commits = self._commits
         await commits.committed(commits.seq if commits.batch.garbage else commits.last_with_work)
         until = self._registers.clock.now_ms() + due_within_ms
-        found = await self.scan(lambda index: index.due_garbage(until, _MAX_LISTED))
-        groups = [[body for body, _ in group] for _, group in groupby(found, itemgetter(1))]
-        return groups[:-1] if len(found) == _MAX_LISTED else groups
+
+        def read_page(index: IndexReads) -> dict[int, list[DataId]]:
+            found = index.due_garbage(until, _GARBAGE_PAGE, after_ms)
+            if len(found) == _GARBAGE_PAGE:
+                found = index.due_garbage(found[-1][1], sys.maxsize, after_ms)
+            return {
+                due: [body for body, _ in group] for due, group in groupby(found, itemgetter(1))
+            }
+
+        return await self.scan(read_page)
 
     async def remove_garbage(
         self, bodies: Sequence[DataId], unlink: Callable[[Sequence[ShardKey]], Awaitable[None]]

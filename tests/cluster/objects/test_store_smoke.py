@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
+import trio.testing
 
 from cluster.base.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
 from cluster.objects.model import BodySummary, Bucket, PartChoice
@@ -43,6 +44,18 @@ async def test_bodies_of_every_size_round_trip(tmp_path: Path) -> None:
                 assert (
                     await read_range(found, start, start + length) == data[start : start + length]
                 )
+
+
+async def test_a_paused_download_announces_itself_to_all_drives(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("cluster.objects.read.get._FIRST_ANNOUNCEMENT_SECONDS", 0)
+    async with open_store(tmp_path) as local:
+        bucket = await local.store.create_bucket("bucket", "me", b"")
+        (part,) = (await local.store.put(bucket, b"key", put_request(noise(2 * MI)))).parts
+        source = await object_source(await local.store.get(bucket, b"key"))
+        await source.readinto(memoryview(bytearray(1)))
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        assert all(drive._garbage.downloads.has_any([part.data_id]) for drive in local.drives)
+        await source.aclose()
 
 
 async def test_overwrite_and_delete(tmp_path: Path) -> None:

@@ -663,7 +663,11 @@ async def test_garbage_is_removed_early_on_a_nearly_full_drive(bench):
         assert await drive._rows.read(lambda index: index.count("shard")) == 0
 
 
-async def test_garbage_that_nobody_reads_goes_before_a_write_is_refused(bench):
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_garbage_that_nobody_reads_goes_before_a_write_is_refused(
+    bench, is_paused, monkeypatch
+):
+    monkeypatch.setattr("cluster.engine.rows.shards._GARBAGE_PAGE", 1)  # less than an object
     gib = 1 << 30
     bench.settings = attrs.evolve(bench.settings, min_free_bytes=2 * gib, read_grace_ms=3_600_000)
     shards = first_part, second_part, unread = [header(number) for number in range(3)]
@@ -677,7 +681,10 @@ async def test_garbage_that_nobody_reads_goes_before_a_write_is_refused(bench):
         for shard in shards:
             await stage(drive, shard, LARGE)
         await drive.measure()
-        await drive.read_blocks(first_part, 0, [len(LARGE[0])])
+        if is_paused:
+            await drive.stat_shard(second_part.data_id, second_part.position)
+        else:
+            await drive.read_blocks(first_part, 0, [len(LARGE[0])])
         drive._registers.rows.superseded.discard({first_part.data_id, second_part.data_id})
         await trio.sleep(0.01)  # another object has another due time
         drive._registers.rows.superseded.discard({unread.data_id})

@@ -339,9 +339,9 @@ class MemoryIndex:
         """See IndexReads."""
         return {row: self.hints[row] for row in rows if row in self.hints}
 
-    def due_garbage(self, now_ms: int, limit: int) -> list[tuple[DataId, int]]:
+    def due_garbage(self, now_ms: int, limit: int, after_ms: int = -1) -> list[tuple[DataId, int]]:
         """See IndexReads."""
-        due = sorted((due_ms, data_id) for data_id, due_ms in self.garbage.items())
+        due = sorted((at, data_id) for data_id, at in self.garbage.items() if at > after_ms)
         return [(data_id, due_ms) for due_ms, data_id in due[:limit] if due_ms <= now_ms]
 
     def missing_shards_after(self, after: DataId, limit: int) -> list[tuple[DataId, int, RowKey]]:
