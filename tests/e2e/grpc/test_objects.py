@@ -6,6 +6,7 @@ import json
 import random
 import re
 import time
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -152,6 +153,16 @@ def test_versions_and_conditions(client, s3, bucket):
     assert client.Copy(**source, bucket=bucket, key="key", if_match=new.etag).etag == old.etag
     marker = client.Delete(bucket=bucket, key="key")
     assert marker.delete_marker
+    for key in "key", "never":
+        for call in (
+            partial(client.put, bucket, key, b"x"),
+            partial(client.put, bucket, key, b"x", part_size=5 * MIB),
+            partial(client.read, bucket, key),
+            partial(client.Delete, bucket=bucket, key=key),
+            partial(client.Copy, **source, bucket=bucket, key=key),
+        ):
+            with failing("NOT_FOUND", "NoSuchKey"):
+                call(if_match=old.etag)
     with failing("NOT_FOUND", "NoSuchKey"):
         client.Head(bucket=bucket, key="key")
     client.Delete(bucket=bucket, key="key", version_id=marker.version_id)
