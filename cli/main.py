@@ -1,5 +1,6 @@
 """The storectl command line."""
 
+import copy
 import functools
 import importlib
 import sys
@@ -45,6 +46,7 @@ _GROUPS = {
     "scrub": ("cli.commands.healing", "scrub"),
     "server": ("cli.minio.command", "server"),
     "share": ("cli.commands.data.share", "share"),
+    "status": ("cli.commands.cluster", "cluster_status"),
     "target": ("cli.commands.data.targets", "target"),
     "tier": ("cli.commands.data.tiers", "tier"),
     "token": ("cli.commands.sessions", "token"),
@@ -58,7 +60,7 @@ _GROUPS = {
 }
 # The sections of the help. Commands that other packages add are listed last.
 _SECTIONS = {
-    "Start here": ("node", "cluster", "bucket", "user", "key"),
+    "Start here": ("node", "cluster", "status", "bucket", "user", "key"),
     "Drives and health": ("drive", "layout", "heal", "scrub", "object", "salvage", "chaos"),
     "Access": ("account", "group", "role", "policy", "token", "oidc", "ldap", "encryption-key"),
     "Buckets and their data": (
@@ -113,6 +115,7 @@ class _Commands(Mapping[str, click.Command]):
                 f"The extension's module {module} cannot be loaded: {describe_load_error(error)}",
             )
         _keep_summaries_whole(command)
+        _accept_both_verbs(command)
         return command
 
     def __iter__(self) -> Iterator[str]:
@@ -128,6 +131,16 @@ def _keep_summaries_whole(command: click.Command) -> None:
     if isinstance(command, click.Group) and not isinstance(command.commands, _Commands):
         for one in command.commands.values():
             _keep_summaries_whole(one)
+
+
+def _accept_both_verbs(group: click.Command) -> None:
+    """Lets `add` and `create` stand for each other. The help lists only the verb that the group defines."""
+    if isinstance(group, click.Group) and not isinstance(group.commands, _Commands):
+        for verb, synonym in ("add", "create"), ("create", "add"):
+            if verb in group.commands and synonym not in group.commands:
+                alias = copy.copy(group.commands[verb])
+                alias.hidden = True
+                group.add_command(alias, synonym)
 
 
 class _Sections(click.Group):

@@ -83,10 +83,10 @@ def _exit_status(status: ClusterStatus) -> int:
 @YES
 @STATE
 def cluster_upgrade(*, without: tuple[str, ...], yes: bool, state: Path | None) -> None:
-    """Finish an upgrade by raising the feature level to the highest that all nodes support.
+    """Finish an upgrade, and turn on the features of the new version.
 
-    Run it when all nodes have the new version, and you are sure that you will keep it. It turns on the features that
-    need new formats, and cannot be undone: older versions then refuse to start. All nodes must be running, except
+    Run it when all nodes have the new version, and you are sure that you will keep it. It lets the nodes write new
+    formats, and cannot be undone: older versions then refuse to start. All nodes must be running, except
     those named with --without.
 
     The exit status is 1 if some nodes have yet to be upgraded, and 6 if a node does not answer.

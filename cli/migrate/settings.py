@@ -24,8 +24,8 @@ _NOT_PORTABLE = frozenset({"notification", "replication", "logging"})
 _DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "website", "policy"})
 _PUBLIC_GROUPS = ("/AllUsers", "/AuthenticatedUsers")
 _IDS_CHANGE = (
-    "The target is below feature level 4, so null versions and the versions of MinIO get new ids. To keep them, run "
-    "`storectl cluster upgrade` there first, and migrate into an empty bucket."
+    "The target has not finished its upgrade, so null versions and the versions of MinIO get new ids. To keep them, "
+    "run `storectl cluster upgrade` there first, and migrate into an empty bucket."
 )
 _UNLIKE_MINIO = {
     "acl": (

@@ -128,10 +128,7 @@ def _describe_versions(status: ClusterStatus) -> str:
     versions = sorted({node.version for node in status.nodes if not node.is_excluded})
     line = f"storectl {' and '.join(versions)}"
     if status.supported_level > status.feature_level:
-        return (
-            f"{line} at feature level {status.feature_level}; `storectl cluster upgrade` raises it to "
-            f"{status.supported_level}"
-        )
+        return f"{line}; `storectl cluster upgrade` finishes the upgrade"
     return line
 
 

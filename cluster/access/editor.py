@@ -7,7 +7,7 @@ received the notification, and on all other nodes when their lease expires (ADR 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from random import Random
-from typing import Any, cast
+from typing import Any, Literal, cast
 
 import attrs
 import msgspec
@@ -78,8 +78,8 @@ def rewrap_record(record: R, vault: Vault, rng: Random) -> R:
 class AccessChanged(msgspec.Struct, frozen=True):
     """The event that a record of cluster.access.records was changed. It contains no secrets."""
 
-    register: str
-    certain: bool  # False if the outcome of the change is unknown
+    record: str  # such as "user/ann"
+    outcome: Literal["unknown"] | None = None  # set if the change may not have been stored
 
 
 @attrs.frozen
@@ -167,7 +167,8 @@ class RecordEditor:
 
     async def announce(self, name: bytes, *, certain: bool = True) -> None:
         """Invalidates a register here and on the peers. After one lease it stops waiting, as their copies expire."""
-        self.runtime.emit(AccessChanged(name.decode(), certain))
+        record = name.decode().removeprefix("access/")
+        self.runtime.emit(AccessChanged(record, None if certain else "unknown"))
         self._credentials.invalidate([name])
         with trio.move_on_after(self._credentials.leases.settings.lease):
             await self._notify([name])

@@ -35,6 +35,6 @@ def require_level(level: int, needed: int, feature: str) -> None:
     """Raises FeatureLevelError if a cluster at `level` may not use `feature` yet, which is named as a noun phrase."""
     if level < needed:
         raise FeatureLevelError(
-            f"{feature} needs feature level {needed}, but the cluster is at level {level}. Install this version on "
-            "all nodes, and then run `storectl cluster upgrade`"
+            f"{feature} is not available until the upgrade is finished. Install this version on all nodes, and then "
+            "run `storectl cluster upgrade`"
         )

@@ -82,7 +82,7 @@ class Config:
     zone: str = _setting(
         "node.zone",
         "",
-        "The failure domain above the machine, such as a rack or a room. It takes effect at feature level 2.",
+        "The failure domain above the machine, such as a rack or a room.",
     )
     workers: int = _setting(
         "node.workers",

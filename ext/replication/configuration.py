@@ -58,9 +58,7 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
         raise S3Error("AccessDenied", f"Replicating with the key of a remote needs {USE_REMOTE}.")
     new = await parse_large_body(context, parse_replication, body)
     if any(rule.account for rule in new.rules) and not context.has_level(SECOND_LEVEL):
-        message = (
-            "The Account of a destination needs feature level 2: run `storectl cluster upgrade`."
-        )
+        message = "The Account of a destination is available only after `storectl cluster upgrade`."
         raise S3Error("NotImplemented", message)
     bucket = await find_bucket(request)
     if not bucket.names_versions:

@@ -24,3 +24,11 @@ def test_no_summary_is_cut_off():
     assert [
         words for words in [(), *groups] if re.search(r"\w\.\.\.$", help_of(*words), re.MULTILINE)
     ] == []
+
+
+def test_add_and_create_stand_for_each_other():
+    for group, verb, synonym in ("user", "add", "create"), ("bucket", "create", "add"):
+        commands = main.commands[group].commands
+        assert commands[synonym].callback is commands[verb].callback
+        assert f"{group} {synonym} [OPTIONS]" in help_of(group, synonym)
+        assert f"\n  {synonym} " not in help_of(group)

@@ -90,7 +90,7 @@ def test_a_downgrade_works_until_the_level_rises(tmp_path, monkeypatch):
         node.stop()
         start(newer, NEXT_VERSION)
         ask(node, "PUT", "/data/key", b"before")
-        assert f"raises it to {NEXT_LEVEL}" in run(node, "cluster", "status")
+        assert "finishes the upgrade" in run(node, "cluster", "status")
         node.stop()
 
         start(None, __version__)

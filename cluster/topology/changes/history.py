@@ -74,7 +74,7 @@ def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
     yield from (f"node {names[node]} was revoked" for node in after if node in revoked)
     yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
     if new.feature_level != old.feature_level:
-        yield f"the feature level was raised to {new.feature_level}"
+        yield "an upgrade was finished"
     if new.import_stage != old.import_stage:
         yield f"left to import from MinIO: {new.import_stage or 'nothing'}"
     if kinds := [kind for kind in old.turned_off if kind not in new.turned_off]:
@@ -149,7 +149,7 @@ def _describe_code(old: Layout, new: Layout) -> Iterator[str]:
         for one in new.partitions
         if one.id in old.by_id and one.resize != old.by_id[one.id].resize
     )
-    yield from (f"{_count_shares(count)} {text}" for text, count in resized.items())
+    yield from (f"{_count(count, 'partition')} {text}" for text, count in resized.items())
 
 
 def _describe_resize(partition: Partition) -> str:
@@ -159,15 +159,15 @@ def _describe_resize(partition: Partition) -> str:
     return f"{verb} {partition.resize.new} drives"
 
 
-def _count_shares(count: int) -> str:
-    return "one share of the data" if count == 1 else f"each of {count} shares of the data"
+def _count(count: int, noun: str) -> str:
+    return f"one {noun}" if count == 1 else f"each of {count} {noun}s"
 
 
 def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
     if fresh := [str(set_id) for set_id in new.by_set if set_id not in old.by_set]:
         yield f"set {', '.join(fresh)} was formed"
     if new.masks != old.masks:
-        yield f"the data was split into {len(new.partitions)} parts"
+        yield f"the data was split into {len(new.partitions)} partitions"
     changes: list[tuple[PositionRef, Position, Position]] = []
     for set_id, former in old.by_set.items():
         partitions = new.by_set.get(set_id, ())
@@ -191,7 +191,7 @@ def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
         yield from (f"{at} {text}" for at, text in texts)
     else:
         yield from (
-            f"{_count_shares(count)} {text}"
+            f"{_count(count, 'partition replica')} {text}"
             for text, count in Counter(text for _, text in texts).items()
         )
 
@@ -209,7 +209,7 @@ def _describe_position(old: Position, new: Position, node: str) -> str:
     if new.learner != old.learner:
         return "is about to move" if new.learner is not None else "is no longer moving"
     if new.voting != old.voting:
-        return "has its metadata back" if new.voting else "is being rebuilt"
+        return "has rebuilt its metadata" if new.voting else "is being rebuilt"
     return "has all its shards" if new.data_complete else "changed"
 
 

@@ -246,8 +246,8 @@ async def test_a_change_publishes_an_event_without_the_secret(world, make):
     pair = await with_key(node)
     await node.directory.access_keys.remove(pair.access_key)
     events = [event for event in node.runtime.events if isinstance(event, AccessChanged)]
-    name = f"access/key/{pair.access_key}"
-    assert [event.register for event in events] == ["access/user/ann", name, name]
+    name = f"key/{pair.access_key}"
+    assert [event.record for event in events] == ["user/ann", name, name]
     assert pair.secret_key not in repr(node.runtime.events)
 
 

@@ -52,7 +52,7 @@ export function nodeTable({ status }) {
     { title: "Address", cell: (node) => h("span.mono", node.address || "–") },
     {
       title: "Version",
-      cell: (node) => [node.version, h("span.hint", describeLevel(node, status))],
+      cell: (node) => [node.version, h("span.hint", describeUpgrade(node, status))],
     },
     {
       title: "Connected over",
@@ -79,9 +79,8 @@ export function nodeTable({ status }) {
   return card({}, table({ label: "Nodes", columns, rows: status.nodes, key: (node) => node.node }));
 }
 
-function describeLevel(node, status) {
-  const more = node.supported_level > status.feature_level;
-  return more ? `Feature level ${status.feature_level}, supports ${node.supported_level}` : "";
+function describeUpgrade(node, status) {
+  return node.supported_level > status.feature_level ? "The upgrade is not finished" : "";
 }
 
 function countErrors(errors) {
