@@ -21,6 +21,7 @@ from cluster.admin.api.status import GetClusterStatus, InspectObject
 from tests.support.e2e.cluster import ClusterOfProcesses, running_cluster
 from tests.support.e2e.commands import json_output
 from tests.support.e2e.lan import Lan, NoNamespacesError, Wire, open_lan
+from tests.support.e2e.moves import count_moves
 from tests.support.e2e.node import NO_RESERVE, lose_directory
 from tests.support.waiting import block_until
 
@@ -32,6 +33,7 @@ BETWEEN_RACKS = Wire(delay=0.002, loss=0.01)
 SIZES = (0, 100, 5000, 70_000, 600_000) * 3 + (9_000_000,)
 PART_BYTES = 5 << 20
 HEALING_SECONDS = 300
+MOST_EPOCHS = 300  # the replacement of a rack takes about 120
 
 
 def body_of(key, size):
@@ -108,6 +110,15 @@ class Racks:
             assert time.monotonic() < deadline, status
             time.sleep(2)
         return status
+
+    def wait_for_moves(self):
+        """Waits for as long as the layout advances. Twelve nodes on two cores need about five minutes."""
+        for _ in range(MOST_EPOCHS):
+            epoch = self.status().epoch
+            if not count_moves(self.operator):
+                return
+            self.wait_for_status(lambda status, epoch=epoch: status.epoch > epoch)
+        raise AssertionError("the moves do not end")
 
     def write(self, prefix):
         """Adds objects of all sizes, and overwrites and deletes one of the older ones."""
@@ -221,6 +232,7 @@ def lose_and_replace(racks, rack, root):
         assert 2 * round_ < HEALING_SECONDS
         time.sleep(2)
     racks.write("rebuild")
+    racks.wait_for_moves()
     retired = operator.storectl("node", "retire", name, "--yes", timeout=HEALING_SECONDS)
     assert retired.returncode == exits.OK, retired.stderr
     json_output(operator, "node", "remove", name, "--yes")
