@@ -1,12 +1,13 @@
 """Finds the disk below a file system, as far as Linux describes it. Everything here blocks."""
 
 import os
-import re
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.engine.local.mount_table import Mount, find_mount, read_mounts
+
 _BLOCK_DEVICES = Path("/sys/dev/block")
-_MOUNTS = Path("/proc/self/mounts")
 
 
 def find_disk(device: int, block_devices: Path = _BLOCK_DEVICES) -> int:
@@ -22,19 +23,16 @@ def find_disk(device: int, block_devices: Path = _BLOCK_DEVICES) -> int:
         return device
 
 
-def name_device(path: Path, mounts: Path = _MOUNTS) -> str:
+def name_device(path: Path, mounts: Sequence[Mount] = ()) -> str:
     """Returns the block device of a path's file system, such as /dev/sdb1, or an empty string if it has none.
 
     Unlike the device number of a file, the mount table also serves for Btrfs, and for a file system that has failed.
     """
-    source = ""
     with suppress(OSError):
-        real, depth = Path(os.path.realpath(path)), 0
-        for line in mounts.read_bytes().splitlines():
-            name, point = map(_unescape, line.split(b" ")[:2])
-            if real.is_relative_to(point) and len(point) >= depth:
-                source, depth = name, len(point)
-    return source if source.startswith("/dev/") else ""
+        mount = find_mount(mounts or read_mounts(), Path(os.path.realpath(path)))
+        if mount is not None and mount.source.startswith("/dev/"):
+            return mount.source
+    return ""
 
 
 def is_rotational(path: Path) -> bool:
@@ -48,10 +46,6 @@ def is_rotational(path: Path) -> bool:
             _BLOCK_DEVICES / f"{os.major(disk)}:{os.minor(disk)}/queue/rotational"
         ).read_text().strip() == "1"
     return False
-
-
-def _unescape(field: bytes) -> str:
-    return os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), field))
 
 
 def _descend(entry: Path) -> Path:

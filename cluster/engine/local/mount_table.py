@@ -12,7 +12,9 @@ import attrs
 class Mount:
     """A line of the table. `root` is the directory of the file system that appears at `point`."""
 
+    id: int
     device: str
+    source: str  # such as /dev/sdb1
     point: PurePath
     kind: str
     options: frozenset[str]
@@ -27,12 +29,13 @@ def read_mounts() -> list[Mount]:
 def parse_mounts(mountinfo: str) -> list[Mount]:
     """Parses the content of /proc/self/mountinfo."""
     mounts = []
-    for line in mountinfo.splitlines():
+    for line in filter(None, mountinfo.split("\n")):  # other line breaks may occur in paths
         before, _, after = line.partition(" - ")
-        _, _, device, root, point, of_mount, *_ = before.split(" ")
-        kind, *_, of_file_system = after.split(" ")
+        number, _, device, root, point, of_mount, *_ = before.split(" ")
+        kind, source, *_, of_file_system = after.split(" ")
         options = frozenset(f"{of_mount},{of_file_system}".split(","))
-        mounts.append(Mount(device, _parse_path(point), kind, options, _parse_path(root)))
+        at, below = PurePath(_unescape(point)), PurePath(_unescape(root))
+        mounts.append(Mount(int(number), device, _unescape(source), at, kind, options, below))
     return mounts
 
 
@@ -42,5 +45,5 @@ def find_mount(mounts: Sequence[Mount], resolved: PurePath) -> Mount | None:
     return max(above, key=lambda mount: len(mount.point.parts), default=None)
 
 
-def _parse_path(field: str) -> PurePath:
-    return PurePath(re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field))
+def _unescape(field: str) -> str:
+    return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field)

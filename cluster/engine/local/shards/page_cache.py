@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.mount_table import read_mounts
 
 _OPENAT2: Final = 437  # the same on all architectures but Alpha and MIPS
 _AT_FDCWD: Final = -100
@@ -63,8 +64,5 @@ def _find_file_system(path: Path) -> str:
         info = Path(f"/proc/self/fdinfo/{fd}").read_bytes()
     finally:
         os.close(fd)
-    mount = info.partition(b"mnt_id:")[2].partition(b"\n")[0].strip()
-    for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
-        if line.startswith(mount + b" "):
-            return os.fsdecode(line.partition(b" - ")[2].partition(b" ")[0])
-    return ""
+    number = info.partition(b"mnt_id:")[2].partition(b"\n")[0].strip().decode()
+    return next((mount.kind for mount in read_mounts() if str(mount.id) == number), "")

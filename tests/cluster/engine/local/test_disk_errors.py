@@ -8,6 +8,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
 from cluster.engine.local.block_devices import name_device
 from cluster.engine.local.error_counter import DiskErrorCounted
+from cluster.engine.local.mount_table import parse_mounts
 from tests.cluster.engine.local.failing_writes import fail_writes
 from tests.cluster.engine.local.slots import Machine
 
@@ -64,11 +65,11 @@ async def test_errors_stay_with_the_disk_until_they_are_cleared(tmp_path):
         assert await counts(slots) == [0, 1, 1, 0]
 
 
-def test_the_device_is_that_of_the_innermost_and_last_mount(tmp_path):
-    table = tmp_path / "mounts"
-    table.write_text(
-        "/dev/sdb /x/a\\040b xfs rw 0 0\n/dev/sdc /x/a\\040b btrfs rw 0 0\n"
-        "/dev/sda1 / ext4 rw 0 0\ntmpfs /x/a tmpfs rw 0 0\n"
+def test_the_device_is_that_of_the_innermost_and_last_mount():
+    table = parse_mounts(
+        "1 3 8:16 / /x/a\\040b rw - xfs /dev/sdb rw\n2 1 0:9 / /x/a\\040b rw - btrfs /dev/sdc rw\n"
+        "3 0 8:1 / / rw - ext4 /dev/sda1 rw\n4 3 0:7 / /x/a rw - tmpfs tmpfs rw\n"
+        "5 3 0:8 / /form\ffeed rw - tmpfs  rw\n"
     )
     names = [name_device(Path(path), table) for path in ("/x/a b/drive", "/x/a", "/x/ab")]
     assert names == ["/dev/sdc", "", "/dev/sda1"]
