@@ -122,3 +122,16 @@ async def test_a_slow_client_counts_only_while_the_drives_work_for_it(autojump_c
         with trio.fail_after(10):
             while ticket.charge:  # noqa: ASYNC110 - as an upload does while its client is silent
                 await trio.sleep(min(1, queue.reweigh(ticket)))
+
+
+async def test_the_last_bytes_of_a_client_that_seemed_slow_wait_for_room_but_not_for_the_queue(
+    autojump_clock, uploads, nursery
+):
+    queue = uploads.queue
+    with queue.open_ticket() as ticket:
+        await queue.admit(ticket, CHUNK)
+        await queue.resume(ticket, 0, is_last=False)
+        await uploads.start(nursery, 20, 4)
+        await queue.resume(ticket, CHUNK, is_last=True)
+        assert trio.current_time() == 4
+        assert queue.waiting > 10
