@@ -10,10 +10,11 @@ from functools import partial
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, DriveStatus
+from cluster.drives.statuses import ask_statuses
 from cluster.healing.gc.outdated_buckets import catch_up_with_fences, retry_while_unavailable
 from cluster.layout.encoding import encode_layout
 from cluster.layout.members import EXCLUDED
-from cluster.node.core import Core, ask_statuses
+from cluster.node.core import Core
 from cluster.topology.changes.forced_recovery import ForcedRecovery, Survivors, plan_recovery
 
 

@@ -11,11 +11,11 @@ from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.disk_errors import DiskErrors
 from cluster.drives.drive import DriveState, DriveStatus, IndexStatus
+from cluster.drives.statuses import ask_statuses
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import node_names, with_node_names
 from cluster.layout.partitions import DriveRef
-from cluster.node.core import ask_statuses
 from cluster.node.running import Node
 from cluster.state.locations import is_url, parse_location
 from cluster.topology.changes.positions import PositionRef

@@ -10,11 +10,8 @@ from typing import Self
 
 import attrs
 
+from cluster.base.estimates import Patience
 from cluster.base.ids import NodeId
-
-_DELAY_FACTOR = 8  # the delays of a busy machine or a full link have a long tail
-_DECAY = 0.9  # for each answer
-_MAX_PATIENCE_SECONDS = 30.0
 
 
 @attrs.frozen(kw_only=True)
@@ -33,18 +30,6 @@ class DetectorSettings:
             ping_seconds=self.ping_seconds * factor,
             ping_timeout_seconds=self.ping_timeout_seconds * factor,
         )
-
-
-class Patience:
-    """A timeout that follows the slowest recent answer, whichever side or link has delayed it."""
-
-    def __init__(self, least_seconds: float) -> None:
-        self.seconds = self._least_seconds = least_seconds
-
-    def add(self, delay_seconds: float) -> None:
-        """Records how long an answer took."""
-        wanted = min(_DELAY_FACTOR * delay_seconds, _MAX_PATIENCE_SECONDS)
-        self.seconds = max(self._least_seconds, _DECAY * self.seconds, wanted)
 
 
 class FailureDetector:

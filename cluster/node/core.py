@@ -10,13 +10,13 @@ from itertools import count
 from typing import TypeVar
 
 import trio
-from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running, run_together
 from cluster.drives.contention import NodeLoad, count_competitors
-from cluster.drives.drive import ANSWERING, Drive, DriveStatus
+from cluster.drives.drive import DriveStatus
+from cluster.drives.statuses import ask_statuses
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.feed.service import ChangeFeed
@@ -43,8 +43,6 @@ from cluster.rpc.node import RemoteNode
 from cluster.rpc.server import DriveServer
 from cluster.topology.changes.history import LayoutAdopted, describe_change
 from cluster.transport.base import Transport
-
-STATUS_SECONDS = 5.0  # timeout for the status of a drive
 
 _R = TypeVar("_R")
 
@@ -334,27 +332,3 @@ class Core(Coordinator):
             # The peer is back from its announced stop. If it is still stopping, it will repeat the announcement.
             self.store.context.stop_notices.drop(peer)
             self.peers.ping_now(peer)
-
-
-async def ask_statuses(drives: Sequence[Drive]) -> list[DriveStatus]:
-    """Asks the drives concurrently, for up to STATUS_SECONDS."""
-    statuses: dict[int, DriveStatus] = {}
-
-    async def ask(index: int) -> None:
-        with trio.move_on_after(STATUS_SECONDS):
-            statuses[index] = await drives[index].status()
-
-    async with trio.open_nursery() as nursery:
-        for index in range(len(drives)):
-            nursery.start_soon(ask, index)
-    return [statuses.get(index) or _describe_late(drive) for index, drive in enumerate(drives)]
-
-
-def _describe_late(drive: Drive) -> DriveStatus:
-    """A drive that is in service but busy has not failed. It is only unknown what it lacks."""
-    status = DriveStatus.missing(drive.drive_id, "it does not answer")
-    if drive.state not in ANSWERING:
-        return status
-    name = f"drive {drive.drive_id.hex()[:8]}"
-    reason = f"{name} is in service, but too slow to report what it holds, so the status does not rely on it"
-    return replace(status, state=drive.state, path=name, reason=reason)

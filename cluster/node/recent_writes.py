@@ -18,7 +18,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import STAGING, DriveState, DriveStatus
 from cluster.node.core import Core
 from cluster.objects.stop_notices import SETTLE_SECONDS
-from cluster.objects.write_monitor import REMEMBERED_SECONDS
+from cluster.objects.write_monitor import REMEMBERED_SECONDS, merge_left_out
 from cluster.rpc.messages import StopIntent
 
 _WATCH_SECONDS = 0.5
@@ -53,15 +53,13 @@ class RecentWrites:
         """Asks all nodes about their writes, for up to three seconds."""
         core = self._core
         outlooks = await core.stop_gate.announce((), StopIntent.ASK)
-        now_ms, ages = core.clock.tick().hlc, dict[DriveId, int]()
-        for outlook in outlooks.values():
-            for drive, age_ms in outlook.left_out.items():
-                ages[DriveId(drive)] = min(age_ms, ages.get(DriveId(drive), age_ms))
+        now_ms = core.clock.tick().hlc
+        ages = merge_left_out(age for view in outlooks.values() for age in view.left_out.items())
         have_all_answered = all(node in outlooks for node in core.layout.members)
         return WriteLag(
             slow={DriveId(drive) for one in outlooks.values() for drive in one.slow},
-            unaware={drive for drive, age_ms in ages.items() if age_ms < 1000 * SETTLE_SECONDS},
-            left_out_ms={drive: now_ms - age_ms for drive, age_ms in ages.items()},
+            unaware={DriveId(drive) for drive, age in ages.items() if age < 1000 * SETTLE_SECONDS},
+            left_out_ms={DriveId(drive): now_ms - age for drive, age in ages.items()},
             known_since_ms=now_ms - (int(1000 * REMEMBERED_SECONDS) if have_all_answered else 0),
             warnings={node: outlook.warnings for node, outlook in outlooks.items()},
             queued=sum(one.queued for one in outlooks.values()),

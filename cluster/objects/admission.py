@@ -15,6 +15,7 @@ import attrs
 import trio
 
 from cluster.base.errors import OverloadedError
+from cluster.base.estimates import DecayingSum
 from cluster.base.meters import GaugeMeter
 from cluster.base.path_sizes import SMALL_WORK
 
@@ -94,11 +95,11 @@ class UploadQueue:
     def __init__(self, most: int) -> None:
         self._most = most
         self._charged = 0
-        self._served, self._served_at = 0.0, -math.inf  # bytes, decaying over _WORK_SECONDS
+        self._served = DecayingSum(_WORK_SECONDS)  # bytes
         self._queue: list[_Waiter] = []  # by virtual time
         self._since: dict[_Waiter, float] = {}  # the same waiters, oldest first
         self._virtual_time = 0
-        # Divides the first charge of a new upload. It grows while clients prove slow, so a crowd of them passes quickly.
+        # Divides the first charge of a new upload. It grows while clients prove slow, so a crowd passes quickly.
         self._discount = 1
         self._arrivals: dict[Ticket, float] = {}  # of the uploads that have yet to begin, in order
 
@@ -170,18 +171,14 @@ class UploadQueue:
 
     def note_served(self, size: int) -> None:
         """Records that `size` bytes of some upload have been written, which raises the limit."""
-        now = trio.current_time()
-        self._served, self._served_at = self._count_served(now) + size, now
+        self._served.add(size, trio.current_time())
         self._admit_waiting()
-
-    def _count_served(self, now: float) -> float:
-        return self._served * math.exp((self._served_at - now) / _WORK_SECONDS)
 
     def _fits(self, size: int) -> bool:
         total = self._charged + size
         if not self._charged or total <= _LEAST_SHARE * self._most:
             return True
-        return total <= min(self._count_served(trio.current_time()), self._most)
+        return total <= min(self._served.read(trio.current_time()), self._most)
 
     async def _wait(self, ticket: Ticket, size: int, finish: int) -> None:
         waiter = _Waiter(ticket, size, finish)

@@ -121,24 +121,19 @@ class ObjectStore:
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> _T:
-        """Runs an operation on a key, and retries it if a fence refuses it."""
-        context = self.context
-        if (pending := context.imports.keys) is not None:
+        """Runs an operation on a key, which is first imported if that is pending."""
+        if (pending := self.context.imports.keys) is not None:
             await pending.import_key(bucket, key)
-        await context.waits.note_request()
-        with context.waits:
-            return await self._buckets.retry_after_fence(
-                bucket, lambda current: operation(context, current, key, *args, **kwargs)
-            )
+        return await self._run_in_bucket(operation, bucket, key, *args, **kwargs)
 
-    async def _scan(
+    async def _run_in_bucket(
         self,
         operation: Callable[Concatenate[StoreContext, Bucket, P], Awaitable[_T]],
         bucket: Bucket,
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> _T:
-        """Runs a listing of a bucket, and retries it if a fence refuses it."""
+        """Runs an operation in a bucket, and retries it if a fence refuses it."""
         await self.context.waits.note_request()
         with self.context.waits:
             return await self._buckets.retry_after_fence(
@@ -404,7 +399,7 @@ class ObjectStore:
         """See Objects."""
 
         def list_page() -> Awaitable[Listing]:
-            return self._scan(
+            return self._run_in_bucket(
                 list_objects, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
                 deadline=deadline,
             )  # fmt: skip
@@ -428,7 +423,7 @@ class ObjectStore:
         """See Objects."""
 
         def list_page() -> Awaitable[VersionListing]:
-            return self._scan(
+            return self._run_in_bucket(
                 list_versions, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
                 skips_corrupt=skips_corrupt, deadline=deadline,
             )  # fmt: skip
@@ -493,7 +488,7 @@ class ObjectStore:
         deadline: float = math.inf,
     ) -> tuple[Sequence[UploadInfo], bool]:
         """See Objects."""
-        return await self._scan(
+        return await self._run_in_bucket(
             multipart.list_uploads, bucket, prefix=prefix, start=start, limit=limit,
             skips_corrupt=skips_corrupt, deadline=deadline,
         )  # fmt: skip

@@ -89,3 +89,8 @@ class WriteMonitor:
         slow = self.slow_drives.find(now)
         for write in self._writes:
             write.review(slow, _TICK_SECONDS, now)
+
+
+def merge_left_out(ages: Iterable[tuple[bytes, int]]) -> dict[bytes, int]:
+    """Returns the lowest age of each drive, given the items of `list_left_out` from several processes."""
+    return dict(sorted(ages, reverse=True))

@@ -3,17 +3,16 @@
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property
 from statistics import median_low
 
 import attrs
-import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
-from cluster.base.supervision import run_together
-from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveState, DriveStatus, DriveUsage
+from cluster.drives.drive import ANSWERING, Drive, DriveState, DriveStatus, DriveUsage
 from cluster.drives.shared_space import divide_shared_space
+from cluster.drives.statuses import collect_statuses
 from cluster.layout.document import Layout
 from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import DriveRef, Partition
@@ -24,7 +23,6 @@ from cluster.topology.changes.positions import find_positions
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
 
-_STATUS_SECONDS = 5.0
 _TRIES = 3  # drives refuse to report if the epoch has changed meanwhile
 _DEFAULT_CAPACITY = 1 << 40  # if no drive reports a size, as those in a database do not
 _VERSION_BYTES = 6 << 10  # for a row, and for inline data or the rounding of a shard file to blocks
@@ -166,13 +164,7 @@ async def take_inventory(
 ) -> Inventory:
     """Asks these drives concurrently. It takes up to ten seconds, or longer if the layout changes."""
     answering = [drive for drive in map(drives.drive, refs) if drive.state in ANSWERING]
-    statuses: list[DriveStatus] = []
-
-    async def measure(drive: Drive) -> None:
-        with suppress(DriveError), trio.move_on_after(_STATUS_SECONDS):
-            statuses.append(await drive.status())
-
-    await run_together(*(partial(measure, drive) for drive in answering))
+    statuses = list((await collect_statuses(answering)).values())
     layout = registers.layout()
     reports = await ask_holdings(registers, answering, layout.epoch, sizes=True)
     for _ in range(_TRIES - 1):
@@ -189,15 +181,10 @@ async def probe_retired_drives(layout: Layout, drives: LayoutDrives) -> None:
 
     A peer reports that it has removed a drive only in reply to a request for it, and these drives get no others.
     """
-
-    async def probe(drive: Drive) -> None:
-        if drive.state is DriveState.MISSING:
-            with suppress(DriveError), trio.move_on_after(_STATUS_SECONDS):
-                await drive.status()
-
     placed = set(layout.all_drives())
     idle = (one.ref for one in layout.drives if one.state == "retiring" and one.ref not in placed)
-    await run_together(*(partial(probe, drives.drive(ref)) for ref in idle))
+    missing = [drive for drive in map(drives.drive, idle) if drive.state is DriveState.MISSING]
+    await collect_statuses(missing)
 
 
 async def ask_holdings(

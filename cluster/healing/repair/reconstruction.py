@@ -7,6 +7,7 @@ at twice the cost. A shard that the previous drive of its position still has is 
 Consecutive chunks of a body are read together, so that a disk need not seek between them (ADR 90).
 """
 
+import math
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -17,6 +18,7 @@ import attrs
 import trio
 
 from cluster.base.errors import CorruptError, UnavailableError
+from cluster.base.estimates import DecayingSum, Patience
 from cluster.base.ids import DataId, DriveId, PartitionId, RowKey
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.base.supervision import run_for_each, run_together
@@ -30,7 +32,6 @@ from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.healing.repair.damaged_body import DamagedBody
-from cluster.healing.repair.read_pace import ReadPace
 from cluster.layout.document import Layout
 from cluster.objects.buffers import as_background_work
 from cluster.objects.context import StoreContext
@@ -38,6 +39,7 @@ from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.read.get import cut_piece
 from cluster.register.records import Part
 
+_WINDOW_SECONDS = 2.0  # the work in flight should end within about this time once clients arrive
 _CHUNKS_AT_ONCE = 4  # of one body
 _CODERS = 2  # more threads would only compete with clients for the interpreter
 _LOCATE_SECONDS = 5.0  # enough for a hard disk to read the inodes of a page of the repair queue
@@ -82,12 +84,14 @@ class Rebuilder:
         self._readers = defaultdict[DriveId, FileThreads](FileThreads)
         self._coders = FileThreads(limit=_CODERS)
         self._admissions = defaultdict[Throttle, trio.StrictFIFOLock](trio.StrictFIFOLock)
-        self._pace = ReadPace(context.settings.stall_seconds)
+        # The wait for the cheapest source and the window follow recent reads, to fit any link and CPU (ADR 106).
+        self._patience = Patience(context.settings.stall_seconds, factor=4, most_seconds=math.inf)
+        self._delivered = DecayingSum(_WINDOW_SECONDS)  # bytes
         self._memory = Window(self._limit_memory)
 
     def _limit_memory(self) -> float:
         """Returns the bytes that may be in flight: what the sources deliver soon, or the share beside many clients."""
-        context, measured = self._context, self._pace.window_bytes(trio.current_time())
+        context, measured = self._context, self._delivered.read(trio.current_time())
         wanted = max(measured, self._switch.fair_bytes, context.layout().chunk)
         return min(wanted, context.settings.buffer_budget // 2)
 
@@ -182,14 +186,15 @@ class Rebuilder:
     async def _obtain_blocks(self, body: _Body, piece: Piece) -> _Rebuilt:
         """Returns the lost blocks from the cheapest source that supplies them."""
         begun = trio.current_time()
-        found = await _copy_from_former(piece, body.lost, body.digests, self._pace.patience_seconds)
+        found = await _copy_from_former(piece, body.lost, body.digests, self._patience.seconds)
         if found is None:
             begun = trio.current_time()
             found = await self._compute_locally(body, piece)
         if found is None:
             begun = trio.current_time()
             found = await _compute(self._context, body.owner, piece, body.positions, body.digests)
-        self._pace.note(piece.held_bytes, begun, trio.current_time())
+        self._patience.add(trio.current_time() - begun)
+        self._delivered.add(piece.held_bytes, trio.current_time())
         return found
 
     async def _compute_locally(self, body: _Body, piece: Piece) -> _Rebuilt | None:
@@ -212,7 +217,7 @@ class Rebuilder:
                 got[position] = blocks
 
         with suppress(DriveError):
-            with trio.move_on_after(self._pace.patience_seconds):
+            with trio.move_on_after(self._patience.seconds):
                 await run_together(*(partial(read, *one) for one in enumerate(shards)))
             if len(got) == part.k:
                 rebuilt = await self._coders.run(
@@ -236,7 +241,7 @@ async def _read_digests(context: StoreContext, body: _Body, piece: Piece) -> byt
 async def _copy_from_former(
     piece: Piece, lost: Sequence[_LostShard], digests: bytes | None, seconds: float
 ) -> _Rebuilt | None:
-    """Reads the blocks from the previous drives of their positions, or returns None if one cannot supply them in time."""
+    """Reads the blocks from the previous drives of their positions, or returns None if one fails or is late."""
     formers = [one.drive.former for one in lost if isinstance(one.drive, SucceedingDrive)]
     if len(formers) < len(lost) or any(former.state not in ANSWERING for former in formers):
         return None

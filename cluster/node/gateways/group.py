@@ -13,10 +13,11 @@ import attrs
 import trio
 from msgspec.structs import replace
 
+from cluster.base.estimates import Patience
 from cluster.base.ids import NodeId
-from cluster.membership.detector import Patience
 from cluster.node.gateways.messages import GatewayReport, NodeState
 from cluster.node.queries import EncodedQuery, ProcessQuery
+from cluster.objects.write_monitor import merge_left_out
 from cluster.rpc.messages import StopOutlook
 from cluster.transport.base import TransportError
 
@@ -137,7 +138,7 @@ class GatewayGroup:
         counts as an upload in flight.
         """
         down, uploads, settle = set(own.down), own.uploads, own.settle_ms / 1000
-        slow, left_out, queued = set(own.slow), dict(own.left_out), own.queued
+        slow, left_out, queued = set(own.slow), list(own.left_out.items()), own.queued
         for report in await self.sync():
             if report is None:
                 uploads += sender is not None
@@ -145,8 +146,7 @@ class GatewayGroup:
             down.update(report.down)
             slow.update(report.slow)
             queued += report.queued
-            for drive, age_ms in report.left_out.items():
-                left_out[drive] = min(age_ms, left_out.get(drive, age_ms))
+            left_out += report.left_out.items()
             if sender is None:
                 settle = max(settle, report.all_settle_seconds)
             else:
@@ -154,7 +154,7 @@ class GatewayGroup:
                 settle = max(settle, report.settle_seconds.get(sender, 0.0))
         return replace(
             own, down=tuple(sorted(down)), uploads=uploads, settle_ms=int(1000 * settle),
-            slow=tuple(sorted(slow)), left_out=left_out, queued=queued,
+            slow=tuple(sorted(slow)), left_out=merge_left_out(left_out), queued=queued,
         )  # fmt: skip
 
     async def _update(

@@ -5,7 +5,8 @@ from contextlib import suppress
 import pytest
 import trio
 
-from cluster.membership.detector import DetectorSettings, FailureDetector, Patience
+from cluster.base.estimates import Patience
+from cluster.membership.detector import DetectorSettings, FailureDetector
 from cluster.membership.monitor import PeerChanged, PeerMonitor
 from cluster.node.settings import core_settings
 from cluster.rpc import messages as rpc

@@ -7,9 +7,9 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError
+from cluster.base.estimates import DecayingSum
 from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.shards.files import shard_path
-from cluster.healing.repair.read_pace import ReadPace
 from tests.cluster.objects.page_cache import MI, open_cached
 from tests.cluster.objects.rebuilding import lose_and_rebuild
 from tests.support.objects.local_store import noise, put_request
@@ -72,7 +72,7 @@ async def test_consecutive_chunks_are_read_from_all_sources_at_once(tmp_path, mo
     async with open_cached(tmp_path, stall_seconds=120.0) as cached:
         stored = await put(cached, 9 * MI)
         monkeypatch.setattr(FileOps, "open_direct", meet)
-        monkeypatch.setattr(ReadPace, "window_bytes", lambda *_: 64 * MI)  # as after fast reads
+        monkeypatch.setattr(DecayingSum, "read", lambda *_: 64 * MI)  # as after fast reads
         await lose_and_rebuild(cached, *stored, [0])
 
 
