@@ -17,7 +17,9 @@ CODES: Mapping[str, tuple[int, str]] = {
     "BadDigest": (400, "The Content-MD5 or checksum value that you specified did not match what the server received."),
     "BadRequest": (400, "Bad Request."),
     "BucketAlreadyExists": (409, "The requested bucket name is not available."),
-    "BucketAlreadyOwnedByYou": (409, "Your previous request to create the named bucket succeeded and you already own it."),
+    "BucketAlreadyOwnedByYou": (
+        409, "Your previous request to create the named bucket succeeded and you already own it."
+    ),
     "BucketNotEmpty": (409, "The bucket you tried to delete is not empty"),
     "ConditionalRequestConflict": (409, "A conflicting operation occurred during the execution of this request."),
     "EntityTooLarge": (400, "Your proposed upload exceeds the maximum allowed object size."),

@@ -90,7 +90,7 @@ class WriteLocks:
         return True
 
     async def acquire(self, row: RowKey, seconds: float) -> bool:
-        """Waits for the lock until its queue has stood still for `seconds`. Returns whether the caller must release it."""
+        """Waits for the lock until its queue has stood still for `seconds`. Returns whether it must be released."""
         is_first = trio.Event()
         if row in self._queues:
             self._queues[row].waiters[is_first] = None

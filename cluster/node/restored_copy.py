@@ -189,11 +189,15 @@ def _describe(root: Path, as_of_ms: int, missing: int, kept: int, newer: int) ->
         "missing, so access keys that were revoked since then are valid again"
     )
     if missing:
-        text += f". {missing:,} objects or parts are missing because the copy lacks their data: see {root / MISSING_OBJECTS_FILE}"
+        text += (
+            f". {missing:,} objects or parts are missing because the copy lacks their data: "
+            f"see {root / MISSING_OBJECTS_FILE}"
+        )
     if kept:
         text += (
             f". {kept:,} versions from MinIO cannot be read because the copy lacks their moved data: see "
-            f"{root / MISSING_OBJECTS_FILE}, and upload them again or delete them. The copy may still have their originals"
+            f"{root / MISSING_OBJECTS_FILE}, and upload them again or delete them. "
+            "The copy may still have their originals"
         )
     if newer:
         text += f". {newer:,} files of later objects were moved to {root / 'damaged'}, which you can salvage or delete"

@@ -12,7 +12,9 @@ from tests.bench.load import signed
 
 CHUNK_BYTES = 64 << 10
 _CRC32 = b"x-amz-checksum-crc32"
-_SIGNED_HEAD = re.compile(rb"x-amz-date: (\S+).*Credential=[^/]+/([^,]+),.*Signature=([0-9a-f]{64})", re.DOTALL)  # fmt: skip
+_SIGNED_HEAD = re.compile(
+    rb"x-amz-date: (\S+).*Credential=[^/]+/([^,]+),.*Signature=([0-9a-f]{64})", re.DOTALL
+)
 
 
 class ChunkedBody:

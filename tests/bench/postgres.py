@@ -3,7 +3,12 @@
 from tests.bench.core import KIB, MIB
 from tests.support.postgres.server import new_schema, running_postgres
 
-LOADS = (("4k", 4 * KIB, 3000, 16), ("64k", 64 * KIB, 1000, 16), ("1m", MIB, 200, 8), ("16m", 16 * MIB, 16, 4))  # fmt: skip
+LOADS = (
+    ("4k", 4 * KIB, 3000, 16),
+    ("64k", 64 * KIB, 1000, 16),
+    ("1m", MIB, 200, 8),
+    ("16m", 16 * MIB, 16, 4),
+)
 
 
 def postgres(bench):

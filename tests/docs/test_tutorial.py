@@ -123,7 +123,8 @@ def test_a_port_in_use_stops_the_whole_cluster_and_is_reported(clone):
     environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(s3 + 3))
     with socket.create_server(("127.0.0.1", s3 + 1)):
         reported = subprocess.run(
-            ["make", "cluster"], cwd=clone, env=environment, timeout=SECONDS, capture_output=True, text=True, check=False,
+            ["make", "cluster"], cwd=clone, env=environment, timeout=SECONDS, capture_output=True,
+            text=True, check=False,
         )  # fmt: skip
     assert reported.returncode != 0
     assert "node 2 did not start" in reported.stderr

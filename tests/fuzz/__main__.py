@@ -36,7 +36,8 @@ MAX_CORPUS_BYTES = 2048  # longer inputs are made by repetition, so that the cor
 REPEAT_ONE_IN = 32
 WORD = re.compile(rb"<\w{1,24}>[^<]{0,12}</\w{1,24}>|[\w:$-]{3,40}")
 AWKWARD_VALUES = [
-    b"-1", b"9" * 30, b"1e999", b"NaN", b"null", b"[]", b"{}", b"%ff", b"%00", b"%0d%0a", b"\\ud800", b"&#13;", b"&#10;",
+    b"-1", b"9" * 30, b"1e999", b"NaN", b"null", b"[]", b"{}", b"%ff", b"%00", b"%0d%0a",
+    b"\\ud800", b"&#13;", b"&#10;",
     b"${", b"*", b"0001-01-01T00:00:00+23:59", b"9999-12-31T23:59:59-23:59", "²".encode(), "٣".encode(),
 ]  # fmt: skip
 
@@ -75,7 +76,8 @@ def fuzz(name, seconds):
     dictionary.write_text("".join(map(dictionary_line, words)))
     print(f"fuzzing {name} for {seconds} s", flush=True)
     options = [
-        f"-max_total_time={seconds}", f"-max_len={min(target.max_bytes, MAX_CORPUS_BYTES)}", f"-artifact_prefix={corpus}-",
+        f"-max_total_time={seconds}", f"-max_len={min(target.max_bytes, MAX_CORPUS_BYTES)}",
+        f"-artifact_prefix={corpus}-",
         f"-dict={dictionary}", "-timeout=120", "-rss_limit_mb=2048", "-verbosity=0", "-print_final_stats=1",
     ]  # fmt: skip
 

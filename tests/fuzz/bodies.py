@@ -32,7 +32,8 @@ DOCUMENTS = {
     "PutBucketEncryption": ("PUT", "/lock?encryption", """<ServerSideEncryptionConfiguration><Rule>
         <ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>
         </Rule></ServerSideEncryptionConfiguration>"""),
-    "PutBucketLifecycle": ("PUT", "/lock?lifecycle", f"""<LifecycleConfiguration><Rule><ID>a</ID><Status>Enabled</Status>
+    "PutBucketLifecycle": ("PUT", "/lock?lifecycle",
+        f"""<LifecycleConfiguration><Rule><ID>a</ID><Status>Enabled</Status>
         <Filter><And><Prefix>k</Prefix>{_TAG}<ObjectSizeLessThan>9</ObjectSizeLessThan></And></Filter>
         <Expiration><Date>2040-01-01T00:00:00Z</Date></Expiration></Rule><Rule><Status>Enabled</Status><Filter/>
         <Expiration><Days>1</Days></Expiration><NoncurrentVersionExpiration><NoncurrentDays>2</NoncurrentDays>

@@ -158,11 +158,13 @@ CASES: dict[str, list] = {
     "PUT with an unsigned header": [Sent("PUT /n", unsigned_headers={"x-amz-meta-a": "b"}), "GET /n"],
     "PUT with long metadata": [Sent("PUT /n", {"x-amz-meta-a": "b" * 3000})],
     "PUT in chunks": [
-        Sent("PUT /n", {"content-length": None, "content-md5": None, "transfer-encoding": "chunked"}, "1\r\nx\r\n0\r\n\r\n"),
+        Sent("PUT /n",
+             {"content-length": None, "content-md5": None, "transfer-encoding": "chunked"}, "1\r\nx\r\n0\r\n\r\n"),
     ],
     "bucket with an unknown ACL": [Sent("PUT /BUCKET-new", {"x-amz-acl": "public"})],
     "bucket with an empty lock": [Sent("PUT /BUCKET-new", {"x-amz-bucket-object-lock-enabled": ""})],
-    "bucket with an empty location": [Sent("PUT /BUCKET-new", body=_xml("CreateBucketConfiguration/LocationConstraint", ""))],
+    "bucket with an empty location": [Sent("PUT /BUCKET-new",
+                                           body=_xml("CreateBucketConfiguration/LocationConstraint", ""))],
     "missing bucket": ["GET /BUCKET-missing", "GET /BUCKET-missing//k"],
     "bucket with a reserved name": ["PUT /BUCKET-s3alias"],
     "suffix of an empty object": ["PUT /n", Sent("GET /n", {"range": "bytes=-8"})],
@@ -233,7 +235,8 @@ CASES: dict[str, list] = {
         "?versioning", "VersioningConfiguration", "<Status>Enabled</Status><ExcludeFolders>false</ExcludeFolders>"
     ),
     "encryption": _setting(
-        "?encryption", "ServerSideEncryptionConfiguration/Rule/ApplyServerSideEncryptionByDefault/SSEAlgorithm", "AES256"
+        "?encryption",
+        "ServerSideEncryptionConfiguration/Rule/ApplyServerSideEncryptionByDefault/SSEAlgorithm", "AES256"
     ),
     "lifecycle without a filter": _lifecycle(_DAY),
     "lifecycle with both filters": _lifecycle(f"<Prefix/><Filter><Prefix>d</Prefix></Filter>{_DAY}"),

@@ -138,7 +138,7 @@ def _ask(node: NodeProcess, request):
 def _choose_victim(
     cell: Cell, asked: NodeProcess, names: list[str], status: ClusterStatus
 ) -> int | None:
-    """Returns a machine that can be spared. A healthy one comes first, since it has the shards that a slow one lacks."""
+    """Returns a machine that can be spared. A healthy one comes first, since it has shards that a slow one lacks."""
     if (status.tolerates.read_nodes or 0) > 0:
         return _HEALTHY
     for machine in _HEALTHY, cell.slow_machine:

@@ -39,9 +39,11 @@ from tests.support.s3.service import (
 )
 
 TARGETS = [
-    ("GET", "/"), ("PUT", "/bucket"), ("GET", "/bucket"), ("HEAD", "/bucket"), ("DELETE", "/bucket"), ("GET", "/bucket?list-type=2"),
+    ("GET", "/"), ("PUT", "/bucket"), ("GET", "/bucket"), ("HEAD", "/bucket"),
+    ("DELETE", "/bucket"), ("GET", "/bucket?list-type=2"),
     ("GET", "/bucket?location"), ("GET", "/bucket?versions"), ("GET", "/bucket?versioning"), ("GET", "/bucket?uploads"),
-    ("POST", "/bucket?delete"), ("GET", "/bucket?policy"), ("GET", "/bucket?cors"), ("PUT", "/bucket?acl"), ("PUT", "/bucket/key"),
+    ("POST", "/bucket?delete"), ("GET", "/bucket?policy"), ("GET", "/bucket?cors"),
+    ("PUT", "/bucket?acl"), ("PUT", "/bucket/key"),
     ("GET", "/bucket/key"), ("HEAD", "/bucket/key"), ("DELETE", "/bucket/key"), ("GET", "/bucket/key?attributes"),
     ("GET", "/bucket/key?tagging"), ("POST", "/bucket/key?uploads"), ("PUT", "/bucket/key?uploadId=x&partNumber=1"),
     ("POST", "/bucket/key?uploadId=x"), ("DELETE", "/bucket/key?uploadId=x"), ("GET", "/bucket/key?uploadId=x"),

@@ -1,4 +1,4 @@
-"""The change feed under faults: clients write, subscribers come and go, and the feed must reproduce the buckets (I22 to I24)."""
+"""The change feed under faults: it must reproduce the buckets while subscribers come and go (I22 to I24)."""
 
 import math
 from collections import defaultdict

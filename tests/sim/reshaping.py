@@ -47,7 +47,16 @@ from tests.support.sim.network import LinkSettings, SimNetwork
 from tests.support.sim.run import SimRuntime, WallClockOffset
 
 # The number of machines, the number of drives in each, and the code.
-SHAPES = ((1, 1, 1, 0), (1, 3, 2, 1), (1, 3, 2, 1), (3, 1, 2, 1), (3, 2, 2, 1), (3, 2, 4, 2), (3, 2, 4, 2), (4, 2, 3, 2))  # fmt: skip
+SHAPES = (
+    (1, 1, 1, 0),
+    (1, 3, 2, 1),
+    (1, 3, 2, 1),
+    (3, 1, 2, 1),
+    (3, 2, 2, 1),
+    (3, 2, 4, 2),
+    (3, 2, 4, 2),
+    (4, 2, 3, 2),
+)
 CODES = (Code(2, 1), Code(2, 1), Code(2, 2), Code(3, 1), Code(3, 2), Code(4, 2), Code(4, 2))
 COMMANDS = (
     "add_drives", "add_machines", "add_machines", "renew_drives", "retire_drives", "retire_node", "cancel", "recode",

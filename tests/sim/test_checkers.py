@@ -171,7 +171,8 @@ def test_a_bucket_deletion_must_succeed_if_and_only_if_the_bucket_is_empty():
         ([op("create", 1, 2, 3), op("get", None, 4, 5)], False),
         ([op("create", 1, 2, 3), op("create", 2, 2, 3)], False),
         ([op("create", 1, 2, 3), op("lacks", None, 4, 5, expected=1)], False),
-        ([op("create", 1, 2, 3), op("delete", None, 4, 9, "unknown", expected=1), op("lacks", None, 6, 7, expected=1)], True),
+        ([op("create", 1, 2, 3), op("delete", None, 4, 9, "unknown", expected=1), op("lacks", None, 6, 7, expected=1)],
+         True),
     ],
 )  # fmt: skip
 def test_only_linearizable_histories_of_bucket_names_are_accepted(ops, sound):

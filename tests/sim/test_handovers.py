@@ -345,7 +345,8 @@ MUTANTS = {
     ),
     "the old drive does not queue the shards that go to the new one": (
         partial(forced_recovery_in_a_handover, step="switched", lost="new"),
-        lambda: edited(acceptor._own_parts, "if part.set_id", "if holding.role is not DriveRole.FORMER and part.set_id"),
+        lambda: edited(acceptor._own_parts, "if part.set_id",
+                       "if holding.role is not DriveRole.FORMER and part.set_id"),
         "I17",
     ),
     "the segments of a queue are in several partitions": (

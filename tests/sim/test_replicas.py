@@ -34,9 +34,13 @@ MUTANTS = {
     "copies-are-listed": (listing._merge, "version.order: version", "id(version): version", "listed twice"),
     "foreign-ids-move-the-clock": (
         imported.commit_version, "    def revise_insertion",
-        "    registers.clock.advance_past(BALLOT_ZERO.unpack(insertion.order or bytes(16)))\n\n    def revise_insertion", "clock",
+        (
+            "    registers.clock.advance_past(BALLOT_ZERO.unpack(insertion.order or bytes(16)))\n"
+            "\n    def revise_insertion"
+        ), "clock",
     ),
-    "the-last-to-arrive-wins": (merging.merge_changes, "meta.changed.tags_ms, sorted(meta.tags.items())", "0", "differ"),
+    "the-last-to-arrive-wins": (merging.merge_changes,
+                                "meta.changed.tags_ms, sorted(meta.tags.items())", "0", "differ"),
 }  # fmt: skip
 
 

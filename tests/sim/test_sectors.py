@@ -281,7 +281,8 @@ _FORGET = comparison.RowComparison.note_forgotten
 MUTANTS = {
     "a lost row is absent": (only_witnesses_lose_the_row, *_ABSENT),
     "a lost row is promised": (promise_before_the_loss, *_ABSENT),
-    "a listing passes over a range": (only_witnesses_lose_the_row, listing_pages._cut_at_loss, "if lost is None", "if True"),
+    "a listing passes over a range": (only_witnesses_lose_the_row, listing_pages._cut_at_loss,
+                                      "if lost is None", "if True"),
     "a source passes over a range": (two_witnesses_lose_the_row, comparison._read_known, "if lost is None", "if True"),
     "one source too few": (only_witnesses_lose_the_row, lost_ranges.refill_page, "read.needed", "read.needed - 1"),
     "a gap includes a range": (gap_beside_a_lost_range, known_gaps._find_neighbours, "else None", "else gap"),
@@ -289,10 +290,15 @@ MUTANTS = {
     "the cache is trusted": (row_survives_only_in_the_cache, LostRows.name, "self._rows.write_again(key, row)", "pass"),
     "the cache outlasts the range": (forgotten_row_is_still_cached, LostRows.name, "self._rows.drop_caches()", "pass"),
     "the outbox lacks a lost row": (row_with_a_change_is_lost, LostRows.name, "key in with_changes", "False"),
-    "one range for all kinds of rows": (last_system_row_is_lost, Losses.with_range, "(start, min(stop, AFTER_SYSTEM)), (max(start, AFTER_SYSTEM), stop)", "[(start, stop)]"),
-    "system rows are not refilled": (last_system_row_is_lost, lost_ranges.refill_page, "(partition == SYSTEM) is (lost.start < AFTER_SYSTEM)", "partition != SYSTEM and lost.start >= AFTER_SYSTEM"),
+    "one range for all kinds of rows": (last_system_row_is_lost, Losses.with_range,
+                                        "(start, min(stop, AFTER_SYSTEM)), (max(start, AFTER_SYSTEM), stop)",
+                                        "[(start, stop)]"),
+    "system rows are not refilled": (last_system_row_is_lost, lost_ranges.refill_page,
+                                     "(partition == SYSTEM) is (lost.start < AFTER_SYSTEM)",
+                                     "partition != SYSTEM and lost.start >= AFTER_SYSTEM"),
     "old copies are installed": (tombstone_is_purged_meanwhile, _FORGET, "self._commits.seq", "0"),
-    "the floor of a purge is missed": (tombstone_is_purged_meanwhile, _FORGET, "self._acceptor.raise_floor(floor)", "False"),
+    "the floor of a purge is missed": (tombstone_is_purged_meanwhile, _FORGET,
+                                       "self._acceptor.raise_floor(floor)", "False"),
 }  # fmt: skip
 SCRIPTS = [every_drive_loses_a_leaf, *dict.fromkeys(one for one, *_ in MUTANTS.values())]
 

@@ -1,4 +1,4 @@
-"""A drive that is full, or too small for a shard, never costs an acknowledged object its tolerance for a node's loss."""
+"""A drive that is full or too small for a shard never costs an acknowledged object its tolerance for a node's loss."""
 
 import attrs
 import pytest

@@ -18,7 +18,8 @@ UNEXPLAINED = "no order explains"
 
 # For each bug: the function, the right text, the wrong text, and what the checker says.
 BUGS = {
-    "a batch reports locked versions as deleted": (delete_objects._delete_one, "return error", "return None", UNEXPLAINED),
+    "a batch reports locked versions as deleted": (delete_objects._delete_one, "return error",
+                                                   "return None", UNEXPLAINED),
     "tags go to the current version": (updates.write_attributes, "need.version_id", "None", UNEXPLAINED),
     "an ACL is dropped": (acl.put_object_acl, "acl=acl", "acl=()", UNEXPLAINED),
     "a retention is dropped": (object_lock.put_retention, "return new", "return lock", UNEXPLAINED),
@@ -29,7 +30,9 @@ BUGS = {
     "a deletion misses a version that has moved back": (
         spilled.change_version, "continue  # it has just moved back", "return _no_such_version(state)  #", UNEXPLAINED,
     ),
-    "a retention can be shortened": (object_lock.put_retention, "_may_bypass(request, request.key, retention_arguments(mode, until_ms))", "True", UNEXPLAINED),
+    "a retention can be shortened": (object_lock.put_retention,
+                                     "_may_bypass(request, request.key, retention_arguments(mode, until_ms))", "True",
+                                     UNEXPLAINED),
     "a read misses a version that has moved back": (
         spilled.find_register, "again = (await registers.read(ref)).state", "again = state", UNEXPLAINED,
     ),

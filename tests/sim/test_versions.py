@@ -98,7 +98,8 @@ def test_a_write_follows_no_mode_that_had_ended_before_it():
 def test_a_version_keeps_its_ballot_and_its_id():
     version_ballot = Ballot(5, 0, 1)
     version = Version(
-        version_id=version_ballot.pack(), delete_marker=False, version_ballot=version_ballot, op_hlc=5, size=0, etag="", attributes=b"", mtime_ms=1,
+        version_id=version_ballot.pack(), delete_marker=False, version_ballot=version_ballot,
+        op_hlc=5, size=0, etag="", attributes=b"", mtime_ms=1,
     )  # fmt: skip
     later = replace(version, version_ballot=Ballot(6, 0, 1), version_id=Ballot(6, 0, 1).pack())
     observed = Observations()

@@ -32,7 +32,10 @@ _EDITS = (
     (
         "cluster/objects/write/put.py",
         "body=body, parts=parts,",
-        f'body=body, parts=parts, written_by="{NEXT_VERSION}" if context.layout().feature_level >= {NEXT_LEVEL} else "",',
+        (
+            f'body=body, parts=parts, written_by="{NEXT_VERSION}" if '
+            f'context.layout().feature_level >= {NEXT_LEVEL} else "",'
+        ),
     ),
     # `object inspect` shows the field.
     (

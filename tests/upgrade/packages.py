@@ -24,7 +24,14 @@ def try_package(python: str, package: Path, root: Path) -> None:
     assert run(storectl, "--version").endswith(f" {__version__}")
 
     node = NodeProcess(root, 3, "", "")
-    start = [storectl, "node", "start", f"--drives={root}/drive{{1...3}}", f"--state={node.state}", "--workers=2"]  # fmt: skip
+    start = [
+        storectl,
+        "node",
+        "start",
+        f"--drives={root}/drive{{1...3}}",
+        f"--state={node.state}",
+        "--workers=2",
+    ]
     start += [f"--{listener}=127.0.0.1:0" for listener in ("listen", "peer-listen", "admin-listen")]
     with node.log.open("wb") as log:
         node.process = subprocess.Popen(

@@ -82,7 +82,9 @@ def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, r
         with ledger.working():
             for node in nodes:
                 install(cluster, ledger, node)
-            assert "cluster upgrade" in run(first, "drive", "retire", str(first.drive(2)), "--yes", status=exits.CONFIG)  # fmt: skip
+            assert "cluster upgrade" in run(
+                first, "drive", "retire", str(first.drive(2)), "--yes", status=exits.CONFIG
+            )
             run(first, "cluster", "upgrade", "--yes")
             ledger.check()
 

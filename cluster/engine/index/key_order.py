@@ -13,8 +13,8 @@ import apsw
 
 from cluster.engine.os_errors import DamagedIndexError
 
-# It is true if stepping over some rows and searching for them disagree, or if a neighbour is of another table. This also
-# finds a page that only hides rows.
+# It is true if stepping over some rows and searching for them disagree, or if a neighbour is of another table.
+# This also finds a page that only hides rows.
 ROUND_TRIP = """
 SELECT behind < ?1
     OR (SELECT {key} FROM {table} WHERE {key} < behind ORDER BY {key} DESC LIMIT 1 OFFSET ?2) >= ?1

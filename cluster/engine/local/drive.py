@@ -312,7 +312,7 @@ class LocalDrive(IndexedDrive):
     def note_activity(
         self, gateway: object, reads: int, oldest_seconds: float, bodies: Collection[DataId] = ()
     ) -> None:
-        """Takes note of a gateway's reads of shard files, of their bodies, and of the age of its oldest call in progress."""
+        """Records a gateway's reads of shard files, their bodies, and the age of its oldest call in progress."""
         self._shards.reads += reads
         for body in bodies:
             self._garbage.reads.note(body)

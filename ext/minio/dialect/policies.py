@@ -38,7 +38,8 @@ _KEYS_OF_SIGNERS = (
 )
 _FIELDS = {
     name.lower(): name
-    for name in ("Version", "Id", "Statement", "Sid", "Effect", "Principal", "Action", "NotAction", "Resource", "Condition")
+    for name in ("Version", "Id", "Statement", "Sid", "Effect", "Principal", "Action", "NotAction",
+                 "Resource", "Condition")
 }  # fmt: skip
 
 

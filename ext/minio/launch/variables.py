@@ -22,7 +22,10 @@ _ADVICE = {
     r"IDENTITY_LDAP_TLS_SKIP": "the directory's certificate is ALWAYS verified: put its authority into certs/CAs",
     r"IDENTITY_LDAP": "see `storectl ldap set --help`",
     r"IDENTITY_OPENID": "see `storectl oidc set --help`",
-    r"KMS_": "the state directory holds the master key; add a key that clients name with `storectl encryption-key create`",
+    r"KMS_": (
+        "the state directory holds the master key; "
+        "add a key that clients name with `storectl encryption-key create`"
+    ),
     r"NOTIFY_WEBHOOK_QUEUE": "events always wait on the drives until they are delivered",
     r"NOTIFY_WEBHOOK": "a target needs ENABLE=on and an ENDPOINT",
     r"NOTIFY_": "add targets for NATS, Redis and Kafka with `storectl target add`",

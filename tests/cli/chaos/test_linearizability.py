@@ -149,7 +149,8 @@ def random_history(rng: Random):
             [("tags", "x"), ("tags", "y"), ("hold", True), ("hold", False), ("retention", 1)]
         )
         choices = [
-            Put(content=rng.choice([moment, MARKER]), version_ids=(str(moment),), if_absent=rng.random() < 0.2, **times),
+            Put(content=rng.choice([moment, MARKER]), version_ids=(str(moment),),
+                if_absent=rng.random() < 0.2, **times),
             Put(content=MARKER, version_ids=(str(moment),), **times),
             Remove(version_id=name, bypass=bypass, **times),
             Update(attribute=attribute, value=value, version_ids=(name,), is_current=bypass, **times),

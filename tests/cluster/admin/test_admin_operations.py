@@ -118,7 +118,10 @@ async def test_users_keys_and_policies_from_end_to_end(world, make):
         assert status == 200, content
         return content
 
-    document = '{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": ["s3:*", "s3:Foo"], "Resource": "*"}}'
+    document = (
+        '{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": ["s3:*", "s3:Foo"], '
+        '"Resource": "*"}}'
+    )
     assert await tell("/policy/set", policy="mine", document=document) == {
         "without_effect": ["s3:Foo"]
     }

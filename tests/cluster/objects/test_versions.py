@@ -428,7 +428,8 @@ async def test_a_key_with_too_many_versions_takes_no_more(
 def test_a_retried_deletion_does_not_report_a_later_version_as_the_one_it_removed() -> None:
     version_ballot = Ballot(5, 0, 1)
     later = Version(
-        version_id=None, delete_marker=True, version_ballot=version_ballot, op_hlc=5, size=0, etag="", attributes=b"", mtime_ms=1,
+        version_id=None, delete_marker=True, version_ballot=version_ballot, op_hlc=5, size=0,
+        etag="", attributes=b"", mtime_ms=1,
     )  # fmt: skip
     before, after = KeyState(versions=(later,)), KeyState()
     first = Committed(

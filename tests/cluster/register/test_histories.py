@@ -12,7 +12,8 @@ CAUGHT_WITHIN = 2000
 # It takes more to find these: 1,300 to 14,300 histories, at some 600 a second.
 RARE_WITHIN = 20_000
 RARE = {
-    "activate-before-adoption", "collect-at-accept", "collect-what-was-accepted", "no-ceiling", "orphans-of-open-uploads",
+    "activate-before-adoption", "collect-at-accept", "collect-what-was-accepted", "no-ceiling",
+    "orphans-of-open-uploads",
     "refuse-before-unknown", "shared-proposer", "witness-must-be-live",
 }  # fmt: skip
 

@@ -79,7 +79,8 @@ def data_id(ms, tail=b"0"):
 
 def part(data, **changes):
     base = Part(
-        number=1, size=1, etag="p", attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c", set_id=0, k=4, m=2, block=1,
+        number=1, size=1, etag="p", attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c",
+        set_id=0, k=4, m=2, block=1,
         staged=0b111111, digest_root=b"",
     )  # fmt: skip
     return attrs_replace(base, **changes)

@@ -121,8 +121,10 @@ def test_flags_override_the_environment_which_overrides_the_file(tmp_path):
 
 @pytest.mark.parametrize(
     "text",
-    ["[node]\nlistne = 'x'", "[s3]\nidle_seconds = 'long'", "[s3]\nmax_connections = true", "[s3]\nsignature_v2 = 0", "[log]\nformat = 'xml'", "node = [", "[node]\ndrives = 'x'",
-     "[s3]\nidle_seconds = -1", "[memory]\nbuffer_mib = 3", "[s3]\nmax_connections = 0", "[s3]\nhead_seconds = nan", "[drive]\nread_grace_seconds = inf",
+    ["[node]\nlistne = 'x'", "[s3]\nidle_seconds = 'long'", "[s3]\nmax_connections = true",
+     "[s3]\nsignature_v2 = 0", "[log]\nformat = 'xml'", "node = [", "[node]\ndrives = 'x'",
+     "[s3]\nidle_seconds = -1", "[memory]\nbuffer_mib = 3", "[s3]\nmax_connections = 0",
+     "[s3]\nhead_seconds = nan", "[drive]\nread_grace_seconds = inf",
      "[drive]\nmin_free_ratio = 2.0", "[s3]\ndomains = ['.Example.org']"],
 )  # fmt: skip
 def test_a_bad_setting_is_refused_by_name(tmp_path, text):

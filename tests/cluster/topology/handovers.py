@@ -299,7 +299,9 @@ class History:
             partition.cancel(at)
         elif one.is_settled:
             held = {position.drive for position in partition.positions}
-            partition.begin(at, rng.choice([n for n in self.numbers if partition.drives[n].id not in held]))  # fmt: skip
+            partition.begin(
+                at, rng.choice([n for n in self.numbers if partition.drives[n].id not in held])
+            )
         elif one.handover == "switched":
             self.finished += partition.finish(at, self._some(0.8))
         elif one.handover or not one.voting:

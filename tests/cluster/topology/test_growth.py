@@ -20,7 +20,10 @@ def grown_from_one(nodes, k, m):
 
 def free(**counts):
     """Returns free drives. For example, n2=3 gives three drives of node 2."""
-    return {NodeId(int(node[1:])): [drive_ref(int(node[1:]), 50 + i).drive for i in range(count)] for node, count in counts.items()}  # fmt: skip
+    return {
+        NodeId(int(node[1:])): [drive_ref(int(node[1:]), 50 + i).drive for i in range(count)]
+        for node, count in counts.items()
+    }
 
 
 def test_the_system_set_grows_if_it_then_survives_more_machine_losses():

@@ -264,7 +264,11 @@ def test_the_null_version_is_never_lost_without_asking(console, page, node):
 
 def test_rules_are_saved_with_all_that_the_form_does_not_show(console, page, node):
     def put(prefix, days):
-        body = f"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>{prefix}</Prefix></Filter><Expiration><Days>{days}</Days></Expiration></Rule></LifecycleConfiguration>"
+        body = (
+            "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter>"
+            f"<Prefix>{prefix}</Prefix></Filter><Expiration>"
+            f"<Days>{days}</Days></Expiration></Rule></LifecycleConfiguration>"
+        )
         send_s3(
             node.state,
             "PUT",
@@ -365,7 +369,10 @@ def test_tiers_are_shown_and_their_rules_survive_an_edit(console, page, node):
 
 def test_forms_write_the_settings_of_a_bucket(console, page, node):
     fill_bucket(node, "site", {})
-    tagged = b"<Rule><ID>old</ID><Status>Enabled</Status><Filter><Tag><Key>a</Key><Value>b</Value></Tag></Filter><Expiration><Days>9</Days></Expiration></Rule>"
+    tagged = (
+        b"<Rule><ID>old</ID><Status>Enabled</Status><Filter><Tag><Key>a</Key>"
+        b"<Value>b</Value></Tag></Filter><Expiration><Days>9</Days></Expiration></Rule>"
+    )
     lifecycle = b"<LifecycleConfiguration>%b</LifecycleConfiguration>" % tagged
     send_s3(node.state, "PUT", "site", query={"lifecycle": ""}, body=lifecycle)
     console.visit("/buckets/site/lifecycle")

@@ -55,7 +55,9 @@ def use_new_nodes(cluster):
     first, second, third = cluster.nodes
     ids = [row["node"] for row in json_output(first, "node", "list")]
     for node in cluster.nodes:
-        assert [(row["node"], row["drives"]) for row in json_output(node, "node", "list")] == [(i, 2) for i in ids]  # fmt: skip
+        assert [(row["node"], row["drives"]) for row in json_output(node, "node", "list")] == [
+            (i, 2) for i in ids
+        ]
     with contextlib.closing(cluster.client(1)) as client:
         for key in range(20):
             assert ask(client, "PUT", f"/old/{key}", body(300_000))[0] == 200
@@ -97,7 +99,9 @@ def test_node_commands_succeed_or_are_refused_with_advice(tmp_path):
 
         host = Config().node_name
         names = {row["node"]: row["name"] for row in json_output(first, "node", "list")}
-        assert [names[one] for one in (own, other, guest)] == [f"{host}:{port}" for port in cluster.peer_ports]  # fmt: skip
+        assert [names[one] for one in (own, other, guest)] == [
+            f"{host}:{port}" for port in cluster.peer_ports
+        ]
         status, why = refused(second, "node", "remove", host)
         assert (status, names[guest] in why) == (exits.CONFIG, True)
         # the prompt is not confirmed

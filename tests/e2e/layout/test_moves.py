@@ -29,7 +29,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.long]
 def add_drive(node, number):
     """Returns the id of the new drive."""
     node.drive(number).mkdir()
-    return json_output(node, "drive", "add", str(node.drive(number)), "--yes", "--force")["added"][0]["drive"]  # fmt: skip
+    result = json_output(node, "drive", "add", str(node.drive(number)), "--yes", "--force")
+    return result["added"][0]["drive"]
 
 
 def count_shards(directory):
@@ -123,7 +124,12 @@ def test_a_forced_recovery_works_in_the_middle_of_a_move(tmp_path):
 
         for number in lost:
             nodes[number].kill()
-        wait_until(first, lambda: sum(not row["is_up"] for row in json_output(first, "node", "list")) == len(lost))  # fmt: skip
+        wait_until(
+            first,
+            lambda: (
+                sum(not row["is_up"] for row in json_output(first, "node", "list")) == len(lost)
+            ),
+        )
         run(first, "cluster", "recover", "--old-members-stopped")
         ledger.check()
 

@@ -185,7 +185,10 @@ def serve_requests(node, metrics):
         rises("health_checks_total", 1, status="200"), rises("s3_requests_total", 0)
     ):
         assert fetch(node.endpoint, "/-/live")[0] == 200
-    public = b'{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::photos"}}'
+    public = (
+        b'{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:ListBucket", '
+        b'"Resource": "arn:aws:s3:::photos"}}'
+    )
     ask(node, "PUT", "/photos", public, "policy", status=204)
     with metrics.expecting(rises("s3_anonymous_requests_total", 1)):
         assert fetch(node.endpoint, "/photos")[0] == 200

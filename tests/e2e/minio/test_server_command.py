@@ -154,7 +154,7 @@ def test_a_well_known_password_that_is_given_is_a_warning_until_it_is_replaced(t
 # Runs storectl, but stops before it loads Trio until its input ends.
 PAUSED = """
 import sys
-sys.addaudithook(lambda event, about: event == "import" and about[0] == "trio" and (print(flush=True), sys.stdin.read()))
+sys.addaudithook(lambda name, args: name == "import" and args[0] == "trio" and (print(flush=True), sys.stdin.read()))
 from storectl.__main__ import main
 main()
 """

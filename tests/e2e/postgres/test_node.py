@@ -59,7 +59,10 @@ def has_objects(node):
 def test_a_node_with_gateways_outlasts_its_database_and_never_shows_the_password(server, make_node):
     schema, arguments = new_schema(), ("--workers=2", "--admin-listen=127.0.0.1:0")
     node = make_node("node", server.url(schema), arguments=arguments)
-    node.settings = node.settings | {"STORECTL_ADMIN_METRICS_PUBLIC": "true", "STORECTL_AUDIT_FILE": f"{node.root}/audit"}  # fmt: skip
+    node.settings = node.settings | {
+        "STORECTL_ADMIN_METRICS_PUBLIC": "true",
+        "STORECTL_AUDIT_FILE": f"{node.root}/audit",
+    }
     server.crash()
     node.start(wait=False)
     node.wait_logged("NodeWaits")
@@ -96,7 +99,13 @@ def test_a_node_with_gateways_outlasts_its_database_and_never_shows_the_password
     assert "drive_call_duration_seconds" in output[-1]
     assert node.stop() == 0
     output += [path.read_text("latin-1") for path in node.root.rglob("*") if path.is_file()]
-    output.append(str(server.sql(f"SELECT format FROM {schema}.storectl_drive UNION SELECT value FROM {schema}.ctl")))  # fmt: skip
+    output.append(
+        str(
+            server.sql(
+                f"SELECT format FROM {schema}.storectl_drive UNION SELECT value FROM {schema}.ctl"
+            )
+        )
+    )
     assert [text for text in output if PASSWORD in text] == []
     assert " bug " not in node.log.read_text()
 
@@ -142,7 +151,11 @@ def test_the_guide(server, make_node, tmp_path, monkeypatch):
     node.gives_keys = False
     monkeypatch.setenv("PATH", f"{Path(require('initdb')).parent}:{os.environ['PATH']}")
     monkeypatch.setenv("PGPASSFILE", str(tmp_path / "pgpass"))
-    names = {"db.example.com:5432": server.address, "~/.pgpass": str(tmp_path / "pgpass"), "verify-full": "disable"}  # fmt: skip
+    names = {
+        "db.example.com:5432": server.address,
+        "~/.pgpass": str(tmp_path / "pgpass"),
+        "verify-full": "disable",
+    }
     node.settings = node.settings | {"STORECTL_NODE_WORKERS": "1"}
     runbook = Runbook(ClusterOfProcesses([node], []), tmp_path / "usb", names)
 

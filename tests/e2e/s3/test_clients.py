@@ -179,7 +179,8 @@ def test_rclone(node, tmp_path):
 
 def test_curl(node, tmp_path):
     signed = ["--silent", "--show-error", "--fail-with-body", "--aws-sigv4", "aws:amz:us-east-1:s3",
-              "--user", f"{node.access_key}:{node.secret_key}", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]  # fmt: skip
+              "--user", f"{node.access_key}:{node.secret_key}", "--header",
+              "x-amz-content-sha256: UNSIGNED-PAYLOAD"]  # fmt: skip
     program = require("curl")
     body = tmp_path / "body"
     body.write_bytes(b"by curl")

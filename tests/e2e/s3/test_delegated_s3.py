@@ -161,6 +161,9 @@ def test_public_buckets_and_policies_are_recognized(node):
     send_s3(node.state, "PUT", "open")
     send_s3(node.state, "PUT", "open", query={"policy": ""}, body=document.encode())
     assert send_request(node.state, ListPublicBuckets()) == ["by-acl", "open"]
-    block = b"<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>"
+    block = (
+        b"<PublicAccessBlockConfiguration>"
+        b"<RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>"
+    )
     send_s3(node.state, "PUT", "open", query={"publicAccessBlock": ""}, body=block)
     assert send_request(node.state, ListPublicBuckets()) == ["by-acl"]

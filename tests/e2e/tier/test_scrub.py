@@ -23,7 +23,8 @@ DATA = random.Random(1).randbytes(600_000)
 
 def start_node(root, settings=""):
     (root / "config.toml").write_text(
-        f'{QUICK}{settings}\n[s3]\nlifecycle_day_seconds = 1e8\n[admin]\nlisten = "127.0.0.1:0"\nmetrics_public = true\n'
+        f'{QUICK}{settings}\n[s3]\nlifecycle_day_seconds = 1e8\n[admin]\nlisten = "127.0.0.1:0"\n'
+        "metrics_public = true\n"
     )
     return running_node(root, drives=1, arguments=(f"--config={root}/config.toml",))
 

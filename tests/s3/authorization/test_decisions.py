@@ -168,7 +168,8 @@ async def test_parts_and_completions_use_the_condition_keys_of_the_request_that_
     ("key", "value", "sample"),
     [
         ("s3:x-amz-copy-source", "/bkt/a *", COPY),
-        (f"s3:{SSE}-aws-kms-key-id", "arn:aws:kms:eu:1:key/shop", PUT.adding({SSE: "aws:kms", f"{SSE}-aws-kms-key-id": "shop"})),
+        (f"s3:{SSE}-aws-kms-key-id", "arn:aws:kms:eu:1:key/shop",
+         PUT.adding({SSE: "aws:kms", f"{SSE}-aws-kms-key-id": "shop"})),
         ("s3:x-amz-grant-read", f'uri="{EVERYBODY}"', PUT.adding({"x-amz-acl": "public-read"})),
         ("s3:if-match", etag(CONTENT), PUT.adding({"if-match": etag(CONTENT)})),
         ("s3:authType", "POST", form()),

@@ -58,7 +58,8 @@ async def create_upload(store, **headers):
     [
         ("ObjectWriter", None, "sales", ["sales FULL_CONTROL"], "ann"),
         ("ObjectWriter", "bucket-owner-read", "sales", ["sales FULL_CONTROL", "root READ"], "ann rob root"),
-        ("ObjectWriter", "bucket-owner-full-control", "sales", ["sales FULL_CONTROL", "root FULL_CONTROL"], "ann rob root"),
+        ("ObjectWriter", "bucket-owner-full-control", "sales",
+         ["sales FULL_CONTROL", "root FULL_CONTROL"], "ann rob root"),
         ("ObjectWriter", "public-read", "sales", ["AllUsers READ", "sales FULL_CONTROL"], "ann nobody rob root"),
         ("BucketOwnerPreferred", "private", "sales", ["sales FULL_CONTROL"], "ann"),
         ("BucketOwnerPreferred", "bucket-owner-full-control", "root", ["root FULL_CONTROL"], "rob root"),

@@ -152,10 +152,16 @@ def resource(need, target):
 BODIES = {
     ("PUT", "acl"): b"<AccessControlPolicy><AccessControlList/></AccessControlPolicy>",
     ("PUT", "tagging"): b"<Tagging><TagSet/></Tagging>",
-    ("PUT", "ownershipControls"): b"<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>",
+    ("PUT", "ownershipControls"): (
+        b"<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule>"
+        b"</OwnershipControls>"
+    ),
     ("PUT", "retention"): b"<Retention/>",
     ("PUT", "legal-hold"): b"<LegalHold><Status>ON</Status></LegalHold>",
-    ("POST", "uploadId"): b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>0</ETag></Part></CompleteMultipartUpload>",
+    ("POST", "uploadId"): (
+        b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>"
+        b"<ETag>0</ETag></Part></CompleteMultipartUpload>"
+    ),
 }  # fmt: skip
 
 

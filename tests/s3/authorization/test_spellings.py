@@ -32,8 +32,10 @@ LOCK = {"x-amz-object-lock-mode": "GOVERNANCE", "x-amz-object-lock-retain-until-
 # Everything from which a condition key could take its value. Each is added to every operation.
 HEADERS = [
     {"if-match": etag(CONTENT)}, {"if-none-match": "*"}, {"x-amz-acl": "public-read"},
-    *({f"x-amz-grant-{what}": f"uri={EVERYBODY}"} for what in ("read", "write", "read-acp", "write-acp", "full-control")),
-    {"x-amz-copy-source": "bkt/k"}, {"x-amz-metadata-directive": "REPLACE"}, LOCK, {"x-amz-object-lock-legal-hold": "ON"},
+    *({f"x-amz-grant-{what}": f"uri={EVERYBODY}"}
+      for what in ("read", "write", "read-acp", "write-acp", "full-control")),
+    {"x-amz-copy-source": "bkt/k"}, {"x-amz-metadata-directive": "REPLACE"}, LOCK,
+    {"x-amz-object-lock-legal-hold": "ON"},
     {"x-amz-object-ownership": "BucketOwnerPreferred"}, {SSE: "AES256"}, {SSE: "aws:kms", KEY_ID: "shop"}, CUSTOMER_KEY,
     {"x-amz-storage-class": "STANDARD_IA"}, {"x-amz-tagging": "team=other"}, {"x-amz-website-redirect-location": "/x"},
 ]  # fmt: skip
@@ -133,7 +135,8 @@ SPELLINGS = [
     *(("s3:x-amz-acl", "public-read", with_headers(name, *PUBLIC_READ)) for name in (*NEW_OBJECTS, "CreateBucket")),
     *(
         ("s3:x-amz-grant-read", f"uri={EVERYBODY}", [
-            *(attrs.evolve(one, body="") for one in with_headers(name, *PUBLIC_READ)), *with_bodies(name, PUBLIC_DOCUMENT),
+            *(attrs.evolve(one, body="") for one in with_headers(name, *PUBLIC_READ)),
+            *with_bodies(name, PUBLIC_DOCUMENT),
         ])
         for name in ("PutObjectAcl", "PutBucketAcl")
     ),
@@ -162,8 +165,10 @@ SPELLINGS = [
         *with_headers("PutObject", *({"x-amz-tagging": text} for text in ("team=h+r", "&t%65am=h%20r&"))),
         form(tagging=tagging(team="h r")), form(x_amz_tagging="team=h r"),
     ]),
-    (f"{REQUEST_TAG}team", "hr", with_bodies("PutObjectTagging", tagging(team="hr"), tagging(team="&#104;<![CDATA[r]]>"))),
-    (f"{REQUEST_TAG}old", "tag", [SAMPLES["CopyObject"], SAMPLES["CopyObject"].adding({"x-amz-tagging-directive": "COPY"})]),
+    (f"{REQUEST_TAG}team", "hr",
+     with_bodies("PutObjectTagging", tagging(team="hr"), tagging(team="&#104;<![CDATA[r]]>"))),
+    (f"{REQUEST_TAG}old", "tag",
+     [SAMPLES["CopyObject"], SAMPLES["CopyObject"].adding({"x-amz-tagging-directive": "COPY"})]),
     *(
         ("s3:if-match", etag(CONTENT)[1:-1], with_headers(name, *(
             {"if-match": text} for text in (etag(CONTENT), etag(CONTENT)[1:-1], f"W/{etag(CONTENT)}")

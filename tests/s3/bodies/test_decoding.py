@@ -21,7 +21,8 @@ DAY = dt.datetime(2013, 5, 24, tzinfo=dt.UTC)
 
 def verified(payload, signature="4f232c4386841ef735655705268965c44a0e4690baa4adea153f7db9fa80a0a9"):
     return Verified(
-        access_key="AKIAIOSFODNN7EXAMPLE", payload=payload, presigned=False, signature=signature, amz_date="20130524T000000Z",
+        access_key="AKIAIOSFODNN7EXAMPLE", payload=payload, presigned=False, signature=signature,
+        amz_date="20130524T000000Z",
         scope="20130524/us-east-1/s3/aws4_request", signing_key=signing_key(SECRET, "20130524", "us-east-1"),
     )  # fmt: skip
 

@@ -122,10 +122,14 @@ def test_old_versions_and_markers(action, versions, places):
 
 
 def test_incomplete_uploads_are_aborted():
-    action = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
+    action = (
+        "<AbortIncompleteMultipartUpload>"
+        "<DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
+    )
     rules = parsed(rule(action, "<Filter><Prefix>a</Prefix></Filter>"))
     for key, days_old, default, gone in (
-        ("a", 4, 7, True), ("a", 1, 7, False), ("b", 4, 7, False), ("b", 9, 7, True), ("b", 99, 0, False), ("a", 4, 0, True),
+        ("a", 4, 7, True), ("a", 1, 7, False), ("b", 4, 7, False), ("b", 9, 7, True),
+        ("b", 99, 0, False), ("a", 4, 0, True),
         ("a", 1.9, 1, False), ("b", 1.9, 1, True),
     ):  # fmt: skip
         begun = NOON - days_old * DAY_SECONDS
@@ -152,7 +156,8 @@ def test_incomplete_uploads_are_aborted():
         (document(rule(name=f"<ID>{'x' * 256}</ID>")), "InvalidArgument"),
         (document(rule(name="<ID>x</ID>"), rule(name="<ID>x</ID>")), "InvalidArgument"),
         (document(rule("<Expiration/>")), "MalformedXML"),
-        (document(rule("<Expiration><ExpiredObjectDeleteMarker>yes</ExpiredObjectDeleteMarker></Expiration>")), "MalformedXML"),
+        (document(rule("<Expiration><ExpiredObjectDeleteMarker>yes</ExpiredObjectDeleteMarker></Expiration>")),
+         "MalformedXML"),
         (document(rule(f"<NoncurrentVersionExpiration>{NEWER}</NoncurrentVersionExpiration>")), "InvalidRequest"),
         (document(rule(ABORT, f"<Filter>{TAG}</Filter>")), "InvalidRequest"),
         (document(rule(ANY_MARKER.format("true"), f"<Filter>{BELOW}</Filter>")), "InvalidRequest"),

@@ -54,7 +54,12 @@ async def test_an_encrypted_object_is_read_like_any_other(client, size):
 
 
 async def test_each_part_is_encrypted_separately(client):
-    made = await client("POST", "/bkt/k", "uploads", headers={**AES, "x-amz-checksum-algorithm": "CRC32", "x-amz-checksum-type": "FULL_OBJECT"})  # fmt: skip
+    made = await client(
+        "POST",
+        "/bkt/k",
+        "uploads",
+        headers={**AES, "x-amz-checksum-algorithm": "CRC32", "x-amz-checksum-type": "FULL_OBJECT"},
+    )
     upload, bodies, listed = (
         made.text("UploadId"),
         [noise(MIB5 + 9), noise(MIB5, seed=2), b"tail"],

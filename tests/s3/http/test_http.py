@@ -558,7 +558,11 @@ async def test_a_download_that_pauses_for_too_long_is_cut_off_and_logged(serving
 @pytest.mark.parametrize(
     ("version", "expected"),
     [
-        (b"1.1", rb"Transfer-Encoding: chunked\r\n\r\n3\r\n<\?>\r\n(1\r\n \r\n)+6\r\nresult\r\n0\r\nx-amz-late: 1\r\n\r\nHTTP/1.1 200 OK\r\nX-Path: /next.*"),
+        (b"1.1",
+         (
+             rb"Transfer-Encoding: chunked\r\n\r\n3\r\n<\?>\r\n(1\r\n \r\n)+6\r\nresult\r\n0\r\n"
+             rb"x-amz-late: 1\r\n\r\nHTTP/1.1 200 OK\r\nX-Path: /next.*"
+         )),
         (b"1.0", rb"Connection: close\r\n\r\n<\?> +result"),
     ],
 )  # fmt: skip

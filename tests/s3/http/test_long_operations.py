@@ -9,7 +9,10 @@ from s3.protocol.messages import http_date
 from tests.support.s3.client import Client, Raw, etag
 from tests.support.s3.service import NOW, gateway, request
 
-PARTS = f"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag(b'x')}</ETag></Part></CompleteMultipartUpload>"
+PARTS = (
+    "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>"
+    f"<ETag>{etag(b'x')}</ETag></Part></CompleteMultipartUpload>"
+)
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 # The checksum is in the body, too.
 LATE_HEADERS = {b"x-amz-version-id", b"x-amz-checksum-crc64nvme", b"x-amz-checksum-type", b"Vary"}

@@ -28,7 +28,10 @@ def hold(status):
 
 def defaults(content="<Mode>COMPLIANCE</Mode><Days>3</Days>"):
     rows = f"<Rule><DefaultRetention>{content}</DefaultRetention></Rule>" if content else ""
-    return f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rows}</ObjectLockConfiguration>".encode()
+    return (
+        f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rows}"
+        "</ObjectLockConfiguration>"
+    ).encode()
 
 
 @pytest.fixture
@@ -210,9 +213,12 @@ def test_which_versions_a_caller_may_remove(lock, removes, removes_with_bypass):
 @pytest.mark.parametrize(
     ("old", "new", "changes", "changes_with_bypass"),
     [
-        (OPEN, G, True, True), (G, Lock("GOVERNANCE", 3_000_000), True, True), (G, Lock("GOVERNANCE", 1_500_000), False, True),
-        (G, OPEN, False, True), (G, C, False, True), (C, Lock("COMPLIANCE", 3_000_000), True, True), (C, G, False, False),
-        (C, Lock("COMPLIANCE", 1_500_000), False, False), (C, OPEN, False, False), (Lock("COMPLIANCE", 999_000), OPEN, True, True),
+        (OPEN, G, True, True), (G, Lock("GOVERNANCE", 3_000_000), True, True),
+        (G, Lock("GOVERNANCE", 1_500_000), False, True),
+        (G, OPEN, False, True), (G, C, False, True), (C, Lock("COMPLIANCE", 3_000_000), True, True),
+        (C, G, False, False),
+        (C, Lock("COMPLIANCE", 1_500_000), False, False), (C, OPEN, False, False),
+        (Lock("COMPLIANCE", 999_000), OPEN, True, True),
     ],
 )  # fmt: skip
 def test_who_may_change_a_retention(old, new, changes, changes_with_bypass):

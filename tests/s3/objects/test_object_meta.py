@@ -26,7 +26,8 @@ WORDS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 @given(
     st.builds(
         ObjectMeta, content_type=WORDS, headers=st.dictionaries(WORDS, WORDS, max_size=3),
-        user=st.dictionaries(WORDS, st.binary(max_size=20), max_size=3), checksum=WORDS, checksum_type=WORDS, checksum_value=WORDS,
+        user=st.dictionaries(WORDS, st.binary(max_size=20), max_size=3), checksum=WORDS,
+        checksum_type=WORDS, checksum_value=WORDS,
         storage_class=WORDS, tags=st.dictionaries(WORDS, WORDS, max_size=3),
     )
 )  # fmt: skip

@@ -107,7 +107,8 @@ async def test_names_that_are_refused(client: Client, name: str) -> None:
     ("body", "code"),
     [
         (b"<CreateBucketConfiguration/>", None),
-        (b"<CreateBucketConfiguration><LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>", None),
+        (b"<CreateBucketConfiguration><LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>",
+         None),
         (b"<CreateBucketConfiguration><LocationConstraint>mars</LocationConstraint></CreateBucketConfiguration>",
          "InvalidLocationConstraint"),
         (b"<CreateBucketConfiguration><Location/></CreateBucketConfiguration>", "NotImplemented"),

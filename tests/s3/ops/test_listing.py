@@ -40,7 +40,8 @@ def expected(keys: set[str], prefix: str, delimiter: str) -> set[str]:
 
 
 @given(
-    st.sets(NAMES, max_size=8), st.sampled_from(["", "a", "a/", "/"]), st.sampled_from(["", "/", "a"]), st.integers(1, 4),
+    st.sets(NAMES, max_size=8), st.sampled_from(["", "a", "a/", "/"]),
+    st.sampled_from(["", "/", "a"]), st.integers(1, 4),
     st.sampled_from(["v1", "v2", "versions"]),
 )  # fmt: skip
 def test_the_pages_add_up_to_the_complete_listing(

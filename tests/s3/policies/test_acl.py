@@ -43,7 +43,8 @@ async def test_anonymous_callers_can_read_a_public_object_but_not_a_private_one(
             assert await status(client, method, "/bkt/private", kind) == 403
             assert await status(client, method, "/bkt/missing", kind) == 403
         for method, target in (
-            ("GET", "/bkt"), ("GET", "/"), ("PUT", "/bkt/public"), ("DELETE", "/bkt/public"), ("GET", "/bkt/public?tagging"),
+            ("GET", "/bkt"), ("GET", "/"), ("PUT", "/bkt/public"), ("DELETE", "/bkt/public"),
+            ("GET", "/bkt/public?tagging"),
             ("GET", "/bkt/public?acl"), ("GET", "/bkt?torrent"), ("PUT", "/new"),
         ):  # fmt: skip
             assert await status(client, method, target, kind) in {403, 501}, target
@@ -150,7 +151,10 @@ def grant(who, permission="READ"):
     ],
 )  # fmt: skip
 def test_grants_that_are_refused(grants, code):
-    body = f"<AccessControlPolicy><Owner><ID>root</ID></Owner><AccessControlList>{grants}</AccessControlList></AccessControlPolicy>"
+    body = (
+        "<AccessControlPolicy><Owner><ID>root</ID></Owner>"
+        f"<AccessControlList>{grants}</AccessControlList></AccessControlPolicy>"
+    )
     with pytest.raises(S3Error) as caught:
         parse_acl(body.encode())
     assert caught.value.code == code

@@ -21,7 +21,8 @@ ANN = {"AWS": "arn:aws:iam::123456789012:user/ann"}
 
 def statement(effect, principal, *actions, where="/*", **more):
     return {
-        "Effect": effect, "Principal": principal, "Action": [f"s3:{a}" for a in actions], "Resource": f"arn:aws:s3:::bkt{where}",
+        "Effect": effect, "Principal": principal, "Action": [f"s3:{a}" for a in actions],
+        "Resource": f"arn:aws:s3:::bkt{where}",
         **more,
     }  # fmt: skip
 
@@ -355,7 +356,8 @@ def facts(access_key="AK", user="ann", **headers):
     from s3.signatures.sigv4 import Verified
 
     verified = Verified(
-        access_key=access_key, payload="", presigned=False, signature="", region="us-east-1", amz_date="20130524T000000Z", scope="x"
+        access_key=access_key, payload="", presigned=False, signature="", region="us-east-1",
+        amz_date="20130524T000000Z", scope="x"
     )  # fmt: skip
     identity = Identity(
         access_key=access_key,
@@ -384,7 +386,8 @@ def test_every_condition_key_has_a_value():
         assert values is None or all(isinstance(value, str) for value in values)
     wanted = {
         "aws:username": "ann", "aws:principalarn": "arn:aws:iam::root:user/ann", "aws:sourceip": "10.0.0.1",
-        "s3:signatureage": "2000", "aws:referer": "https://x", f"{REQUEST_TAG}team": "shop", "s3:requestobjecttagkeys": "team",
+        "s3:signatureage": "2000", "aws:referer": "https://x", f"{REQUEST_TAG}team": "shop",
+        "s3:requestobjecttagkeys": "team",
         "s3:signatureversion": "AWS4-HMAC-SHA256", "s3:authtype": "REST-HEADER", "aws:securetransport": "true",
     }  # fmt: skip
     assert {key: known.get(key) for key in wanted} == {k: (v,) for k, v in wanted.items()}

@@ -62,7 +62,8 @@ def changed(**fields):
         (changed(Condition={"Bool": 1}), "Condition Bool must be"),
         (changed(Condition={"Same": {"aws:username": "ann"}}), "operator Same is not supported"),
         (changed(Condition={"ForSome:StringLike": {"aws:username": "ann"}}), "is not supported"),
-        (changed(Condition={"StringLike": {"s3:accesspointnetworkorigin": "1.2"}}), "key s3:accesspointnetworkorigin is not supported"),
+        (changed(Condition={"StringLike": {"s3:accesspointnetworkorigin": "1.2"}}),
+         "key s3:accesspointnetworkorigin is not supported"),
         (changed(Condition={"IpAddress": {"aws:SourceIp": "10.0.0.0.0"}}), "cannot compare"),
         (changed(Condition={"NumericLessThan": {"s3:max-keys": "few"}}), "cannot compare"),
         (changed(Condition={"DateLessThan": {"aws:CurrentTime": ["2026-12-17", "soon"]}}), "cannot compare"),
@@ -243,7 +244,8 @@ def slow_allow(own, of_bucket, account, user, owner, action, resource):
 
 CALLERS = [("", ""), ("root", ""), ("root", "ann"), ("sales", "ann"), ("sales", "bob")]
 ARNS = [
-    "*", "arn:aws:iam::root:root", "arn:aws:iam::sales:root", "arn:aws:iam::root:user/ann", "arn:aws:iam::sales:user/ann",
+    "*", "arn:aws:iam::root:root", "arn:aws:iam::sales:root", "arn:aws:iam::root:user/ann",
+    "arn:aws:iam::sales:user/ann",
 ]  # fmt: skip
 OF_BUCKET = st.lists(
     st.builds(
@@ -311,7 +313,8 @@ def test_arbitrary_json_gives_a_policy_or_a_policy_error(value):
 
 
 ANN = Facts({
-    "aws:username": "ann", "aws:sourceip": "10.1.2.3", "aws:currenttime": "2026-12-17T12:00:00+00:00", "aws:securetransport": "false",
+    "aws:username": "ann", "aws:sourceip": "10.1.2.3",
+    "aws:currenttime": "2026-12-17T12:00:00+00:00", "aws:securetransport": "false",
     "s3:max-keys": "100", "s3:prefix": "home/ann/", "s3:requestobjecttagkeys": ("team", "cost"), "aws:useragent": "a*b",
     "aws:principalarn": "arn:aws:iam::root:user/ann", "aws:principalaccount": "root", "aws:resourceaccount": "root",
     "s3:resourceaccount": "root",

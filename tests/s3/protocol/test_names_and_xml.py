@@ -22,7 +22,8 @@ def test_bucket_names(name: str) -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        "", "ab", "a" * 64, "A-b", "a_b", "-ab", "ab-", ".ab", "ab.", "a..b", "a.-b", "a-.b", "192.168.5.4", "xn--ab", "sthree-ab", "ab-s3alias",
+        "", "ab", "a" * 64, "A-b", "a_b", "-ab", "ab-", ".ab", "ab.", "a..b", "a.-b", "a-.b",
+        "192.168.5.4", "xn--ab", "sthree-ab", "ab-s3alias",
         "ab--ol-s3", "a/b", "a b", "äöü", "abc\n", "..", "-",
     ],
 )  # fmt: skip
@@ -82,7 +83,8 @@ OUTSIDE = b'<!DOCTYPE a SYSTEM "file:///etc/passwd"><Delete/>'
 @pytest.mark.parametrize(
     "data",
     [
-        b"", b" ", b"<", b"<Delete>", b"<Delete></delete>", b"<Other/>", b"<Delete/><Delete/>", b"text", b"\xff\xfe", b"\0",
+        b"", b" ", b"<", b"<Delete>", b"<Delete></delete>", b"<Other/>", b"<Delete/><Delete/>",
+        b"text", b"\xff\xfe", b"\0",
         BOMB, OUTSIDE, b"<!DOCTYPE Delete><Delete/>", b"<Delete>&nothing;</Delete>",
         b'<?xml version="1.0" encoding="nonsense"?><Delete/>',
         b"<Delete>" + b"<a>" * MAX_DEPTH + b"</a>" * MAX_DEPTH + b"</Delete>",
@@ -108,8 +110,10 @@ def test_documents_that_are_read() -> None:
 
 
 PIECES = st.sampled_from([
-    b"<Delete>", b"</Delete>", b"<Object>", b"</Object>", b"<Key>", b"</Key>", b"k", b"<ETag>", b"</ETag>", b"&amp;", b"&x;", b"1",
-    b"<CompleteMultipartUpload>", b"</CompleteMultipartUpload>", b"<Part>", b"</Part>", b"<PartNumber>", b"</PartNumber>",
+    b"<Delete>", b"</Delete>", b"<Object>", b"</Object>", b"<Key>", b"</Key>", b"k", b"<ETag>",
+    b"</ETag>", b"&amp;", b"&x;", b"1",
+    b"<CompleteMultipartUpload>", b"</CompleteMultipartUpload>", b"<Part>", b"</Part>",
+    b"<PartNumber>", b"</PartNumber>",
     b"<![CDATA[", b"]]>", b"<!--", b"-->", b"<?xml?>", b"\xff", b"\0", b"<!DOCTYPE a>",
 ])  # fmt: skip
 

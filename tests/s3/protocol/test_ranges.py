@@ -71,7 +71,8 @@ def test_any_header_gives_a_range_or_an_error(header: str, size: int) -> None:
 def test_ranges_of_sources() -> None:
     assert parse_copy_range("bytes=0-9", 10) == (0, 10)
     for header, code in (
-        ("bytes=0-10", "InvalidRange"), ("bytes=5-4", "InvalidRange"), ("bytes=0-", "InvalidArgument"), ("0-1", "InvalidArgument"),
+        ("bytes=0-10", "InvalidRange"), ("bytes=5-4", "InvalidRange"),
+        ("bytes=0-", "InvalidArgument"), ("0-1", "InvalidArgument"),
     ):  # fmt: skip
         with pytest.raises(S3Error) as caught:
             parse_copy_range(header, 10)

@@ -111,7 +111,8 @@ def test_the_operation_of_a_request(method: str, path: str, query: str, operatio
 
 @pytest.mark.parametrize(
     ("method", "path", "allowed"),
-    [("PUT", "/", b"GET"), ("PATCH", "/bkt", b"GET, PUT, HEAD, DELETE"), ("PATCH", "/bkt/k", b"GET, PUT, HEAD, DELETE")],
+    [("PUT", "/", b"GET"), ("PATCH", "/bkt", b"GET, PUT, HEAD, DELETE"),
+     ("PATCH", "/bkt/k", b"GET, PUT, HEAD, DELETE")],
 )  # fmt: skip
 def test_a_method_that_is_not_allowed_gives_405(method: str, path: str, allowed: bytes) -> None:
     with pytest.raises(S3Error) as caught:

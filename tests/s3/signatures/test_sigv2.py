@@ -44,16 +44,21 @@ PUBLISHED = [
     ("GET", BUCKET_HOST, "/photos/puppy.jpg", "Tue, 27 Mar 2007 19:36:42 +0000", "qgk2+6Sv9/oM7G3qLEjTH1a1l1g=", []),
     ("PUT", BUCKET_HOST, "/photos/puppy.jpg", "Tue, 27 Mar 2007 21:15:45 +0000", "iqRzw+ileNPu1fhspnRs8nOjjIA=",
      [("Content-Type", "image/jpeg"), ("Content-Length", "94328")]),
-    ("GET", BUCKET_HOST, "/?prefix=photos&max-keys=50&marker=puppy", "Tue, 27 Mar 2007 19:42:41 +0000", "m0WP8eCtspQl5Ahe6L1SozdX9YA=", []),
+    ("GET", BUCKET_HOST, "/?prefix=photos&max-keys=50&marker=puppy",
+     "Tue, 27 Mar 2007 19:42:41 +0000", "m0WP8eCtspQl5Ahe6L1SozdX9YA=", []),
     ("GET", BUCKET_HOST, "/?acl", "Tue, 27 Mar 2007 19:44:46 +0000", "82ZHiFIjc+WbcwFKGUVEQspPn+0=", []),
-    ("DELETE", PATH_HOST, "/awsexamplebucket1/photos/puppy.jpg", "Tue, 27 Mar 2007 21:20:26 +0000", "XbyTlbQdu9Xw5o8P4iMwPktxQd8=", []),
-    ("PUT", "static.awsexamplebucket1.net:8080", "/db-backup.dat.gz", "Tue, 27 Mar 2007 21:06:08 +0000", "dKZcB+bz2EPXgSdXZp9ozGeOM4I=",
-     [("x-amz-acl", "public-read"), ("content-type", "application/x-download"), ("Content-MD5", "4gJE4saaMU4BqNR0kLY+lw=="),
+    ("DELETE", PATH_HOST, "/awsexamplebucket1/photos/puppy.jpg", "Tue, 27 Mar 2007 21:20:26 +0000",
+     "XbyTlbQdu9Xw5o8P4iMwPktxQd8=", []),
+    ("PUT", "static.awsexamplebucket1.net:8080", "/db-backup.dat.gz",
+     "Tue, 27 Mar 2007 21:06:08 +0000", "dKZcB+bz2EPXgSdXZp9ozGeOM4I=",
+     [("x-amz-acl", "public-read"), ("content-type", "application/x-download"),
+      ("Content-MD5", "4gJE4saaMU4BqNR0kLY+lw=="),
       ("X-Amz-Meta-ReviewedBy", "joe@awsexamplebucket1.net"), ("X-Amz-Meta-ReviewedBy", "jane@awsexamplebucket1.net"),
       ("X-Amz-Meta-FileChecksum", "0x02661779"), ("X-Amz-Meta-ChecksumAlgorithm", "crc32"),
       ("Content-Disposition", "attachment; filename=database.dat"), ("Content-Encoding", "gzip")]),
     ("GET", PATH_HOST, "/", "Wed, 28 Mar 2007 01:29:59 +0000", "qGdzdERIC03wnaRNKh6OqZehG9s=", []),
-    ("GET", PATH_HOST, "/dictionary/fran%C3%A7ais/pr%c3%a9f%c3%a8re", "Wed, 28 Mar 2007 01:49:49 +0000", "DNEZGsoieTZ92F3bUfSPQcbGmlM=", []),
+    ("GET", PATH_HOST, "/dictionary/fran%C3%A7ais/pr%c3%a9f%c3%a8re",
+     "Wed, 28 Mar 2007 01:49:49 +0000", "DNEZGsoieTZ92F3bUfSPQcbGmlM=", []),
 ]  # fmt: skip
 
 
@@ -105,7 +110,11 @@ def test_an_invalid_request_is_refused_with_its_error_code(change, code):
 
 def test_a_changed_request_is_refused():
     head, now, _ = published(0)
-    more = [(b"x-amz-copy-source", b"/other/key"), (b"content-type", b"text/html"), (b"x-amz-acl", b"private")]  # fmt: skip
+    more = [
+        (b"x-amz-copy-source", b"/other/key"),
+        (b"content-type", b"text/html"),
+        (b"x-amz-acl", b"private"),
+    ]
     changed = [
         replace(head, method="PUT"),
         replace(head, path=b"/photos/puppy.jp"),
@@ -165,7 +174,13 @@ def by_botocore(signer, method, key, query, headers):
     return urlsplit(request.url), list(request.headers.items())
 
 
-@given(texts, parameters, st.dictionaries(st.sampled_from(["x-amz-meta-a", "X-Amz-Meta-b", "Content-Type"]), header_texts))  # fmt: skip
+@given(
+    texts,
+    parameters,
+    st.dictionaries(
+        st.sampled_from(["x-amz-meta-a", "X-Amz-Meta-b", "Content-Type"]), header_texts
+    ),
+)
 def test_header_signatures_agree_with_botocore(key, query, headers):
     signer = botocore.auth.HmacV1Auth(botocore.credentials.Credentials(ACCESS, SECRET))
     url, sent = by_botocore(signer, "PUT", key, query, headers)
@@ -186,7 +201,10 @@ def test_url_signatures_agree_with_botocore(key, query, value, sent):
 
 @given(st.text(max_size=200), st.text(max_size=40), st.binary(max_size=100))
 def test_any_header_date_and_query_is_refused_or_parsed(header, date, query):
-    headers = [(b"authorization", b"AWS " + header.encode("utf-8", "replace")), (b"date", date.encode("utf-8", "replace"))]  # fmt: skip
+    headers = [
+        (b"authorization", b"AWS " + header.encode("utf-8", "replace")),
+        (b"date", date.encode("utf-8", "replace")),
+    ]
     for items, text in ((headers, b""), ([], b"AWSAccessKeyId=a&Signature=b&Expires=9&" + query)):
         head = RequestHead(method="GET", path=b"/", query=text, remote="", headers=Headers(items))
         with pytest.raises(S3Error):

@@ -26,7 +26,10 @@ class PostgresBench:
 
     def __init__(self, *, cache_bytes: int = 24 << 20) -> None:
         self.server, self.schema, self.cache_bytes = shared_postgres(), new_schema(), cache_bytes
-        self.url, self.drive_id = parse_location(self.server.url(self.schema)), DriveId(random.randbytes(16))  # fmt: skip
+        self.url, self.drive_id = (
+            parse_location(self.server.url(self.schema)),
+            DriveId(random.randbytes(16)),
+        )
         self.runtime = ThreadRuntime()
         self.started_ms = self.runtime.wall_ms()
         self.settings = DriveSettings(

@@ -28,7 +28,8 @@ async def deliver(subscriber, changes):
         for one in changes:
             details = decode_details(one.details)
             assert (details.account, details.remote, bool(details.request_id)) == ("root", "127.0.0.1", True)
-            print(json.dumps([one.sequencer.hex(), one.kind.name, one.cause, one.key.decode(), details.size]), file=file)
+            row = [one.sequencer.hex(), one.kind.name, one.cause, one.key.decode(), details.size]
+            print(json.dumps(row), file=file)
     return ()
 
 def setup():

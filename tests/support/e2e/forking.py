@@ -44,7 +44,8 @@ class Forks:
     def __init__(self) -> None:
         self._derived_keys = tempfile.mkdtemp(prefix="derived-keys-")
         self._process = subprocess.Popen(
-            [sys.executable, "-m", __name__, self._derived_keys], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            [sys.executable, "-m", __name__, self._derived_keys], cwd=ROOT, stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE
         )  # fmt: skip
         self._lock = threading.Lock()
         atexit.register(self.close)

@@ -94,7 +94,10 @@ class NodeProcess:
         # Tests are the same on all machines: a node has one worker, unless they ask for another number.
         workers = {"STORECTL_NODE_WORKERS": "1"}
         environment = os.environ | workers | (given if self.gives_keys else {}) | self.settings
-        drives = [f"--drives={one}" for one in self.locations or [f"{self.root}/drive{{1...{self.drives}}}"]]  # fmt: skip
+        drives = [
+            f"--drives={one}"
+            for one in self.locations or [f"{self.root}/drive{{1...{self.drives}}}"]
+        ]
         command = ("node", "start", *drives, "--listen", f"{self.host}:0", "--state", str(self.state),
                    *self.arguments)  # fmt: skip
         self.process = self._run(command, environment)

@@ -40,11 +40,13 @@ def template(name, *, marker=False, data=None, body=None):
     if data is not None:
         parts = (
             Part(
-                number=1, size=1, etag=name, attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c", set_id=0, k=1, m=0,
+                number=1, size=1, etag=name, attributes=b"", data_id=data, intro=BALLOT_ZERO,
+                codec="c", set_id=0, k=1, m=0,
                 block=1, staged=1, digest_root=b"",
             ),
         )  # fmt: skip
     return Version(
-        version_id=None, delete_marker=marker, version_ballot=BALLOT_ZERO, op_hlc=0, size=0, etag=name, attributes=b"", mtime_ms=1,
+        version_id=None, delete_marker=marker, version_ballot=BALLOT_ZERO, op_hlc=0, size=0,
+        etag=name, attributes=b"", mtime_ms=1,
         body=body, parts=parts,
     )  # fmt: skip

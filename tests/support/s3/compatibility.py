@@ -47,12 +47,20 @@ NOTES = {
     "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster; SSE-C can be blocked",
     "PutBucketLifecycleConfiguration": "the storage class of a transition must be [a tier](how-to/cold-tier.md)",
     "PutBucketLogging": "see [the guide](how-to/access-logs.md); no target grants",
-    "PutBucketNotificationConfiguration": "[targets](reference/notifications.md) take the place of queues; no topics, functions or EventBridge",
+    "PutBucketNotificationConfiguration": (
+        "[targets](reference/notifications.md) take the place of queues; no topics, "
+        "functions or EventBridge"
+    ),
     "PutBucketPolicy": "condition keys for access points, VPCs, organizations and bucket tags are refused",
-    "PutBucketReplication": "to a remote that an administrator has named; see [the reference](reference/replication.md)",
+    "PutBucketReplication": (
+        "to a remote that an administrator has named; see [the reference](reference/replication.md)"
+    ),
     "PutBucketVersioning": "no MFA delete",
     "PutBucketWebsite": "see [the guide](how-to/websites.md)",
-    "PutObject": "SSE-S3, SSE-KMS with named keys of the cluster, and SSE-C over HTTPS; all storage classes except the archive classes are accepted, and stored alike",
+    "PutObject": (
+        "SSE-S3, SSE-KMS with named keys of the cluster, and SSE-C over HTTPS; "
+        "all storage classes except the archive classes are accepted, and stored alike"
+    ),
     "PutObjectAcl": "as PutBucketAcl",
     "RestoreObject": "only with `Days`; all retrieval tiers are alike, and objects can be read without a restore",
 }

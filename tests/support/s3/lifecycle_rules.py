@@ -30,7 +30,8 @@ def expirer(objects, now, events, *, doubt=str, hybrid=None, queues=(), **settin
         return FeedBacklog(0, {name: one for name, one in queues if name.startswith(prefix)})
 
     return Expirer(
-        objects=objects, settings=ExpirySettings(**settings), now=lambda: now, is_mine=lambda _: True, wait_running=wait_running,
+        objects=objects, settings=ExpirySettings(**settings), now=lambda: now,
+        is_mine=lambda _: True, wait_running=wait_running,
         emit=events.append, rng=random.Random(1), clock_doubt=doubt, hybrid_ms=lambda: int((hybrid or now) * 1000),
         backlog=backlog,
     )  # fmt: skip

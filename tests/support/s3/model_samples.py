@@ -147,7 +147,8 @@ CONFIGURATIONS = {
         {"Rules": [{"BlockedEncryptionTypes": {"EncryptionType": ["NONE"]}, "BucketKeyEnabled": False}]},
     ],
     "PutBucketLifecycle": [*_LIFECYCLES, *_moving(lambda name, one: {name: one})],
-    "PutBucketLifecycleConfiguration": [*_LIFECYCLES, *_moving(lambda name, one: {f"{name}s": [one]}), *({"Rules": [_rule(Filter=one)]} for one in _FILTERS)],
+    "PutBucketLifecycleConfiguration": [*_LIFECYCLES, *_moving(lambda name, one: {f"{name}s": [one]}),
+                                        *({"Rules": [_rule(Filter=one)]} for one in _FILTERS)],
     "PutBucketOwnershipControls": [{"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}],
     "PutBucketTagging": [{"TagSet": [TAG]}],
     "PutBucketNotificationConfiguration": [{"QueueConfigurations": [{
@@ -183,7 +184,8 @@ CONFIGURATIONS = {
     "PutBucketWebsite": [
         {"RedirectAllRequestsTo": {"HostName": "example.org", "Protocol": "https"}},
         {"IndexDocument": {"Suffix": "index.html"}, "ErrorDocument": {"Key": "404.html"}, "RoutingRules": [
-            {"Condition": {"KeyPrefixEquals": "a/"}, "Redirect": {"ReplaceKeyPrefixWith": "", "HttpRedirectCode": "307"}},
+            {"Condition": {"KeyPrefixEquals": "a/"},
+             "Redirect": {"ReplaceKeyPrefixWith": "", "HttpRedirectCode": "307"}},
             {
                 "Condition": {"HttpErrorCodeReturnedEquals": "404"},
                 "Redirect": {"HostName": "example.org:8443", "Protocol": "https", "ReplaceKeyWith": "b"},
@@ -211,7 +213,8 @@ DOCUMENTS = {
     "PutBucketAcl": _OTHER_ACLS,
     "PutObjectAcl": _OTHER_ACLS,
     "PutBucketPolicy": [
-        '{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bkt/*"}]}'
+        '{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", '
+        '"Resource": "arn:aws:s3:::bkt/*"}]}'
     ],
     "PutBucketNotification": [
         {"QueueConfiguration": {"Id": "one", "Queue": "arn:storectl:sqs::hook:webhook", **events}}

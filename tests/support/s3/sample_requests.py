@@ -81,7 +81,10 @@ class Sample:
 
 
 _BODIES = {
-    "CreateBucket": "<CreateBucketConfiguration><LocationConstraint>eu</LocationConstraint></CreateBucketConfiguration>",
+    "CreateBucket": (
+        "<CreateBucketConfiguration>"
+        "<LocationConstraint>eu</LocationConstraint></CreateBucketConfiguration>"
+    ),
     "CompleteMultipartUpload":
         f"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag(CONTENT)}</ETag></Part></CompleteMultipartUpload>",
     "DeleteObjects": "<Delete><Object><Key>k</Key></Object></Delete>",
@@ -94,17 +97,26 @@ _BODIES = {
     "PutBucketLifecycle":
         "<LifecycleConfiguration><Rule><ID>r</ID><Filter/><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>"
         "</LifecycleConfiguration>",
-    "PutBucketOwnershipControls": "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>",
+    "PutBucketOwnershipControls": (
+        "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule>"
+        "</OwnershipControls>"
+    ),
     "PutBucketPolicy": policy_text(rule("Allow", "s3:GetObject", "arn:aws:s3:::bkt/public", Principal="*")),
     "PutBucketTagging": tagging(team="hr"),
     "PutBucketVersioning": "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
     "PutObject": "new",
     "PutObjectAcl": "<AccessControlPolicy><AccessControlList/></AccessControlPolicy>",
     "PutObjectLegalHold": "<LegalHold><Status>ON</Status></LegalHold>",
-    "PutObjectLockConfiguration": "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>",
+    "PutObjectLockConfiguration": (
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"
+        "</ObjectLockConfiguration>"
+    ),
     "PutObjectRetention": f"<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{UNTIL}</RetainUntilDate></Retention>",
     "PutObjectTagging": tagging(team="hr"),
-    "PutPublicAccessBlock": "<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls></PublicAccessBlockConfiguration>",
+    "PutPublicAccessBlock": (
+        "<PublicAccessBlockConfiguration>"
+        "<BlockPublicAcls>true</BlockPublicAcls></PublicAccessBlockConfiguration>"
+    ),
     "UploadPart": "new",
 }  # fmt: skip
 _PATHS = {"CreateBucket": "/new", "DeleteBucket": "/empty"}

@@ -12,8 +12,12 @@ import uuid
 import trio
 
 FORBIDDEN = (
-    *((time, name) for name in ("time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "process_time", "sleep")),
-    *((random, name) for name in ("random", "randint", "randrange", "choice", "choices", "sample", "shuffle", "uniform", "getrandbits")),
+    *((time, name)
+      for name in ("time", "time_ns", "monotonic", "monotonic_ns", "perf_counter",
+                   "perf_counter_ns", "process_time", "sleep")),
+    *((random, name)
+      for name in ("random", "randint", "randrange", "choice", "choices", "sample", "shuffle",
+                   "uniform", "getrandbits")),
     *((secrets, name) for name in ("token_bytes", "token_hex", "randbits", "choice")),
     (os, "urandom"), (uuid, "uuid1"), (uuid, "uuid4"),
     (socket, "socket"), (socket, "create_connection"), (socket, "socketpair"),

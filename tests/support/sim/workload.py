@@ -29,7 +29,16 @@ TURNS = {
 }  # fmt: skip
 UPLOAD_TURNS = {"open", "part", "complete", "abort", "list parts", "list uploads"}
 KEYS = (b"a", b"b/1", b"b/2", b"b/2/x", b"b0", b"c", b"c/", b"d/e/f")
-SPANS = ((b"", b""), (b"", b""), (b"", b"/"), (b"", b"/"), (b"b", b"/"), (b"b/", b"/"), (b"b/", b""), (b"c", b""))  # fmt: skip
+SPANS = (
+    (b"", b""),
+    (b"", b""),
+    (b"", b"/"),
+    (b"", b"/"),
+    (b"b", b"/"),
+    (b"b/", b"/"),
+    (b"b/", b""),
+    (b"c", b""),
+)
 LIVE_SECONDS = 5.0  # the time limit of an operation after the faults have ended
 STILL_BUCKET = "still"  # a world may keep one of this name, which no client touches
 

@@ -41,7 +41,10 @@ _FOLLOW_UPS = {
     "note": "REINDEX note_due",
     "upload": "INSERT OR IGNORE INTO upload SELECT row FROM head WHERE row >= :start AND row < :stop AND numbers >> 33",
     # No row of this drive refers to a body whose register is in another set. Only its check finds the shard missing.
-    "shard": f"UPDATE note SET due_ms=0 WHERE kind={CheckKind.OWN:d} AND data_id >= substr(:start, 1, 16) AND data_id <= :stop",
+    "shard": (
+        f"UPDATE note SET due_ms=0 WHERE kind={CheckKind.OWN:d} "
+        "AND data_id >= substr(:start, 1, 16) AND data_id <= :stop"
+    ),
     # Rows still name the lost rowids, so no new body may get one. Far fewer than 2**40 are ever given out.
     "body": _SET_VALUE.format(LAST_BODY, "last + (1 << 40)", f"({FIND_LAST_BODY})"),
     "heal": _SET_VALUE.format(QUEUED_REPAIRS, "count(*)", "heal")

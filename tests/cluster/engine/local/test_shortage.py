@@ -44,7 +44,8 @@ def no_files_left():
     "error",
     [
         OSError(errno.EMFILE, ""), OSError(errno.ENFILE, ""), OSError(errno.ENOMEM, ""), OSError(errno.EAGAIN, ""),
-        MemoryError(), RuntimeError("can't start new thread"), apsw.NoMemError(), apsw.CantOpenError(), KeyError("a bug"),
+        MemoryError(), RuntimeError("can't start new thread"), apsw.NoMemError(),
+        apsw.CantOpenError(), KeyError("a bug"),
     ],
 )  # fmt: skip
 def test_shortages_and_bugs_are_transient(error):

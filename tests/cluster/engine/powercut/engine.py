@@ -94,7 +94,8 @@ async def workload(drive, log, numbers=range(1, 13)):
         body = body_of(number, 3000)
         ref = BodyRef(id=BodyId(b"%016d" % number), size=len(body), digest=b"")
         version = Version(
-            version_id=None, delete_marker=False, version_ballot=ballot, op_hlc=ballot.hlc, size=len(body), etag=str(number),
+            version_id=None, delete_marker=False, version_ballot=ballot, op_hlc=ballot.hlc,
+            size=len(body), etag=str(number),
             attributes=b"", mtime_ms=0, body=ref,
         )  # fmt: skip
         promise = await ask(drive, Prepare(row=row, ballot=ballot, epoch=1, bucket_epoch=0))

@@ -33,7 +33,8 @@ NEVER_SENT = {
     ),
     **dict.fromkeys(
         [
-            "AccelerateConfiguration.Status", "AnalyticsConfiguration", "ArchiveStatus", "IntelligentTieringConfiguration",
+            "AccelerateConfiguration.Status", "AnalyticsConfiguration", "ArchiveStatus",
+            "IntelligentTieringConfiguration",
             "InventoryConfiguration", "MetricsConfiguration", "RestoreOutputPath",
         ],
         "the feature cannot be turned on",
@@ -41,7 +42,8 @@ NEVER_SENT = {
     **dict.fromkeys(
         [
             f"{name}.VersionId"
-            for name in ("AbortMultipartUpload", "CreateMultipartUpload", "ListParts", "UploadPart", "UploadPartCopy", "Uploads")
+            for name in ("AbortMultipartUpload", "CreateMultipartUpload", "ListParts", "UploadPart",
+                         "UploadPartCopy", "Uploads")
         ],
         "a version gets its id when its upload is completed",
     ),
