@@ -53,11 +53,8 @@ async def known_drives(node: Node) -> list[KnownDrive]:
     def find_others() -> set[DriveRef]:
         free, dropped = core.layout_drives.free_drives(), core.layout_drives.find_dropped()
         refs = {DriveRef(drive, peer) for peer in free.keys() - {core.me} for drive in free[peer]}
-        # A retired drive that holds nothing is shown only as long as its node reports it.
-        kept = (
-            *layout.all_drives(),
-            *(one.ref for one in layout.drives if one.state != "retiring"),
-        )
+        current = node.layout.entries.keys() - core.layout_drives.find_departed()
+        kept = (*layout.all_drives(), *(one.ref for one in layout.drives if one.drive in current))
         return refs | {ref for ref in kept if ref.drive not in dropped}
 
     others = list(find_others() - listed)

@@ -92,6 +92,11 @@ class LayoutDrives:
                 free[entry.node] = sorted(drive for drive in drives if drive not in placed)
         return {node: drives for node, drives in free.items() if drives}
 
+    def find_departed(self) -> set[DriveId]:
+        """Returns the retiring drives that no node reports as free. Lists show them only while they hold data."""
+        retiring = {entry.drive for entry in self._layout().drives if entry.state == "retiring"}
+        return retiring.difference(*self.free_drives().values())
+
     def find_down(self) -> set[DriveId]:
         """Returns the drives of the layout that are out of service or unreachable."""
         refs = self._layout().all_drives()

@@ -26,10 +26,7 @@ from cluster.topology.changes.checked import rechecking
 async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout) -> api.LayoutInfo:
     core, layout = context.node.core, context.node.layout
     names = node_names(layout.nodes)
-    placed = set(layout.holders)
-    # As in the list of drives, a replaced or retired drive is shown only as long as its node reports it.
-    retired = {one.drive for one in layout.drives if one.state == "retiring"}
-    gone = retired.difference(*core.layout_drives.free_drives().values())
+    placed, gone = set(layout.holders), core.layout_drives.find_departed()
     return api.LayoutInfo(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
