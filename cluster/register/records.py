@@ -271,7 +271,7 @@ class KeyState(_Record, frozen=True):
     @property
     def names_data(self) -> bool:
         """Whether any version refers to shards, directly or through a part list. Inline objects have no shards."""
-        for version in self.versions:
+        for version in self.versions:  # noqa: SIM110 - a generator costs calls on a hot path
             if version.parts or (version.body is not None and version.body.count):
                 return True
         return False

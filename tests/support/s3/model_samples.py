@@ -213,8 +213,8 @@ DOCUMENTS = {
     "PutBucketAcl": _OTHER_ACLS,
     "PutObjectAcl": _OTHER_ACLS,
     "PutBucketPolicy": [
-        '{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", '
-        '"Resource": "arn:aws:s3:::bkt/*"}]}'
+        ('{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", '
+         '"Resource": "arn:aws:s3:::bkt/*"}]}')
     ],
     "PutBucketNotification": [
         {"QueueConfiguration": {"Id": "one", "Queue": "arn:storectl:sqs::hook:webhook", **events}}
