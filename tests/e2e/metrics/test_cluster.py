@@ -58,7 +58,8 @@ def test_an_operator_sees_and_repairs_faults_with_prometheus(tmp_path):
             replace_a_dead_drive(nodes, metrics, prometheus)
             metrics.lint()
             lose_nodes(nodes, metrics, prometheus)
-    assert CLUSTER_FAMILIES - metrics.checked == set()
+    # See tests/e2e/cluster/test_lost_volumes.py for the remaining one.
+    assert CLUSTER_FAMILIES - metrics.checked == {"cluster_replaced_nodes"}
 
 
 def name_of(node):

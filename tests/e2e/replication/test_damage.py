@@ -7,6 +7,7 @@ import pytest
 from cli.client import send_request
 from cluster.admin.api.replication import VerifyReplication
 from cluster.engine.index.sqlite import Index
+from cluster.engine.local.journal.entries import JOURNAL_FILE
 from tests.support.e2e.node import running_node
 from tests.support.migrate.stores import connect
 from tests.support.replication.sites import (
@@ -33,6 +34,7 @@ def test_a_scan_passes_a_corrupt_key_and_retries_it_until_it_is_given_up(tmp_pat
             for key in "before", "corrupt", "later":
                 s3.put_object(Bucket="original", Key=key, Body=b"data")
         node.stop()
+        (node.drive(1) / JOURNAL_FILE).unlink()  # or the row would be restored
         with closing(Index(node.drive(1), writable=True)) as index:
             index._db.execute("UPDATE head SET crc = crc + 1 WHERE instr(row, ?)", (b"corrupt",))
         node.start()

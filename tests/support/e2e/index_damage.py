@@ -28,9 +28,7 @@ def damage_leaf(drive, fraction=0.5, prefix="data/"):
 
 
 def damage_page(drive, page, content=b"\xa5" * PAGE_BYTES):
-    (drive / JOURNAL_FILE).unlink(
-        missing_ok=True
-    )  # a store of one drive would otherwise lose nothing
+    (drive / JOURNAL_FILE).unlink(missing_ok=True)  # or a store of one drive would lose nothing
     with (drive / INDEX_FILE).open("r+b") as file:
         file.seek(page.offset)
         file.write(content)
