@@ -12,11 +12,12 @@ from cluster.access.records import (
     User,
     check_given_key,
     check_policy_size,
+    is_key_id,
     key_name,
     tag_key_id,
     user_name,
 )
-from cluster.access.registers import list_records
+from cluster.access.registers import list_records, read_record
 from cluster.base.errors import (
     ConfigError,
     ExistsError,
@@ -113,6 +114,13 @@ class AccessKeys:
     def has_secret(self, key: AccessKey) -> bool:
         """Returns whether the key's secret can be decrypted, which it cannot if its master key was lost."""
         return self._editor.vault.can_open(key.sealed)
+
+    async def find(self, key_id: str) -> AccessKey | None:
+        """Returns the access key with this id, if there is one."""
+        if not is_key_id(key_id):
+            return None
+        found = await read_record(self._editor.registers, key_name(key_id), AccessKey)
+        return None if found is None else found[0]
 
     async def list(self) -> Sequence[AccessKey]:
         """Lists all access keys by id."""

@@ -192,6 +192,13 @@ class Directory:
         """Lists all users by name."""
         return await list_records(self._registers, USERS, User)
 
+    async def find_user(self, name: str) -> User | None:
+        """Returns the user with this name, if there is one."""
+        if not is_name(name.removeprefix(LDAP_USER)):
+            return None
+        found = await read_record(self._registers, user_name(name), User)
+        return None if found is None else found[0]
+
     async def set_user_disabled(self, name: str, *, disabled: bool) -> None:
         """Disables or enables a user. Disabling ends its sessions for good. Raises NotFoundError("user")."""
 

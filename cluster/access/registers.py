@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from cluster.access.records import R, Record, decode_record, document_name, encode_record
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
+from cluster.base.supervision import run_for_each
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner, Span
@@ -12,6 +13,7 @@ from cluster.register.keys import end_of, system_row
 from cluster.register.mutations import Absent, DeleteVersion, HeadIs
 
 _PAGE = 1000
+_READS_AT_ONCE = 32
 
 
 async def read_record(
@@ -67,7 +69,11 @@ async def list_names(
 
 async def list_records(registers: RegisterClient, prefix: bytes, kind: type[R]) -> Sequence[R]:
     """Returns all records whose register names start with `prefix`, in order. Raises QuorumError or RecordError."""
-    found = [
-        await read_record(registers, name, kind) for name in await list_names(registers, prefix)
-    ]
-    return [one[0] for one in found if one is not None]
+    names, records = await list_names(registers, prefix), dict[bytes, R]()
+
+    async def read(name: bytes) -> None:
+        if (found := await read_record(registers, name, kind)) is not None:
+            records[name] = found[0]
+
+    await run_for_each(names, read, _READS_AT_ONCE)
+    return [records[name] for name in names if name in records]

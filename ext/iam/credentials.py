@@ -2,8 +2,7 @@
 
 from functools import partial
 
-from cluster.access.records import AccessKey, User, is_key_id, key_name
-from cluster.access.registers import read_record
+from cluster.access.records import AccessKey, User
 from cluster.admin.api import iam
 from ext.iam.calls import IamAction, IamCall, no_such_entity
 from ext.iam.parameters import PAGING
@@ -17,11 +16,10 @@ async def keys_of_user(call: IamCall, user: User) -> list[AccessKey]:
 
 
 async def _find_key(call: IamCall, user: User, key_id: str) -> AccessKey:
-    registers = call.directory.editor.registers
-    found = await read_record(registers, key_name(key_id), AccessKey) if is_key_id(key_id) else None
-    if found is None or found[0].user_id != user.user_id:
+    key = await call.directory.access_keys.find(key_id)
+    if key is None or key.user_id != user.user_id:
         raise no_such_entity(f"access key of user {user.name}: {key_id:.128}")
-    return found[0]
+    return key
 
 
 def _key_fields(key: AccessKey) -> str:

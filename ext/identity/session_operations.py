@@ -115,8 +115,9 @@ async def _create_key(context: AdminContext, request: api.CreateOwnAccessKey) ->
 
 
 async def _remove_key(context: AdminContext, request: api.RemoveOwnAccessKey) -> None:
-    keys = await _own_keys(context, _own_credential(context))
-    if all(key.key_id != request.key for key in keys):
+    holder = _own_credential(context).holder
+    key = await context.node.directory.access_keys.find(request.key)
+    if key is None or principal_id(key.user, key.user_id) != holder.user_id:
         raise NotFoundError("access key", request.key)
     await context.node.directory.access_keys.remove(request.key)
 

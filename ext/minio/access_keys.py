@@ -131,8 +131,8 @@ async def _service_accounts(call: MinioCall) -> list[iam.AccessKeyInfo]:
 
 async def _find_key(call: MinioCall) -> iam.AccessKeyInfo:
     name = call.parameter("accessKey")
-    for key in await _service_accounts(call):
-        if key.access_key == name:
+    for key in await call.run(iam.ListAccessKeys(name)):
+        if not is_main_key(key):
             return key
     raise MinioError(404, "XMinioInvalidIAMCredentials", f"there is no service account {name}")
 

@@ -43,9 +43,8 @@ def is_main_key(key: iam.AccessKeyInfo) -> bool:
 
 async def find_user(call: MinioCall, name: str) -> iam.UserInfo:
     """Returns the user who has this name in MinIO. Raises AdminError."""
-    for user in await call.run(iam.ListUsers()):
-        if user.user == user_name_for(name):
-            return user
+    if found := await call.run(iam.ListUsers(user_name_for(name))):
+        return found[0]
     raise MinioError(404, NO_SUCH_USER, f"there is no user {name}")
 
 
@@ -68,28 +67,34 @@ async def ensure_exists(call: MinioCall, request: iam.AddUser | groups.AddGroup)
     return True
 
 
+async def _list_key_ids(call: MinioCall, user: str) -> list[str]:
+    return [key.access_key for key in await call.run(iam.ListAccessKeys()) if key.user == user]
+
+
 async def _add_user(call: MinioCall) -> None:
     """Creates a user, or sets its secret and its status. An unchanged secret keeps its sessions."""
     key_id, new = call.parameter("accessKey"), call.decode(_NewUser)
     check_given_key(key_id, new.secret_key)
     name = user_name_for(key_id)
-    owners = {key.access_key: key.user for key in await call.run(iam.ListAccessKeys())}
-    if owners.get(key_id, name) != name:
-        raise AdminError(400, f"the access key {key_id} belongs to user {owners[key_id]}")
-    # Such a user was not made by `mc admin user add`. It may hold the service accounts of a former root.
-    if key_id not in owners and name in owners.values():
-        raise AdminError(
-            400, f"user {name} exists with other access keys: use `storectl key create`"
-        )
+    existing = await call.run(iam.ListAccessKeys(key_id))
+    if existing and existing[0].user != name:
+        raise AdminError(400, f"the access key {key_id} belongs to user {existing[0].user}")
     is_new = await ensure_exists(call, iam.AddUser(name))
+    if not (existing or is_new):
+        # A user with only other keys was not made by `mc admin user add`. It may hold those of a former root.
+        owned = await _list_key_ids(call, name)
+        if owned and key_id not in owned:
+            raise AdminError(
+                400, f"user {name} exists with other access keys: use `storectl key create`"
+            )
     if new.status == "disabled":
         await call.run(iam.DisableUser(name))
-    if key_id not in owners:
+    if not existing:
         try:
             await call.run(iam.CreateAccessKey(name, key_id, new.secret_key))
         except AdminError:
             # Another job may be adding the same user. Otherwise a refusal leaves no user without a key.
-            if all(key.user != name for key in await call.run(iam.ListAccessKeys())):
+            if not await _list_key_ids(call, name):
                 with suppress(AdminError):
                     if is_new:
                         await call.run(iam.RemoveUser(name))
@@ -134,8 +139,8 @@ async def _change_members(call: MinioCall) -> None:
     """Adds members to a group, which it creates, or removes members. Removing no members removes the group."""
     change = call.decode(_MemberChange)
     name, members = change.group, set(map(user_name_for, change.members or ()))
-    for missing in sorted(members - {user.user for user in await call.run(iam.ListUsers())}):
-        raise MinioError(404, NO_SUCH_USER, f"there is no user {missing}")
+    for member in change.members or ():
+        await find_user(call, member)
     if not change.is_remove:
         await ensure_exists(call, groups.AddGroup(name))
         if change.group_status == "disabled":

@@ -29,9 +29,10 @@ class UserInfo(QuotaUsage, frozen=True):
 
 
 class ListUsers(AdminRequest[list[UserInfo]], frozen=True):
-    """Lists the users of all accounts."""
+    """Lists the users of all accounts, or only the named one if it exists."""
 
     route = "GET /users"
+    user: str | UnsetType = UNSET
 
 
 class AddUser(AdminRequest[None], frozen=True):
@@ -118,9 +119,10 @@ class NewRootKeyPair(NewKeyPair, frozen=True):
 
 
 class ListAccessKeys(AdminRequest[list[AccessKeyInfo]], frozen=True):
-    """Lists the access keys of all users. The root key is not among them."""
+    """Lists the access keys of all users, or only the named key if it exists. The root key is not among them."""
 
     route = "GET /keys"
+    key: str | UnsetType = UNSET
 
 
 class CreateAccessKey(AdminRequest[NewKeyPair], frozen=True):

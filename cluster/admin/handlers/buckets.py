@@ -127,10 +127,9 @@ async def _set_account_quota(context: AdminContext, request: api.SetAccountQuota
 async def set_user_quota(context: AdminContext, request: api.SetUserQuota) -> None:
     """Sets or removes the quota of a user. Raises NotFoundError."""
     node, name = context.node, request.user
-    account = next((u.account for u in await node.directory.users() if u.name == name), None)
-    if account is None:
+    if (user := await node.directory.find_user(name)) is None:
         raise NotFoundError("user", name)
-    await node.store.set_user_quota(account, name, Quota(request.bytes, request.objects))
+    await node.store.set_user_quota(user.account, name, Quota(request.bytes, request.objects))
 
 
 BUCKET_OPERATIONS = (

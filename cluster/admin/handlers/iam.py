@@ -23,8 +23,12 @@ from cluster.layout.levels import SECOND_LEVEL, require_level
 _HOLDERS: Mapping[str, type[WithPolicies]] = {"user": User, "group": UserGroup, "role": Role}
 
 
-async def _list_users(context: AdminContext, _: api.ListUsers) -> list[api.UserInfo]:
-    users, quotas = await context.node.directory.users(), context.node.store.context.quotas
+async def _list_users(context: AdminContext, request: api.ListUsers) -> list[api.UserInfo]:
+    directory, quotas = context.node.directory, context.node.store.context.quotas
+    if request.user is UNSET:
+        users = await directory.users()
+    else:
+        users = [named] if (named := await directory.find_user(request.user)) else []
     ledgers = {account: await quotas.read(account) for account in {user.account for user in users}}
     buckets = await context.node.store.list_buckets()
     usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.creator)
@@ -109,8 +113,11 @@ def describe_key(context: AdminContext, key: AccessKey) -> api.AccessKeyInfo:
     )
 
 
-async def _list_keys(context: AdminContext, _: api.ListAccessKeys) -> list[api.AccessKeyInfo]:
-    return [describe_key(context, key) for key in await context.node.directory.access_keys.list()]
+async def _list_keys(context: AdminContext, request: api.ListAccessKeys) -> list[api.AccessKeyInfo]:
+    keys = context.node.directory.access_keys
+    if request.key is UNSET:
+        return [describe_key(context, key) for key in await keys.list()]
+    return [describe_key(context, named)] if (named := await keys.find(request.key)) else []
 
 
 async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> api.NewKeyPair:

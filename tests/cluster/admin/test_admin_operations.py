@@ -135,6 +135,9 @@ async def test_users_keys_and_policies_from_end_to_end(world, make):
             _, (row,) = await call(directory, "GET", f"/{kind}s", store=store)
             assert row["disabled"] is disabled
             assert "secret" not in json.dumps(row)
+        for asked, rows in (name, [row]), ("other", []), ("x" * 2000, []):
+            path = f"/{kind}s?{argument}={asked}"
+            assert await call(directory, "GET", path, store=store) == (200, rows)
     assert await call(directory, "GET", "/policy?policy=mine") == (200, {"document": document})
     assert [row["policy"] for row in (await call(directory, "GET", "/policies"))[1]] == [
         "consoleAdmin", "readonly", "readwrite", "writeonly", "mine"
