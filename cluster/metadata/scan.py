@@ -153,7 +153,7 @@ class Scanner:
                 for merged in merged_rows:
                     if merged.row >= stop:
                         return found, None
-                    if self._is_due(found):
+                    if len(found) == rows or self._is_due(found):
                         return found, merged.row
                     item = await self._read_row(set_id, span, merged, only_live=False)
                     if item is not None and (state := item.state) is not None and state.uploads:

@@ -85,12 +85,12 @@ async def list_versions(
         skipped = tuple(key for key in keys if resume is None or key < entries[-1].key)
         return VersionListing(entries=tuple(entries), resume=resume, skipped=skipped)
 
-    rows = _PAGE_ROWS
+    rows = min(_ROWS_PER_ENTRY if delimiter else _PAGE_ROWS, limit + 1)
     while cursor is not None and cursor < stop:
         if is_page_due(len(entries), deadline):
             return make_page(position_after(entries[-1]))
         span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt)
-        listed, rows = len(entries), min(rows, limit - len(entries) + 1)
+        listed = len(entries)
         found, cursor = await scanner.scan(bucket.placement_sets, span, rows, only_live=False)
         # The first key after the common prefix that was listed last, or None if no key can follow it.
         after_prefix: bytes | None = b""
@@ -116,8 +116,9 @@ async def list_versions(
             break
         if after_prefix and cursor is not None:
             cursor = max(cursor, object_row(bucket.bucket_id, after_prefix))
-        # The rest of a large common prefix would be read in vain.
-        rows = min(_ROWS_PER_ENTRY * (len(entries) - listed), _PAGE_ROWS) or _PAGE_ROWS
+        # The rest of a large common prefix would be read in vain. Keys that have only uploads yield no entries.
+        wanted = min(_ROWS_PER_ENTRY * (len(entries) - listed), limit + 1 - len(entries))
+        rows = min(wanted or 4 * rows, _PAGE_ROWS)
     return make_page(None)
 
 

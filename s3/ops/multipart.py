@@ -303,23 +303,26 @@ async def _collect_uploads(
     rows: list[tuple[bytes, Upload | None]] = []
     start = max(key_marker, params.prefix)
     more, deadline = True, page_deadline()
+    # The rest of a common prefix would be read in vain, so batches grow only while they yield rows.
+    batch = 1 if params.delimiter else _PAGE
     while more and len(rows) <= params.max_keys:
         if is_page_due(len(rows), deadline):
             return rows[:-1], True
+        listed, limit = len(rows), min(batch, params.max_keys + 1 - len(rows))
         uploads, more = await context.objects.list_uploads(
-            bucket, prefix=params.prefix, start=start, limit=_PAGE, deadline=deadline
+            bucket, prefix=params.prefix, start=start, limit=limit, deadline=deadline
         )
-        first = _index_after_marker(uploads, key_marker, id_marker)
-        for info in uploads[first:]:
+        if not uploads:
+            break
+        start = uploads[-1].key + b"\0"
+        for info in uploads[_index_after_marker(uploads, key_marker, id_marker) :]:
             cut = info.key.find(params.delimiter, len(params.prefix)) if params.delimiter else -1
             if cut < 0:
                 rows.append((info.key, info.upload))
                 continue
             prefix = info.key[: cut + len(params.delimiter)]
+            start = max(start, prefix + b"\xff")  # UTF-8 never contains 0xff
             if (not rows or rows[-1][0] != prefix) and prefix != key_marker:
                 rows.append((prefix, None))
-        if uploads:
-            start = uploads[-1].key + b"\0"
-        else:
-            break
+        batch = 2 * (len(rows) - listed) or 1
     return rows[: params.max_keys], len(rows) > params.max_keys > 0
