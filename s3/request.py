@@ -193,7 +193,7 @@ class Context:
         factory=lambda: defaultdict(_slots(COPIES_PER_TIER))
     )
     # For encrypted objects with many parts, where these begin in the plaintext and in the ciphertext.
-    encrypted_offsets: SizedCache[Hashable, tuple[Sequence[int], Sequence[int]]] = attrs.field(
+    encrypted_offsets: SizedCache[Hashable, Sequence[int]] = attrs.field(
         factory=lambda: SizedCache(4 * MIB)
     )
 

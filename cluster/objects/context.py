@@ -32,7 +32,7 @@ from cluster.objects.write_monitor import WriteMonitor
 from cluster.register.changes import Announcement, Cause
 from cluster.register.keys import object_row
 from cluster.register.partitions import partition_of
-from cluster.register.records import BodyId
+from cluster.register.records import BodyId, Part
 
 
 class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,7 +59,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     waits: ClientWaits = msgspec.field(default_factory=ClientWaits)
     tiers: Tiers = msgspec.field(default_factory=Tiers)
     imports: ImportSource = msgspec.field(default_factory=ImportSource)
-    part_indexes: SizedCache[tuple[RowKey, BodyId], PartIndex] = msgspec.field(
+    part_indexes: SizedCache[tuple[RowKey, BodyId], PartIndex[Part]] = msgspec.field(
         default_factory=lambda: SizedCache(INDEX_CACHE_BYTES)
     )
     # By the name of a bucket, a function that gets each change that this process commits to it. It must not raise.

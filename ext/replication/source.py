@@ -6,7 +6,6 @@ import re
 from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from itertools import accumulate
 
 import attrs
 import trio
@@ -140,7 +139,7 @@ class SourceVersion:
             ObjectRange(
                 part.number, stop - part.size, stop, "" if hides_md5 else part_etag(cipher, part)
             )
-            for part, stop in zip(parts, accumulate(part.size for part in parts), strict=True)
+            for part, stop in zip(parts, parts.offsets[1:], strict=True)
         ]
 
     async def md5_of(self, piece: ObjectRange) -> str:

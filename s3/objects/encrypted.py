@@ -4,11 +4,9 @@ The operations see only plaintext, and the store sees only ciphertext.
 """
 
 import sys
-from array import array
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from itertools import accumulate
 
 import attrs
 from msgspec.structs import replace
@@ -25,7 +23,7 @@ from cluster.objects.model import (
     Source,
     Version,
 )
-from cluster.objects.part_index import MANY_PARTS, find_touched
+from cluster.objects.part_index import MANY_PARTS, PartIndex, add_up_offsets
 from s3.encryption.customer_keys import CustomerKey, customer_key, has_customer_key
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.encryption.segments import (
@@ -337,36 +335,39 @@ class _DecryptedObject:
         self.version = version
         self._context, self._found, self._find_key = context, found, find_key
 
-    async def parts(self) -> tuple[PartOutline, ...]:
+    async def parts(self) -> PartIndex[PartOutline]:
         """See Object."""
-        return tuple(replace(part, size=part_size(part)) for part in await self._found.parts())
+        return self._index_plaintext(await self._found.parts())
 
     async def open(self, start: int, stop: int) -> Reader:
         """See Object."""
         key = await self._find_key()
         parts, plain, stored = None, 0, 0  # the parts in the range, and the bytes before them
         if self.version.upload_id is not None:
-            parts = await self._found.parts()
-            plain_offsets, stored_offsets = self._find_offsets(parts)
-            touched = find_touched(plain_offsets, start, stop)
-            plain, stored = plain_offsets[touched.start], stored_offsets[touched.start]
-            parts = parts[touched.start : touched.stop]
+            ciphertext = await self._found.parts()
+            plaintext = self._index_plaintext(ciphertext)
+            touched = plaintext.find_touched(start, stop)
+            plain, stored = plaintext.offsets[touched.start], ciphertext.offsets[touched.start]
+            parts = [ciphertext[index] for index in touched]
         regions = find_regions(key, self.version.size, parts)
         span, segments = find_segments(regions, start - plain, stop - plain)
         reader = await self._found.open(stored + span.start, stored + span.stop)
         return _DecryptingReader(reader, segments)
 
-    def _find_offsets(self, parts: Sequence[PartOutline]) -> tuple[Sequence[int], Sequence[int]]:
-        """Returns where each part begins in the plaintext and in the ciphertext."""
+    def _index_plaintext(self, stored: PartIndex[PartOutline]) -> PartIndex[PartOutline]:
         cache = self._context.encrypted_offsets
         name = self.version.upload_id, self.version.version_ballot
         offsets = cache.get(name)
         if offsets is None:
-            sizes = [0, *map(part_size, parts)]
-            offsets = array("q", accumulate(sizes)), array("q", accumulate(map(stored_size, sizes)))
-            if len(parts) > MANY_PARTS:
-                cache.put(name, offsets, sum(map(sys.getsizeof, offsets)))
-        return offsets
+            offsets = add_up_offsets(map(part_size, stored))
+            if len(stored) > MANY_PARTS:
+                cache.put(name, offsets, sys.getsizeof(offsets))
+
+        def part_at(index: int) -> PartOutline:
+            part = stored[index]
+            return replace(part, size=part_size(part))
+
+        return PartIndex(offsets, part_at)
 
 
 def find_regions(key: bytes, size: int, parts: Sequence[PartOutline] | None) -> list[Region]:

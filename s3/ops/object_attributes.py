@@ -1,8 +1,9 @@
 """GetObjectAttributes: the ETag, checksum, size, storage class and parts of an object."""
 
-from collections.abc import Sequence
+from bisect import bisect_right
 
 from cluster.objects.model import PartOutline
+from cluster.objects.part_index import PartIndex
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error
 from s3.objects.encrypted import digest_cipher
@@ -76,11 +77,11 @@ async def get_object_attributes(
     return xml_response("GetObjectAttributesResponse", xml, *headers, read=describe_read(version))
 
 
-def _object_parts(request: S3Request, parts: Sequence[PartOutline], cipher: DigestCipher) -> str:
+def _object_parts(request: S3Request, parts: PartIndex[PartOutline], cipher: DigestCipher) -> str:
     limit = min(_count_header(request, b"x-amz-max-parts", 1000), 1000)
     marker = _count_header(request, b"x-amz-part-number-marker", 0)
-    rest = [part for part in parts if part.number > marker]
-    shown = rest[:limit]
+    rest = range(bisect_right(parts, marker, key=lambda part: part.number), len(parts))
+    shown = [parts[index] for index in rest[:limit]]
     xml = element("PartsCount", len(parts)) + element("PartNumberMarker", marker)
     xml += element("MaxParts", limit) + element("IsTruncated", len(rest) > limit)
     if shown:

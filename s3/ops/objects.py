@@ -282,7 +282,7 @@ async def _find_part(
     parts = await found.parts()
     if number > len(parts):
         raise S3Error("InvalidPartNumber", ActualPartCount=len(parts), PartNumberRequested=number)
-    start, part = sum(part.size for part in parts[: number - 1]), parts[number - 1]
+    start, part = parts.offsets[number - 1], parts[number - 1]
     checksum = part_checksum_headers(meta, decrypt_part(part.attributes, cipher))
     return start, start + part.size, len(parts), checksum
 

@@ -20,6 +20,7 @@ from cluster.objects.model import (
     Object,
     Part,
     PartChoice,
+    PartOutline,
     Precondition,
     PutRequest,
     Version,
@@ -102,8 +103,8 @@ async def whole_part_request(
     bucket: Bucket, source: Object, start: int, stop: int, upload: ObjectMeta
 ) -> PutRequest | None:
     """Returns the request that adds the bytes start..stop-1 of an object to an upload, if they are one whole part."""
-    part = _find_part(await _shareable_parts(bucket, source, upload), start, stop)
-    if part is None or not _MD5.fullmatch(part.etag):
+    part = await _find_part(source, start, stop) if _may_share(bucket, source, upload) else None
+    if not (isinstance(part, Part) and can_share(bucket, part) and _MD5.fullmatch(part.etag)):
         return None
     if source.version.upload_id is None:
         old = decode(source.version.attributes)
@@ -120,21 +121,24 @@ async def whole_part_request(
     return _same_as(part, BodySummary(etag=part.etag, attributes=encode(meta)))
 
 
-async def _shareable_parts(bucket: Bucket, source: Object, target: ObjectMeta) -> Sequence[Part]:
-    """Returns the parts of the source if a new object or upload in the bucket can share all of them, or else none."""
+def _may_share(bucket: Bucket, source: Object, target: ObjectMeta) -> bool:
     if not bucket.deduplicates or target.encryption.algorithm:
-        return ()
-    if decode(source.version.attributes).encryption.algorithm:
+        return False
+    return not decode(source.version.attributes).encryption.algorithm
+
+
+async def _shareable_parts(bucket: Bucket, source: Object, target: ObjectMeta) -> Sequence[Part]:
+    """Returns the parts of the source if a new object in the bucket can share all of them, or else none."""
+    if not _may_share(bucket, source, target):
         return ()
     parts = await source.parts()
     shareable = [part for part in parts if isinstance(part, Part) and can_share(bucket, part)]
     return shareable if len(shareable) == len(parts) else ()
 
 
-def _find_part(parts: Sequence[Part], start: int, stop: int) -> Part | None:
-    offset = 0
-    for part in parts:
-        if (offset, offset + part.size) == (start, stop):
-            return part
-        offset += part.size
+async def _find_part(source: Object, start: int, stop: int) -> PartOutline | None:
+    parts = await source.parts()
+    for index in parts.find_touched(start, stop):
+        if (parts.offsets[index], parts.offsets[index + 1]) == (start, stop):
+            return parts[index]
     return None

@@ -48,6 +48,24 @@ async def test_a_listing_of_uploads_ends_with_its_prefix(client):
     assert await count_calls(partial(client, "GET", "/bkt", "uploads&prefix=a/"), "_read_row") == 0
 
 
+@pytest.mark.parametrize("query", ["max-uploads=2", "delimiter=/"])
+async def test_a_listing_of_uploads_reads_little_more_than_it_shows(client, query):
+    for key in "a", *(f"b/{number:02}" for number in range(12)), "c":
+        await begin(client, key)
+    request = partial(client, "GET", "/bkt", f"uploads&{query}")
+    assert (await request()).texts("Upload/Key") == ["a", "c" if "/" in query else "b/00"]
+    assert await count_calls(request, "object_key") <= 4
+
+
+async def test_a_short_page_of_versions_passes_uploads_in_growing_steps(client):
+    for number in range(12):
+        await begin(client, f"a/{number}")
+    await client("PUT", "/bkt/b")
+    request = partial(client, "GET", "/bkt", "versions&max-keys=1")
+    assert (await request()).texts("Version/Key") == ["b"]
+    assert await count_calls(request, "_count_complete") <= 4
+
+
 async def test_a_range_touches_only_its_parts(client):
     upload, bodies = await begin(client, **AES), [*(noise(size) for size in range(1, 35)), b""]
     tags = [
@@ -61,6 +79,9 @@ async def test_a_range_touches_only_its_parts(client):
         assert (await read()).body == whole[start:stop]
     names = "part_key", "part_size", "decode_parts"
     assert [await count_calls(read, name) for name in names] == [1, 1, 0]
+    read = partial(client, "GET", "/bkt/k", "partNumber=30")
+    assert (await read()).body == bodies[29]
+    assert [await count_calls(read, name) for name in names] == [1, 2, 0]
 
 
 @pytest.mark.parametrize("how", [{}, AES], ids=["plain", "encrypted"])

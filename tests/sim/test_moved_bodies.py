@@ -23,7 +23,7 @@ async def move(store, bucket, key, version_id=None):
 
 
 async def parts_of(store, bucket, key, version_id=None):
-    return await (await store.get(bucket, key, version_id)).parts()
+    return tuple(await (await store.get(bucket, key, version_id)).parts())
 
 
 def test_moved_bodies_are_read_from_their_new_set_and_collected_in_the_old_one():

@@ -75,7 +75,7 @@ class BodyRecoder:
         """
         context = self._context
         with _reading():
-            parts = await StoredObject(context, self._ref, version, {}).parts()
+            parts = tuple(await StoredObject(context, self._ref, version, {}).parts())
         outdated = [part for part in parts if is_outdated(context.layout(), part)]
         at_once = 1 if version.body is None else _LISTED_AT_ONCE
         for start in range(0, len(outdated), at_once):

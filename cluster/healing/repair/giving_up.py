@@ -147,7 +147,7 @@ class GivingUp:
         copier = Copier(context.registers, ref.set_id, HealingSettings())
         if version.body is not None and await copier.is_body_lost(ref.row, version.body):
             return True
-        parts = await StoredObject(context, ref, version, {}).parts()
+        parts = tuple(await StoredObject(context, ref, version, {}).parts())
         bodies = {part: await self._find_body(ref, part) for part in parts}
         lacking = {part: await self._count_lacking(*body) for part, body in bodies.items()}
         for part in sorted(parts, key=lambda one: -lacking[one]):

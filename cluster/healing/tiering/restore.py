@@ -195,7 +195,7 @@ class Restorer:
         """Drops the expired shards, unless the tier is down or any frame of the copy is missing or corrupt."""
         await verify_copy(self._context, stored.version)
         body_id = BodyId(self._context.draw_data_id())
-        outlines, body, bodies = pack_outlines(stored.version, await stored.parts(), body_id)
+        outlines, body, bodies = pack_outlines(stored.version, tuple(await stored.parts()), body_id)
         cold = replace(tiered, parts=outlines, restored_until_ms=0)
         return await self._commit(
             task, _change(stored.version, cold, local=LocalData(body)), self._expired, bodies

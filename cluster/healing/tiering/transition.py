@@ -104,7 +104,7 @@ class _Transition:
         found = await self._find()
         if not can_transition(version) or self._relabel(found.version) is None:
             return False
-        parts, registers = await found.parts(), context.registers
+        parts, registers = tuple(await found.parts()), context.registers
         seconds = settings.seconds + version.size / settings.slowest_rate
         seconds = min(seconds, _MAX_TRANSFER_SECONDS)
         until_ms = context.clock.tick().hlc + int(seconds * 1000) + registers.op_ttl_ms

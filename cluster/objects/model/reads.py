@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Protocol
 
+from cluster.objects.part_index import PartIndex
 from cluster.register.records import PartOutline, Version
 
 # Identifies the null version. cluster.register.version_ids describes the other ids.
@@ -41,7 +42,7 @@ class Object(Protocol):
         """The version's metadata. It may lack the part list, which `parts` returns."""
         ...
 
-    async def parts(self) -> tuple[PartOutline, ...]:
+    async def parts(self) -> PartIndex[PartOutline]:
         """Returns the part list, fetching it if necessary. Inline and empty objects have no parts."""
         ...
 

@@ -8,6 +8,7 @@ import attrs
 from cluster.base.errors import CorruptError, NotImportedError, UnavailableError
 from cluster.objects.import_source import ExternalData
 from cluster.objects.model import Object, Reader
+from cluster.objects.part_index import PartIndex, index_parts
 from cluster.objects.read.fallback import FallbackReader
 from cluster.register.records import PartOutline, Version
 
@@ -25,11 +26,11 @@ class ExternalObject:
     version: Version
     _find_moved: Callable[[], Awaitable[Object | None]]
 
-    async def parts(self) -> tuple[PartOutline, ...]:
+    async def parts(self) -> PartIndex[PartOutline]:
         """See Object."""
         assert self.version.external is not None
         sizes = enumerate(self.version.external.part_sizes, 1)
-        return tuple(PartOutline(number, size, "", b"") for number, size in sizes)
+        return index_parts([PartOutline(number, size, "", b"") for number, size in sizes])
 
     async def open(self, start: int, stop: int) -> Reader:
         """See Object. Raises NotImportedError for a gap."""

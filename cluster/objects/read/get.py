@@ -5,8 +5,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate
-from operator import attrgetter
 
 import msgspec
 import trio
@@ -27,7 +25,13 @@ from cluster.metadata.register_client import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Object, Reader
-from cluster.objects.part_index import MANY_PARTS, PartIndex, find_touched
+from cluster.objects.part_index import (
+    INDEXED_PART_BYTES,
+    MANY_PARTS,
+    PartIndex,
+    index_part_list,
+    index_parts,
+)
 from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, decode_small
 from cluster.objects.read.external import ExternalObject
@@ -39,11 +43,9 @@ from cluster.objects.spill.registers import find_register, locate_version, resol
 from cluster.objects.tier_health import report_loss
 from cluster.register.keys import owner_row
 from cluster.register.mutations import find_version
-from cluster.register.records import BodyId, KeyState, Part, Version, decode_parts
+from cluster.register.records import BodyId, KeyState, Part, Version
 
 _MAX_READS = 4
-_DECODED_PART_BYTES = 600  # the memory of a part beyond its encoding
-_SIZE_OF = attrgetter("size")
 # One more run is read ahead for each such part of the round-trip time. It is about the time that a chunk takes to send.
 _RUN_SECONDS = 0.005
 _MAX_RUNS_AHEAD = 4
@@ -117,7 +119,7 @@ class StoredObject:
         """Wraps a version from the register `ref`. `bodies` and `shards` were read along with it (see Reading)."""
         self._context, self._ref, self.version = context, ref, version
         self._bodies, self._shards = bodies, shards
-        self._index: PartIndex | None = None
+        self._index: PartIndex[Part] | None = None
 
     def as_cold(self) -> ColdObject:
         """Returns the object through which a cold version is read."""
@@ -141,21 +143,17 @@ class StoredObject:
         if body is not None and not body.count and body.id not in self._bodies:
             self._bodies = {body.id: await self._body()}
 
-    async def parts(self) -> tuple[Part, ...]:
-        """See Object."""
-        return (await self._index_parts()).parts
-
-    async def _index_parts(self) -> PartIndex:
-        """A part list never changes, so a long one is decoded once for all requests."""
-        body, parts, cache = self.version.body, self.version.parts, self._context.part_indexes
-        if self._index is None and body is not None:
+    async def parts(self) -> PartIndex[Part]:
+        """See Object. A part list never changes, so a long one is indexed once for all requests."""
+        body, cache = self.version.body, self._context.part_indexes
+        if body is None or not body.count:
+            return index_parts(self.version.parts)
+        if self._index is None:
             self._index = cache.get((self._ref.row, body.id))
         if self._index is None:
-            if body is not None and body.count:
-                parts = decode_parts(await self._body())
-            self._index = PartIndex(parts, [0, *accumulate(map(_SIZE_OF, parts))])
-            if body is not None and body.count > MANY_PARTS:
-                size = body.size + body.count * _DECODED_PART_BYTES
+            self._index = index_part_list(await self._body())
+            if body.count > MANY_PARTS:
+                size = body.size + body.count * INDEXED_PART_BYTES
                 cache.put((self._ref.row, body.id), self._index, size)
         return self._index
 
@@ -190,9 +188,9 @@ class StoredObject:
         All references are resolved now, because only the shards of a deleted body have a grace period.
         """
         context, ranges = self._context, list[tuple[Part, int, int]]()
-        parts, offsets = await self._index_parts()
-        for index in find_touched(offsets, start, stop):
-            part, offset = parts[index], offsets[index]
+        parts = await self.parts()
+        for index in parts.find_touched(start, stop):
+            part, offset = parts[index], parts.offsets[index]
             low, high = max(start - offset, 0), min(stop - offset, part.size)
             if low < high:
                 ranges.append((part, low, high))

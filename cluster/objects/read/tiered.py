@@ -13,6 +13,7 @@ from cluster.base.ids import DataId
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Reader
+from cluster.objects.part_index import PartIndex, index_parts
 from cluster.objects.tier_format import Frames, unpack_outlines
 from cluster.objects.tier_storage import TIER_BYTES, TIER_OPERATIONS, TierUnavailableError
 from cluster.register.records import PartOutline, Tiered, Version
@@ -36,10 +37,10 @@ class ColdObject:
     _find_current: FindCurrent
     _on_loss: OnLoss
 
-    async def parts(self) -> tuple[PartOutline, ...]:
+    async def parts(self) -> PartIndex[PartOutline]:
         """See Object."""
         body = None if self.version.body is None else await self._read_body()
-        return unpack_outlines(self.version, body)
+        return index_parts(unpack_outlines(self.version, body))
 
     async def open(self, start: int, stop: int) -> Reader:
         """See Object."""

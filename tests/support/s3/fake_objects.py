@@ -40,6 +40,7 @@ from cluster.objects.model import (
     VersionListing,
     VersionPosition,
 )
+from cluster.objects.part_index import PartIndex, index_parts
 from cluster.objects.read.get import choose_version
 from cluster.objects.spill.listing import versions_after
 from cluster.objects.write.attributes import choose_by_order
@@ -95,8 +96,8 @@ class FakeObject:
     store: "FakeObjects"
     version: Version
 
-    async def parts(self) -> tuple[Part, ...]:
-        return self.version.parts
+    async def parts(self) -> PartIndex[Part]:
+        return index_parts(self.version.parts)
 
     async def open(self, start: int, stop: int) -> FakeReader:
         assert 0 <= start <= stop <= self.version.size
