@@ -24,6 +24,17 @@ COUNTED = {
 _SLOTS = {name: slot for slot, names in enumerate(COUNTED.values(), 1) for name in names}
 
 
+def wrapper_for(directory):
+    """Returns the command that runs a node with its counts in this directory."""
+    return sys.executable, "-P", __file__, str(directory)
+
+
+def read_counts(directory):
+    """Returns the totals of all processes: their calls, and then those of each group in COUNTED."""
+    files = [memoryview(path.read_bytes()).cast("Q") for path in directory.glob("*.counts")]
+    return [*map(sum, zip(*files, strict=True))]
+
+
 def _count_calls(path):
     path.write_bytes(bytes(8 * (1 + len(COUNTED))))
     with path.open("r+b") as file:

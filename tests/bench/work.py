@@ -4,6 +4,8 @@ These counts depend far less on the machine than times do, but on an overloaded 
 sends one request at a time. Each GET is the first of its object. `calls` are those of Python functions, including
 each resumption of a coroutine. `hand-offs` go to threads, and `commits` are those of indexes. System calls are counted
 only for root.
+
+The store `crowded` has two columns, of which the second may be at most twice the first. See tests.bench.growth.
 """
 
 import argparse
@@ -16,6 +18,7 @@ from pathlib import Path
 
 from tests.bench import counted_node
 from tests.bench.core import KIB, MIB, Bench
+from tests.bench.growth import FEW, GROWTH_KINDS, MANY, count_growth, find_growth
 from tests.bench.paired import check_out
 from tests.bench.system_calls import counting_system_calls
 from tests.support.e2e.client import Client
@@ -30,6 +33,8 @@ STORES = {
     "six-drives-gateway": lambda bench: bench.fresh_node(NODE_WORKERS=3),
     "three-nodes": lambda bench: bench.fresh_cluster(),
 }
+CROWDED = "crowded"
+_NAMES = (*STORES, CROWDED)
 _SIZES = {"4k": 4 * KIB, "16k": 16 * KIB, "64k": 64 * KIB, "256k": 256 * KIB, "1m": MIB, "16m": 16 * MIB}  # fmt: skip
 # The factor by which each kind may exceed its recorded count. The wake-ups of an event loop vary most.
 _MARGINS = (1.15, 1.2, 1.2, 1.2, 1.2, 1.5)
@@ -41,11 +46,10 @@ class _Counters:
 
     def __init__(self, directory, system_calls):
         self._directory, self._system_calls = directory, system_calls
-        self.wrapper = sys.executable, "-P", counted_node.__file__, str(directory)
+        self.wrapper = counted_node.wrapper_for(directory)
 
     def read(self):
-        files = [memoryview(p.read_bytes()).cast("Q") for p in self._directory.glob("*.counts")]
-        return [*map(sum, zip(*files, strict=True)), self._system_calls()]
+        return [*counted_node.read_counts(self._directory), self._system_calls()]
 
 
 def count_work(store, scratch, source=None):
@@ -108,28 +112,35 @@ def main(arguments):
     parser = argparse.ArgumentParser(prog="python -m tests.bench.work", description=__doc__)
     parser.add_argument("--commit", help="count the work of that commit")
     parser.add_argument("--record", action="store_true", help="make these counts the budget")
-    parser.add_argument("stores", nargs="*", metavar="store", help=" ".join(STORES))
+    parser.add_argument("stores", nargs="*", metavar="store", help=" ".join(_NAMES))
     options = parser.parse_args(arguments)
-    if unknown := set(options.stores) - set(STORES):
-        parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(STORES)}")
+    if unknown := set(options.stores) - set(_NAMES):
+        parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(_NAMES)}")
+    if options.commit and CROWDED in options.stores:
+        parser.error(f"{CROWDED} cannot be measured for another commit")
     recorded, found = tomllib.loads(RECORDED.read_text()), {}
     # In memory, because a slow disk changes how files are synced.
     with tempfile.TemporaryDirectory(dir="/dev/shm") as scratch:
         source = Path(scratch, "source") if options.commit else None
         if source:
             check_out(options.commit, source)
-        for store in options.stores or STORES:
-            if source or options.record:
+        for store in options.stores or (STORES if source else _NAMES):
+            if store == CROWDED:
+                found[store] = count_growth(Path(scratch))
+            elif source or options.record:
                 found[store] = count_work(store, Path(scratch), source)
             else:
                 found[store] = count_again_if_over(store, Path(scratch), recorded[store])
     print(_format(found))
     if options.record:
-        if not all(counts["put-4k"][-1] for counts in found.values()):
+        if not all(found[store]["put-4k"][-1] for store in STORES if store in found):
             parser.error("--record needs the counts of system calls")
         RECORDED.write_text(_format(recorded | found))
         return 0
-    excesses = [f"{s}, {text}" for s in found for text in find_excesses(found[s], recorded[s])]
+    excesses = [
+        f"{s}, {text}" for s in STORES for text in find_excesses(found.get(s, {}), recorded[s])
+    ]
+    excesses += [f"{CROWDED}, {text}" for text in find_growth(found.get(CROWDED, {}))]
     print("\n".join(excesses) or "All counts are within their budgets.")
     return 1 if excesses else 0
 
@@ -137,7 +148,10 @@ def main(arguments):
 def _format(stores):
     lines = [f"# From `python -m tests.bench.work`: {', '.join(KINDS)}."]
     for store, found in stores.items():
-        lines += ["", f"[{store}]", *(f"{request} = {counts}" for request, counts in found.items())]
+        lines += ["", f"[{store}]"]
+        if store == CROWDED:
+            lines += [f"# With {FEW} and with {MANY:,} of everything: {', '.join(GROWTH_KINDS)}."]
+        lines += [f"{request} = {counts}" for request, counts in found.items()]
     return "\n".join([*lines, ""])
 
 

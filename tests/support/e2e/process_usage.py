@@ -1,6 +1,7 @@
 """Reads CPU time, peak memory, bytes written and free space from Linux."""
 
 import contextlib
+import ctypes
 import math
 import os
 import resource
@@ -22,6 +23,13 @@ def cpu_seconds(pid):
     """User and system time of a process so far."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def exact_cpu_seconds(pid):
+    """Like `cpu_seconds`, but not rounded to clock ticks."""
+    clock = ctypes.c_int()
+    assert ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)) == 0
+    return time.clock_gettime(clock.value)
 
 
 def main_thread_seconds(pid):
