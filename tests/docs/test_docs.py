@@ -40,6 +40,22 @@ def test_the_index_lists_every_page(directory):
     assert pages - set(find_links(docs / "README.md")) == set()
 
 
+def test_only_the_guide_to_upgrades_speaks_of_levels_ballots_or_earlier_versions():
+    patterns = ["README.md", "docs/tutorial*.md", "docs/production.md", "docs/how-to/*.md"]
+    guides = {page for pattern in patterns for page in ROOT.glob(pattern)}
+    history = re.compile(
+        r"feature\s+level|\blevel\s+\d|ballot"
+        r"|\b(?<!latest release is \[)(?:versions?|storectl|before|from|of|since|with)\s+1\.\d\b",
+        re.IGNORECASE,
+    )
+    found = [
+        f"{page.name}: {words}"
+        for page in sorted(guides - {ROOT / "docs/how-to/upgrade.md"})
+        for words in history.findall(page.read_text())
+    ]
+    assert found == []
+
+
 def find_code_paths(page: Path) -> set[str]:
     return set(re.findall(r"`((?:cli|cluster|ext|s3|storectl)/[\w/.]*)`", page.read_text()))
 
