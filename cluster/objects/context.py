@@ -26,6 +26,7 @@ from cluster.objects.part_index import INDEX_CACHE_BYTES, PartIndex
 from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
+from cluster.objects.slow_downloads import SlowDownloads
 from cluster.objects.stop_notices import StopNotices
 from cluster.objects.tier_storage import Tiers
 from cluster.objects.write_monitor import WriteMonitor
@@ -52,6 +53,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     read_times: ReadTimes
     uploads: UploadQueues
     write_monitor: WriteMonitor
+    slow_downloads: SlowDownloads
     full_drives: FullDrives
     records: RecordCache
     quotas: Quotas

@@ -49,6 +49,7 @@ from cluster.objects.quotas.ledger import Ledger
 from cluster.objects.read.get import choose_version, find_object
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
+from cluster.objects.slow_downloads import SlowDownloads
 from cluster.objects.stop_notices import StopNotices
 from cluster.objects.write.attributes import (
     change_attributes,
@@ -92,6 +93,7 @@ class ObjectStore:
             slow_uploads=BufferPool(settings.buffer_budget),
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
             uploads=UploadQueues(settings.buffer_budget * 2 // 3),  # parity needs the rest
+            slow_downloads=SlowDownloads(nursery),
             write_monitor=WriteMonitor(nursery, runtime.emit, settings.lag_seconds),
             full_drives=FullDrives(),
             records=records,

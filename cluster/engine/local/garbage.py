@@ -18,9 +18,8 @@ _RECODING_SECONDS = 0.2
 _MAX_NOTED = 4096
 # Younger garbage may have a reader that has yet to ask for its first block, or that a gateway has yet to report.
 _YOUNG_MS = 2000
-_READ_SECONDS = (
-    5.0  # how long a read protects a body; by then, a longer download has announced itself
-)
+# A read protects its body for this long. By then, a longer download has announced itself.
+_READ_SECONDS = 5.0
 
 
 class RecentBodies:

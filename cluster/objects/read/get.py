@@ -19,7 +19,7 @@ from cluster.base.errors import (
 from cluster.base.ids import DataId
 from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_WORK
 from cluster.drives.distance import predict_rate
-from cluster.drives.drive import Drive, DriveError
+from cluster.drives.drive import Drive
 from cluster.erasure.geometry import Geometry
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
@@ -52,9 +52,6 @@ _MAX_RUNS_AHEAD = 4
 # A run that came over a full link is kept until its client has taken nothing for this multiple of the time that the
 # run took. The client shares that link, and reading the run again would fill it further.
 _KEEP_FACTOR = 4
-# When a download first announces itself to its drives, and how often after that. They remember a read for five
-# seconds, and an announcement for a minute (ADR 119).
-_FIRST_ANNOUNCEMENT_SECONDS, _ANNOUNCEMENT_SECONDS = 2.0, 25.0
 
 
 async def find_object(
@@ -327,7 +324,6 @@ class PartsReader:
         self._waited = 0.0  # seconds spent waiting for the client during this run
         # The data id of the current part, and its stripe digests.
         self._digests: tuple[bytes, bytes | None] = (b"", None)
-        self._announcing: trio.CancelScope | None = None
 
     async def load_first(self) -> None:
         """Reads and verifies the first chunk, or only the first stripe if other requests are waiting for memory."""
@@ -367,9 +363,7 @@ class PartsReader:
             self._release()
         if self._held is not None or self._ahead:
             self._offer()
-        if self._announcing is None:
-            self._announcing = trio.CancelScope()
-            self._context.nursery.start_soon(self._announce, self._announcing)
+        self._context.slow_downloads.watch(self, self._waits_since)
 
     async def aclose(self) -> None:
         """See Reader."""
@@ -378,30 +372,18 @@ class PartsReader:
         self._release()
         self._drop_ahead()
         self._pieces = []
-        if self._announcing is not None:
-            self._announcing.cancel()
+        self._context.slow_downloads.forget(self)
 
-    async def _announce(self, scope: trio.CancelScope) -> None:
-        """Tells the drives that the body still has a reader, which they cannot see while the client pauses."""
-
-        async def tell(drive: Drive, body: DataId, position: int) -> None:
-            with suppress(DriveError):
-                await drive.stat_shard(body, position)
-
-        with scope:
-            await trio.sleep(_FIRST_ANNOUNCEMENT_SECONDS)
-            while (part := self._find_current_part()) is not None:
-                async with trio.open_nursery() as nursery:
-                    for position, drive in enumerate(self._drives_of(part)):
-                        nursery.start_soon(tell, drive, part.data_id, position)
-                    await trio.sleep(_ANNOUNCEMENT_SECONDS)
-                    nursery.cancel_scope.cancel()
-
-    def _find_current_part(self) -> Part | None:
-        if self._pieces:
-            return self._pieces[-1].part
+    def locate_body(self) -> tuple[DataId, Sequence[Drive]] | None:
+        """See WatchedDownload."""
         run = self._ahead[0] if self._ahead else self._held
-        return None if run is None else run.piece.part
+        if self._pieces:
+            part = self._pieces[-1].part
+        elif run is not None:
+            part = run.piece.part
+        else:
+            return None
+        return part.data_id, self._drives_of(part)
 
     def _release(self) -> None:
         self._given.clear()  # the caller must not hold these buffers while it waits for the next ones

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-import trio.testing
 
 from cluster.base.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
 from cluster.objects.model import BodySummary, Bucket, PartChoice
@@ -14,6 +13,7 @@ from cluster.objects.store import ObjectStore
 from cluster.register.mutations import Absent, ETagIn
 from cluster.register.records import Part, Upload
 from tests.support.objects.local_store import noise, open_store, put_request, read_all, read_range
+from tests.support.waiting import until
 
 MI = 1 << 20
 SIZES = [
@@ -47,14 +47,14 @@ async def test_bodies_of_every_size_round_trip(tmp_path: Path) -> None:
 
 
 async def test_a_paused_download_announces_itself_to_all_drives(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("cluster.objects.read.get._FIRST_ANNOUNCEMENT_SECONDS", 0)
+    monkeypatch.setattr("cluster.objects.slow_downloads._TICK_SECONDS", 0.01)
     async with open_store(tmp_path) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
         (part,) = (await local.store.put(bucket, b"key", put_request(noise(2 * MI)))).parts
         source = await object_source(await local.store.get(bucket, b"key"))
         await source.readinto(memoryview(bytearray(1)))
-        await trio.testing.wait_all_tasks_blocked(0.01)
-        assert all(drive._garbage.downloads.has_any([part.data_id]) for drive in local.drives)
+        announced = [drive._garbage.downloads for drive in local.drives]
+        await until(lambda: all(bodies.has_any([part.data_id]) for bodies in announced))
         await source.aclose()
 
 

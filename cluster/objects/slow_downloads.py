@@ -1,0 +1,70 @@
+"""Tells the drives which bodies have a reader, which they cannot see while its client pauses (ADR 119)."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Protocol
+
+import trio
+
+from cluster.base.ids import DataId
+from cluster.base.supervision import Background
+from cluster.drives.drive import Drive, DriveError
+
+# A download is announced after one or two ticks, and then at the interval. The drives remember a read for five
+# seconds, and an announcement for a minute.
+_TICK_SECONDS, _INTERVAL_SECONDS = 1.5, 25.0
+
+
+class WatchedDownload(Protocol):
+    """A reader that has had to wait for its client."""
+
+    def locate_body(self) -> tuple[DataId, Sequence[Drive]] | None:
+        """Returns the body that it reads next, and its drives by position, or None if nothing is left to read."""
+        ...
+
+
+class SlowDownloads:
+    """The downloads of one process that wait for their clients. Its task runs only while there are any."""
+
+    def __init__(self, nursery: Background) -> None:
+        self._nursery = nursery
+        self._due: dict[WatchedDownload, float] = {}  # Trio times
+        self._is_running = False
+
+    def watch(self, download: WatchedDownload, now: float) -> None:
+        """Announces a download regularly, until `forget` is called. It may be watched already."""
+        self._due.setdefault(download, now + _TICK_SECONDS)
+        if not self._is_running:
+            self._is_running = True
+            self._nursery.start_soon(self._run)
+
+    def forget(self, download: WatchedDownload) -> None:
+        """Ends the announcements of a download, if there are any."""
+        self._due.pop(download, None)
+
+    async def _run(self) -> None:
+        try:
+            while self._due:
+                await trio.sleep(_TICK_SECONDS)
+                now = trio.current_time()
+                for download, due in self._due.items():
+                    if due <= now:
+                        self._due[download] = now + _INTERVAL_SECONDS
+                        self._nursery.start_soon(_announce, download)
+        finally:
+            self._is_running = False
+
+
+async def _announce(download: WatchedDownload) -> None:
+    if (found := download.locate_body()) is None:
+        return
+    body, drives = found
+
+    async def tell(position: int) -> None:
+        with suppress(DriveError):
+            await drives[position].stat_shard(body, position)
+
+    with trio.move_on_after(_INTERVAL_SECONDS):
+        async with trio.open_nursery() as nursery:
+            for position in range(len(drives)):
+                nursery.start_soon(tell, position)
