@@ -26,6 +26,7 @@ from tests.support.sim.run import simulate
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
+@pytest.mark.long
 def test_committing_a_body_before_enough_shards_are_durable_is_caught(monkeypatch):
     monkeypatch.setattr(target_choice, "needed_shards", lambda *_: 1)
     monkeypatch.setattr(sharded_put, "_can_commit", lambda *_: True)
@@ -130,6 +131,7 @@ def test_leaked_parts_are_caught(monkeypatch):
     find_violation(garbage, [1], "closed upload")
 
 
+@pytest.mark.long
 def test_a_peer_queue_that_stays_full_is_caught(monkeypatch):
     # also counts finished operations
     monkeypatch.setattr(OpenOperations, "__len__", lambda self: self._next)

@@ -44,7 +44,7 @@ def test_a_null_version_that_replaces_the_others_is_caught(monkeypatch):
 
 
 @pytest.mark.sim
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_confirmation_that_changes_a_version_ballot_is_caught(monkeypatch):
     right = Proposer._propose
 
