@@ -192,7 +192,7 @@ class Context:
     tier_copies: defaultdict[str, trio.CapacityLimiter] = attrs.field(
         factory=lambda: defaultdict(_slots(COPIES_PER_TIER))
     )
-    # For encrypted objects with many parts, where these begin in the plaintext and in the ciphertext.
+    # For encrypted objects with many parts, where these begin in the plaintext.
     encrypted_offsets: SizedCache[Hashable, Sequence[int]] = attrs.field(
         factory=lambda: SizedCache(4 * MIB)
     )

@@ -178,8 +178,11 @@ def _is_unused_header(name: str, value: str, head: RequestHead, *, is_presigned:
     return header != value
 
 
-def advice_for_path(head: RequestHead) -> str:
-    """Returns a sentence to append to the error of a request that was probably meant for MinIO, or ""."""
+def add_advice_for_path(message: str, head: RequestHead) -> str:
+    """Returns an error message, with one more sentence if the request was probably meant for MinIO."""
     if not head.path.startswith(MINIO_PATHS):
-        return ""
-    return ' MinIO\'s health checks and admin API are served only if the setting node.extensions has "minio".'
+        return message
+    return (
+        f"{message.removesuffix('.')}. MinIO's health checks and admin API are served only if the setting "
+        'node.extensions has "minio".'
+    )

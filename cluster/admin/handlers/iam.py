@@ -30,7 +30,8 @@ async def _list_users(context: AdminContext, request: api.ListUsers) -> list[api
     else:
         users = [named] if (named := await directory.find_user(request.user)) else []
     ledgers = {account: await quotas.read(account) for account in {user.account for user in users}}
-    buckets = await context.node.store.list_buckets()
+    names, store = {user.name for user in users}, context.node.store
+    buckets = [bucket for bucket in await store.list_buckets() if bucket.creator in names]
     usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.creator)
     rows = []
     for user in users:
