@@ -11,7 +11,7 @@ import msgspec
 
 from cluster.base.ids import DataId, RowKey
 from cluster.engine.index.key_order import MisplacedPageError, check_order
-from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.queries import GONE_HEADS, OUTBOX_HEADS, SqlIndex
 from cluster.engine.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
 from cluster.engine.index.schema import SqlConnection
 from cluster.engine.index.sqlite import Index
@@ -35,8 +35,8 @@ TREES = {
     "note": ("kind, data_id", ""),
     "garbage_due": ("due_ms, data_id", "garbage INDEXED BY garbage_due WHERE true"),
     "note_due": ("kind, due_ms, data_id", "note INDEXED BY note_due WHERE true"),
-    "gone": ("row", "head INDEXED BY gone WHERE flags & 5 = 5"),
-    "outbox": ("row", "head INDEXED BY outbox WHERE flags & 8 = 8"),
+    "gone": ("row", GONE_HEADS),
+    "outbox": ("row", OUTBOX_HEADS),
 }
 
 

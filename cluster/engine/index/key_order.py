@@ -4,7 +4,7 @@ A lost or misdirected write leaves a page with a valid checksum. SQLite compares
 that steps into such a page returns rows out of order, and even rows that its condition excludes.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from operator import lt
 from typing import Any
@@ -36,6 +36,12 @@ class MisplacedPageError(DamagedIndexError):
         super().__init__(
             f"its table `{tree}` has rows that are out of place, so the disk has lost or misdirected a write"
         )
+
+
+def check_matches(tree: str, keys: Iterable[Any], wanted: Iterable[Any]) -> None:
+    """Raises MisplacedPageError if a lookup of the `wanted` keys has also returned others."""
+    if not set(wanted).issuperset(keys):
+        raise MisplacedPageError(tree)
 
 
 def check_order(tree: str, keys: Sequence[Any], start: Any = None) -> None:

@@ -11,7 +11,7 @@ from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.drives.drive import Backlog
 from cluster.engine.index.backlog import read_backlog
-from cluster.engine.index.key_order import check_order
+from cluster.engine.index.key_order import check_matches, check_order
 from cluster.engine.index.losses import NO_LOSSES
 from cluster.engine.index.rows import (
     MOVING,
@@ -37,9 +37,13 @@ SLICE_SECONDS = 0.1
 _FIRST_STEP_ROWS, _MAX_STEP_ROWS = 32, 256
 _MAX_KEYS = 64  # in one statement
 ALL_HEADS = "head WHERE"
-# The condition must match that of the partial index `gone` literally, or SQLite cannot use the index.
-_GONE = "head INDEXED BY gone WHERE flags & 5 = 5 AND"
-_OUTBOX = "head INDEXED BY outbox WHERE flags & 8 = 8"
+# The first condition must match that of the partial index literally, or SQLite cannot use the index. The second one
+# skips the entries of rows that were lost with a page. SQL cannot delete those, and finds them when the rows return.
+GONE_HEADS = (
+    "head INDEXED BY gone WHERE flags & 5 = 5 AND (ballot, 5) = "
+    "(SELECT ballot, flags & 5 FROM head AS present WHERE present.row = head.row)"
+)
+OUTBOX_HEADS = "head INDEXED BY outbox WHERE flags & 8 = 8 AND flags & 8 <> 0"
 
 
 class SqlIndex(ABC, Generic[_Db]):
@@ -111,6 +115,7 @@ class SqlIndex(ABC, Generic[_Db]):
         found: dict[RowKey, HeadRow | None] = {}
         for placeholders, some in _in_lists(rows):
             found |= _to_heads(self._read_checked(f"head WHERE row IN {placeholders}", some))
+        check_matches("head", found, rows)
         return found
 
     def flags_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
@@ -158,7 +163,7 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def has_changes(self) -> bool:
         """Returns whether any row holds changes for subscribers."""
-        return self._one(f"SELECT 1 FROM {_OUTBOX} LIMIT 1") is not None
+        return self._one(f"SELECT 1 FROM {OUTBOX_HEADS} LIMIT 1") is not None
 
     def scan(self, start: RowKey, stop: RowKey | None, limit: int) -> list[ScanRow]:
         """See IndexReads."""
@@ -177,7 +182,7 @@ class SqlIndex(ABC, Generic[_Db]):
         """See IndexReads."""
         if skip is Skip.NO_CHANGES:
             span, arguments = _span(start, stop)
-            rows = self._read_page(span, arguments, limit, f"{_OUTBOX} AND")
+            rows = self._read_page(span, arguments, limit, f"{OUTBOX_HEADS} AND")
             return rows, _next_key(rows[-1].row) if len(rows) == limit else None
         mask, hidden = skip.pattern
         found: list[ScanRow] = []
@@ -206,10 +211,10 @@ class SqlIndex(ABC, Generic[_Db]):
         """See IndexReads."""
         found: list[RowAt] = []
         for step in self._steps():
-            bound = self._skip_rows(_GONE, start, stop, step)
+            bound = self._skip_rows(f"{GONE_HEADS} AND", start, stop, step)
             span, arguments = _span(start, stop if bound is None else bound)
             rows: list[Any] = self._db.execute(
-                f"SELECT row, ballot FROM {_GONE} {span} AND ballot < ? ORDER BY row LIMIT ?",
+                f"SELECT row, ballot FROM {GONE_HEADS} AND {span} AND ballot < ? ORDER BY row LIMIT ?",
                 (*arguments, Ballot(before_ms, 0, 0).pack(), limit - len(found)),
             ).fetchall()
             check_order("gone", [row for row, _ in rows], start)
@@ -292,7 +297,10 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def shards_of(self, data_id: DataId) -> list[ShardRow]:
         """See IndexReads."""
-        return self._read_shards("data_id=?", (data_id,))
+        shards = self._read_shards("data_id=?", (data_id,))
+        # Otherwise the garbage collector could delete the shards of another body.
+        check_matches("shard", [row.data_id for row in shards], (data_id,))
+        return shards
 
     def shards_after(self, after: DataId, limit: int) -> list[ShardRow]:
         """See IndexReads."""

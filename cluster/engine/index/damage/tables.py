@@ -16,7 +16,6 @@ import apsw
 import msgspec
 from msgspec.structs import replace
 
-from cluster.base.clock import BALLOT_ZERO
 from cluster.engine.index.damage.cuts import Cut
 from cluster.engine.index.losses import Losses
 from cluster.engine.index.rows import MOVING, CheckKind
@@ -58,26 +57,8 @@ def complete_cuts(db: apsw.Connection, cuts: Sequence[tuple[str, Cut]]) -> None:
         for row in cut.rows:
             db.execute(f"INSERT INTO {name} VALUES ({','.join('?' * len(row))})", row)
     for name, cut in cuts:
-        if name == "head":
-            _drop_index_entries(db, cut)
-        elif name in _FOLLOW_UPS:
+        if name in _FOLLOW_UPS:
             db.execute(_FOLLOW_UPS[name], {"start": cut.start, "stop": cut.stop})
-
-
-def _drop_index_entries(db: apsw.Connection, cut: Cut) -> None:
-    """Removes the entries of lost rows from the SQL indexes, by inserting and deleting rows with the same entries."""
-    for index, flags, ballot in ("gone", 5, "ballot"), ("outbox", 8, ":any"):
-        entries = db.execute(
-            f"SELECT row, {ballot} FROM head INDEXED BY {index} "
-            f"WHERE flags & {flags} = {flags} AND row >= :start AND row < :stop",
-            {"start": cut.start, "stop": cut.stop, "any": BALLOT_ZERO.pack()},
-        ).fetchall()
-        for entry in entries:
-            db.execute(
-                f"INSERT OR IGNORE INTO head VALUES (?, ?, {flags}, x'', x'', 0, 0, 0, 0, 0)", entry
-            )
-            if db.changes():
-                db.execute("DELETE FROM head WHERE row=?", entry[:1])
 
 
 def add_losses(losses: Losses, name: str, cut: Cut, ceiling_ms: int) -> Losses:

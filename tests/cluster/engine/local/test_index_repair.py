@@ -36,7 +36,7 @@ from cluster.layout.members import NodeEntry
 from cluster.register.counts import Counts
 from cluster.register.holdings import HoldingsRecord
 from cluster.register.keys import object_row
-from cluster.register.messages import CHANGES, CHOSEN, GONE, LIVE
+from cluster.register.messages import CHANGES, CHOSEN, GONE, LIVE, Skip
 from cluster.topology.formation import first_layout
 
 DRIVES = [DriveId(bytes([number]) * 16) for number in range(3)]
@@ -249,6 +249,26 @@ def test_a_row_that_returns_replaces_only_a_placeholder(sample, directory):
     assert found == {written: newer}
 
 
+@pytest.mark.parametrize("later_ms", [0, 1])
+@pytest.mark.parametrize("flags", [LIVE, GONE, LIVE | CHANGES])
+def test_rows_that_return_after_a_cut_are_listed_as_they_are_now(
+    sample, directory, flags, later_ms
+):
+    damage(directory, pages := find(sample, "head", "leaf")[:6])
+    scrub(directory, pages)
+    heads = {
+        row: HeadRow(row, Ballot(Ballot.unpack(ballot).hlc + later_ms, 0, 0), CHOSEN | flags, b"", b"", Counts())
+        for row, ballot, *_ in verify(directory, sample, {"head"})
+    }  # fmt: skip
+    directory.apply(Batch(heads=heads))
+    scrub(directory)
+    rows = sorted(dump(directory)["head"])
+    tombstones, _ = read(directory, lambda index: index.tombstones(b"", None, 2000, 1000))
+    assert [(at.row, at.ballot.pack()) for at in tombstones] == [x[:2] for x in rows if x[2] & GONE]
+    changed, _ = read(directory, lambda index: index.scan_past(b"", None, 1000, Skip.NO_CHANGES))
+    assert [at.row for at in changed] == [x[0] for x in rows if x[2] & CHANGES]
+
+
 def test_no_row_returns_after_a_partition_has_left_the_drive(sample, directory):
     pages = find(sample, "head", "leaf")[:1]
     with passing_fault(directory, pages):
@@ -294,6 +314,18 @@ def test_a_misdirected_write_neither_adds_nor_hides_a_row(sample, directory, sou
             index.check_pages()
     with pytest.raises(MisplacedPageError):
         read(directory, lambda index: index.scan(b"", None, 1000))
+
+
+@pytest.mark.parametrize("tree", ["head", "shard"])
+def test_a_lookup_beside_a_misdirected_write_returns_no_other_rows(sample, directory, tree):
+    first, *_, last = find(sample, tree, "leaf")
+    os.pwrite(directory.free_pages._fd, read_page(directory, first), offset_of(last))
+    keys = sorted(row[0] for row in sample[2][tree])
+    with closing(directory.open_check()) as index:
+        for key in keys:
+            with suppress(MisplacedPageError):
+                assert index.heads([key, key + b"\0", b"absent"]).keys() <= {key}
+                assert {shard.data_id for shard in index.shards_of(key)} <= {key}
 
 
 @pytest.mark.parametrize("tree", sorted(TREES.keys() - ESSENTIAL))
