@@ -89,10 +89,12 @@ class JournalTasks:
         return self._obstacle or ("" if journal.is_current else JOURNAL_PENDING)
 
     def report_opening(self) -> None:
-        """Reports if the index was rebuilt when the drive was opened."""
+        """Reports the damage that was found when the drive was opened, and a rebuild of its index."""
         prepared = self._directory.prepared
         if prepared.is_damage:
             self._health.report_error(DiskErrorKind.CHECKSUM, INDEX_FILE, prepared.rebuilt_because)
+        if prepared.is_journal_damaged:
+            self._health.report_error(DiskErrorKind.CHECKSUM, JOURNAL_FILE, "it cannot be read")
         if prepared.rebuilt_because:
             self._rebuilt_at = trio.current_time()
             self._emit(IndexRebuilt(str(self._directory.root), prepared.rebuilt_because))

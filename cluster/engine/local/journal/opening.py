@@ -75,6 +75,7 @@ class PreparedIndex:
         is_damage: Whether that was the fault of the disk, and is not counted yet.
         is_live_copy: Whether the drive is a file copy of a running store of one drive.
         rollback: Why the index lacks acknowledged commits, or "".
+        is_journal_damaged: Whether it had a journal whose first or last entry could not be read.
     """
 
     end: JournalEnd | None = None
@@ -83,6 +84,7 @@ class PreparedIndex:
     is_damage: bool = False
     is_live_copy: bool = False
     rollback: str = ""
+    is_journal_damaged: bool = False
 
 
 @attrs.frozen
@@ -121,6 +123,7 @@ class IndexOpening:
         """
         is_copied = not was_open and is_index_copied(self._root, self._place)
         end = self._find_end()
+        is_journal_damaged = is_alone and end is None and _has_content(self._root / JOURNAL_FILE)
         if end and not is_alone:
             # Growth empties the journal, so one that was not restored shows that the other drives are not in use yet.
             is_restored = is_copied or is_backdated(self._root / JOURNAL_FILE)
@@ -128,7 +131,7 @@ class IndexOpening:
         if end is None:
             self._refuse_empty_index()
             self._refuse_torn_copy(is_copied=is_copied)
-            return PreparedIndex()
+            return PreparedIndex(is_journal_damaged=is_journal_damaged and not is_copied)
         index = self._inspect(is_copied=is_copied, was_open=was_open)
         found = JournalEvidence(
             index=index,
