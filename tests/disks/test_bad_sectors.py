@@ -13,6 +13,8 @@ from tests.support.disks.disk import KIB, MIB, Disk
 from tests.support.disks.index_pages import leaf_with_keys, settle_index
 from tests.support.disks.model import Defect
 from tests.support.disks.store import Shape, Store, running_store
+from tests.support.disks.sweep.inspection import keeps_pages
+from tests.support.waiting import block_until
 
 KEYS = sorted(hashed_keys(300))
 LARGE = KEYS[::10]  # so that most leaves name shard files
@@ -44,6 +46,7 @@ def heal(store: Store) -> None:
 
 def assert_indexes_are_whole(store: Store) -> None:
     """Reads all indexes from the medium. Each must have every key again."""
+    block_until(lambda: not any(keeps_pages(disk.path) for disk in store.disks))
     store.stop()
     for disk in store.disks:
         disk.remount()
@@ -114,7 +117,7 @@ def test_a_store_of_one_drive_without_a_journal_serves_all_that_the_leaf_did_not
         populate(store)
         (disk,) = store.disks
         leaf, failed = leaf_with_keys(disk.path, "data/", 0.5), []
-        (disk.path / JOURNAL_FILE).unlink()
+        assert not (disk.path / JOURNAL_FILE).exists()  # the objects were loaded without it
         disk.make_unreadable(INDEX_FILE, leaf.offset)
         store.start_cold()
         for key in KEYS:

@@ -50,6 +50,7 @@ def test_a_full_store_stays_readable_and_recovers(tmp_path, shape):
         for disk in store.disks:
             disk.free()
         store.wait_healthy()
-        block_until(lambda: try_put(store, "first", MIB) == 200)
+        # Requests go to the nodes in turn, and each learns of the space with its next heartbeats.
+        block_until(lambda: all(try_put(store, "first", MIB) == 200 for _ in store.nodes))
         store.bucket.put_all(hashed_keys(10, "later"), MIB)
         store.bucket.check_all()

@@ -224,6 +224,7 @@ _PLACES = (
     Target("drive/format.json.2", "format.json.2"),
     Target("drive/opened", "opened"),
     Target("drive/whereabouts.json", "whereabouts.json"),
+    Target("drive/meta.db-origin", "meta.db-origin", READ_FAULTS),
     Target("drive/key-share", "key-share"),
     Target("drive/ballast", "ballast", READ_FAULTS),
     Target("state/cluster.key", "cluster.key"),
@@ -268,6 +269,14 @@ TABLES = {
         *_again(SINGLE, "index/body-overflow", Fault.ZEROS),
         *_again(SINGLE, "index/body-leaf index/shard-leaf index/ctl-root log/frame", Fault.GARBAGE),
         *_again(SINGLE, "shard/block", *PASSING_FAULTS),
+        Target("single/journal/header", "journal", READ_FAULTS, shape=SINGLE),
+        Target(
+            "single/journal/frame",
+            "journal",
+            READ_FAULTS,
+            lambda journal: len(journal) // 2,
+            shape=SINGLE,
+        ),
     ),
     "The last drive of a store with the code 1+1": (
         *_again(LAST_COPY, "index/head-inner index/body-leaf", Fault.GARBAGE, *PASSING_FAULTS),

@@ -82,6 +82,12 @@ DEVIATIONS = (
     ),
     NEVER_WRITTEN,
     Deviation(
+        "drive/meta.db-origin",
+        READ_FAULTS,
+        Finding.NOT_REPORTED,
+        "The start uses `whereabouts.json` instead, and writes the file anew.",
+    ),
+    Deviation(
         "drive/ballast",
         READ_FAULTS,
         Finding.NOT_HIT,
@@ -136,18 +142,20 @@ NOT_SWEPT = {
     "They have no content.": ("lock", "admin.sock", "import", "written-by-root"),
     "They exist only beside the files of an imported MinIO.": ("import.json", "import-report.jsonl"),
     "They are another name, or another copy, of a file in the table.": ("meta.db-log", "format.json.1"),
-    "The node never reads them.": ("damaged", "former-index", "node-key.old", "former", "former-2"),
+    "The node never reads them.": (
+        "damaged", "former-index", "node-key.old", "former", "former-2", "missing-objects.jsonl",
+    ),
     "It exists only for a moment, to test a disk that has failed already.": ("probe",),
     "They only connect a drive with an index on another disk.": (
         "owner.json", "meta.db-commit", "meta.db-layout", "meta.db.new",
     ),
     "Each start writes it anew. Another test starts a node that cannot write it.": ("endpoint.json",),
-    "They exist only during a rotation, a join, a fork or a move.": (
+    "They exist only during a rotation, a join, a fork, a move or a rewrite.": (
         "key-share.next", "cluster.key.next", "authority.pem.next", "authority.pem.previous", "node-key.pem.next",
-        "admission", "fork.json", "moved-to", "moving-from",
+        "admission", "fork.json", "moved-to", "moving-from", "journal.new",
     ),
     "They exist only in some stores, and have a copy in `state-mirror` like the files in the table.": (
-        "key-server", "clock-jump.json", "last-backup", "last-token", "minio-variables.json",
+        "key-server", "clock-jump.json", "last-backup", "last-root", "last-token", "minio-variables.json",
     ),
 }  # fmt: skip
 
