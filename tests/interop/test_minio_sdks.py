@@ -36,7 +36,6 @@ COMMANDS = {
 # The functional tests of minio-go that fail on purpose, with a part of their message.
 GO_FAILURES = {
     "testBucketNotification": "Skipped",  # It needs a topic of AWS.
-    "testGetObjectAttributesErrorCases": "expected NoSuchVersion",  # for a version id with hyphens
     "testGetObjectS3Zip": "x-minio-extract",
     "testListMultipartUpload": "ListMultipartUploads-",  # It demands that owners are empty, and markers ignored.
 }

@@ -123,7 +123,7 @@ missing or has a delete marker, also in a deletion.
 | Program | What is verified |
 |---|---|
 | mc | mirror, copy, lifecycle rules, encryption and tags |
-| minio-go 7.0.84, minio-java 8.5.17, minio-js 8.0.7 | with the extension `minio`: the functional tests of the first, except four that `tests/interop/test_minio_sdks.py` explains, and sessions of the others that also run on MinIO |
+| minio-go 7.0.84, minio-java 8.5.17, minio-js 8.0.7 | with the extension `minio`: the functional tests of the first, except three that `tests/interop/test_minio_sdks.py` explains, and sessions of the others that also run on MinIO |
 | OpenTofu with the AWS provider | buckets are created, changed and destroyed without drift |
 | Docker registry, with skopeo | an image with a multipart layer is pushed, pulled with equal digests, deleted and garbage-collected |
 | pgBackRest, over HTTPS | full and incremental backups, WAL archiving, expiry, `verify`, and a restore with equal rows |
