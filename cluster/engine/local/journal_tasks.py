@@ -93,8 +93,8 @@ class JournalTasks:
         prepared = self._directory.prepared
         if prepared.is_damage:
             self._health.report_error(DiskErrorKind.CHECKSUM, INDEX_FILE, prepared.rebuilt_because)
-        if prepared.is_journal_damaged:
-            self._health.report_error(DiskErrorKind.CHECKSUM, JOURNAL_FILE, "it cannot be read")
+        if prepared.journal_error:
+            self._health.report_error(prepared.journal_error, JOURNAL_FILE, "it cannot be read")
         if prepared.rebuilt_because:
             self._rebuilt_at = trio.current_time()
             self._emit(IndexRebuilt(str(self._directory.root), prepared.rebuilt_because))

@@ -8,6 +8,7 @@ import apsw
 import attrs
 
 from cluster.base.ids import DriveId
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.engine.index.group_commit import COMMIT_SEQ, describe_rollback
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
@@ -75,7 +76,7 @@ class PreparedIndex:
         is_damage: Whether that was the fault of the disk, and is not counted yet.
         is_live_copy: Whether the drive is a file copy of a running store of one drive.
         rollback: Why the index lacks acknowledged commits, or "".
-        is_journal_damaged: Whether it had a journal whose first or last entry could not be read.
+        journal_error: Why the first or last entry of its journal could not be read, if that was so.
     """
 
     end: JournalEnd | None = None
@@ -84,7 +85,7 @@ class PreparedIndex:
     is_damage: bool = False
     is_live_copy: bool = False
     rollback: str = ""
-    is_journal_damaged: bool = False
+    journal_error: DiskErrorKind | None = None
 
 
 @attrs.frozen
@@ -122,8 +123,7 @@ class IndexOpening:
             OSError, apsw.Error: The disk fails, or is full.
         """
         is_copied = not was_open and is_index_copied(self._root, self._place)
-        end = self._find_end()
-        is_journal_damaged = is_alone and end is None and _has_content(self._root / JOURNAL_FILE)
+        end, journal_error = self._find_end()
         if end and not is_alone:
             # Growth empties the journal, so one that was not restored shows that the other drives are not in use yet.
             is_restored = is_copied or is_backdated(self._root / JOURNAL_FILE)
@@ -131,7 +131,9 @@ class IndexOpening:
         if end is None:
             self._refuse_empty_index()
             self._refuse_torn_copy(is_copied=is_copied)
-            return PreparedIndex(is_journal_damaged=is_journal_damaged and not is_copied)
+            return PreparedIndex(
+                journal_error=journal_error if is_alone and not is_copied else None
+            )
         index = self._inspect(is_copied=is_copied, was_open=was_open)
         found = JournalEvidence(
             index=index,
@@ -182,16 +184,18 @@ class IndexOpening:
             rollback=rollback if is_behind else "",
         )
 
-    def _find_end(self) -> JournalEnd | None:
+    def _find_end(self) -> tuple[JournalEnd | None, DiskErrorKind | None]:
+        """Returns the end of the journal, or what hides it. A missing or empty journal has neither."""
         try:
             with open_journal(self._root, self._files) as journal:
-                return journal.find_end(self._drive)
+                end = journal.find_end(self._drive)
+                return end, DiskErrorKind.CHECKSUM if journal.size and end is None else None
         except FileNotFoundError:
-            return None
+            return None, None
         except OSError as error:
             if classify_error(error) is not ErrorClass.BROKEN:
                 raise
-            return None
+            return None, DiskErrorKind.READ
 
     @contextmanager
     def _open(self) -> Iterator[Index]:

@@ -5,6 +5,7 @@ import itertools
 import os
 import shutil
 from contextlib import closing, contextmanager
+from pathlib import Path
 from random import Random
 
 import apsw
@@ -12,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
+from cluster.drives.disk_errors import DiskErrorKind
 from cluster.engine.index import whole_tables
 from cluster.engine.index.group_commit import COMMIT_SEQ
 from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
@@ -36,13 +38,18 @@ ALONE, GROWN = encode_layout(make_layout(1, 1, 1, 0)), encode_layout(make_layout
 
 
 class Files(FileOps):
-    """Fails the writes or the syncs of the journal on request, and knows how much of it is durable."""
+    """Fails the reads, writes or syncs of the journal on request, and knows how much of it is durable."""
 
     failing, code, durable_bytes = "", errno.EIO, 0
 
     def append(self, fd, offset, buffers):
         self._check("append")
         return super().append(fd, offset, buffers)
+
+    def read(self, fd, buffers, offset):
+        if Path(f"/proc/self/fd/{fd}").readlink().name == JOURNAL_FILE:
+            self._check("read")
+        return super().read(fd, buffers, offset)
 
     def sync_file(self, fd):
         self._check("sync")
@@ -413,6 +420,17 @@ def test_a_journal_that_cannot_be_written_fails_no_commit_and_is_not_left_behind
     (store.root / INDEX_FILE).unlink()
     with opened(store.root) as directory:
         assert dump(directory) == store.states[-1]
+
+
+@pytest.mark.parametrize("kind", [DiskErrorKind.READ, DiskErrorKind.CHECKSUM])
+def test_an_unreadable_journal_is_reported_with_the_kind_of_its_error(store, kind):
+    close(store.directory)
+    if kind is DiskErrorKind.READ:
+        store.files.failing = "read"
+    else:
+        (store.root / JOURNAL_FILE).write_bytes(bytes(PAGE_BYTES))
+    with opened(store.root, files=store.files) as directory:
+        assert (directory.prepared.journal_error, dump(directory)) == (kind, store.states[-1])
 
 
 def test_the_scrub_finds_damage_in_the_journal(store):
