@@ -123,7 +123,10 @@ class SqlIndex(ABC, Generic[_Db]):
         return dict(self._among("SELECT row, flags FROM head WHERE row IN", rows))
 
     def _among(self, sql: str, keys: Sequence[Any]) -> list[Any]:
-        """Runs a query that ends with IN for the given keys, and returns all rows."""
+        """Runs a query that ends with IN for the given keys, and returns all rows.
+
+        If the key is not unique, a misplaced page can add the rows of other keys, which the caller must ignore.
+        """
         return [
             row
             for placeholders, some in _in_lists(keys)
