@@ -100,6 +100,31 @@ class Background:
         )
 
 
+class Ticker:
+    """A timer whose task exists only while it has work, so that an idle process is not woken.
+
+    After `start`, it calls `tick` with Trio's time every `seconds`, until that returns False or raises an error.
+    """
+
+    def __init__(self, nursery: Background, seconds: float, tick: Callable[[float], bool]) -> None:
+        self._nursery, self._seconds, self._tick = nursery, seconds, tick
+        self._is_running = False
+
+    def start(self) -> None:
+        """Starts the timer, unless it is running."""
+        if not self._is_running:
+            self._is_running = True
+            self._nursery.start_soon(self._run)
+
+    async def _run(self) -> None:
+        try:
+            while self._is_running:
+                await trio.sleep(self._seconds)
+                self._is_running = self._tick(trio.current_time())
+        finally:
+            self._is_running = False
+
+
 def _unwrap(error: Exception) -> Exception:
     """Returns the only error of an exception group, or the group itself if it has several."""
     while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:

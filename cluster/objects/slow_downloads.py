@@ -7,7 +7,7 @@ from typing import Protocol
 import trio
 
 from cluster.base.ids import DataId
-from cluster.base.supervision import Background
+from cluster.base.supervision import Background, Ticker
 from cluster.drives.drive import Drive, DriveError
 
 # A download is announced after one or two ticks, and then at the interval. The drives remember a read for five
@@ -29,30 +29,23 @@ class SlowDownloads:
     def __init__(self, nursery: Background) -> None:
         self._nursery = nursery
         self._due: dict[WatchedDownload, float] = {}  # Trio times
-        self._is_running = False
+        self._ticker = Ticker(nursery, _TICK_SECONDS, self._announce_due)
 
     def watch(self, download: WatchedDownload, now: float) -> None:
         """Announces a download regularly, until `forget` is called. It may be watched already."""
         self._due.setdefault(download, now + _TICK_SECONDS)
-        if not self._is_running:
-            self._is_running = True
-            self._nursery.start_soon(self._run)
+        self._ticker.start()
 
     def forget(self, download: WatchedDownload) -> None:
         """Ends the announcements of a download, if there are any."""
         self._due.pop(download, None)
 
-    async def _run(self) -> None:
-        try:
-            while self._due:
-                await trio.sleep(_TICK_SECONDS)
-                now = trio.current_time()
-                for download, due in self._due.items():
-                    if due <= now:
-                        self._due[download] = now + _INTERVAL_SECONDS
-                        self._nursery.start_soon(_announce, download)
-        finally:
-            self._is_running = False
+    def _announce_due(self, now: float) -> bool:
+        for download, due in self._due.items():
+            if due <= now:
+                self._due[download] = now + _INTERVAL_SECONDS
+                self._nursery.start_soon(_announce, download)
+        return bool(self._due)
 
 
 async def _announce(download: WatchedDownload) -> None:

@@ -9,7 +9,7 @@ import trio
 
 from cluster.base.ids import DriveId
 from cluster.base.meters import CounterMeter
-from cluster.base.supervision import Background, Emit
+from cluster.base.supervision import Background, Emit, Ticker
 from cluster.objects.slow_drives import BusyClock, SlowDrives
 
 _TICK_SECONDS = 0.05
@@ -48,19 +48,17 @@ class WriteMonitor:
     """The observer of all shard writes of one process. Its task runs only while there are any."""
 
     def __init__(self, nursery: Background, emit: Emit, lag_seconds: float) -> None:
-        self._nursery, self._emit = nursery, emit
+        self._emit = emit
         self.slow_drives = SlowDrives(lag_seconds)
         self.clocks = defaultdict[DriveId, BusyClock](BusyClock)
         self._writes: dict[WatchedWrite, None] = {}  # ordered, so that a simulation repeats
-        self._is_running = False
+        self._ticker = Ticker(nursery, _TICK_SECONDS, self._review)
         self._left_out_at: dict[DriveId, float] = {}
 
     def watch(self, write: WatchedWrite) -> None:
         """Reviews a write regularly, until it is no longer busy."""
         self._writes[write] = None
-        if not self._is_running:
-            self._is_running = True
-            self._nursery.start_soon(self._run)
+        self._ticker.start()
 
     def note_left_out(self, drives: Collection[DriveId]) -> None:
         """Records that a body has been committed without the shards of these drives."""
@@ -72,15 +70,7 @@ class WriteMonitor:
         ages = ((drive, now - time) for drive, time in self._left_out_at.items())
         return {drive: int(1000 * age) for drive, age in ages if age < REMEMBERED_SECONDS}
 
-    async def _run(self) -> None:
-        try:
-            while self._writes:
-                await trio.sleep(_TICK_SECONDS)
-                self._review(trio.current_time())
-        finally:
-            self._is_running = False
-
-    def _review(self, now: float) -> None:
+    def _review(self, now: float) -> bool:
         """Counts one tick however late it comes, so that a stall of this process is not blamed on a drive."""
         self._writes = {write: None for write in self._writes if write.is_busy}
         for drive in sorted({one for write in self._writes for one in write.find_laggards(now)}):
@@ -89,6 +79,7 @@ class WriteMonitor:
         slow = self.slow_drives.find(now)
         for write in self._writes:
             write.review(slow, _TICK_SECONDS, now)
+        return bool(self._writes)
 
 
 def merge_left_out(ages: Iterable[tuple[bytes, int]]) -> dict[bytes, int]:

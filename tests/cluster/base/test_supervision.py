@@ -9,6 +9,7 @@ from cluster.base.supervision import (
     FIRST_PAUSE_SECONDS,
     LONGEST_PAUSE_SECONDS,
     Background,
+    Ticker,
     keep_all_running,
     keep_running,
     run_isolated,
@@ -100,3 +101,20 @@ async def test_failures_of_services_and_background_work_are_isolated(autojump_cl
     assert starts.index("sound") > 3
     assert {type(event.error) for event in events} == {KeyError, ValueError}
     assert {event.task for event in events if isinstance(event.error, KeyError)} == {"broken"}
+
+
+async def test_a_ticker_runs_once_at_a_time_and_restarts_after_its_end_or_an_error(autojump_clock):
+    times, events, answers = [], [], [False, True]
+
+    def tick(now):
+        times.append(now)
+        return answers.pop()
+
+    async with trio.open_nursery() as nursery:
+        ticker = Ticker(Background(nursery, events.append), 1, tick)
+        for _ in range(3):
+            ticker.start()
+            ticker.start()
+            await trio.sleep(10)
+    assert times == [1, 2, 11, 21]
+    assert [type(event.error) for event in events] == [IndexError, IndexError]
