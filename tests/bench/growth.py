@@ -1,4 +1,4 @@
-"""Compares the work of each request on a small and on a crowded store of one drive. See tests.bench.crowded_store.
+"""Compares the work of each request on a small and on a large store of one drive. See tests.bench.large_store.
 
 Requests have equally long answers on both. Calls do not show the work that SQLite or msgspec does, so the bytes read
 from files and the CPU time are compared too. The stores take turns, and the least of several samples counts.
@@ -20,7 +20,7 @@ from cluster.admin.api import buckets, groups, iam
 from cluster.admin.api.status import GetClusterStatus
 from tests.bench import counted_node
 from tests.bench.core import KIB, MIB, Bench
-from tests.bench.crowded_store import USER_SECRET
+from tests.bench.large_store import USER_SECRET
 from tests.support.e2e.client import Client, client_of
 from tests.support.e2e.process_usage import exact_cpu_seconds, read_bytes
 from tests.support.s3.multipart import listing
@@ -190,7 +190,7 @@ def _running_store(scratch, count):
     with bench.fresh_node(drives=1) as loaded:
         node = loaded.node
         assert node.stop() == 0
-        fill = sys.executable, "-m", "tests.bench.crowded_store", node.drive(1), node.state
+        fill = sys.executable, "-m", "tests.bench.large_store", node.drive(1), node.state
         subprocess.run([*fill, str(count)], check=True, cwd=node.source)
         node.start()
         with client_of(node) as client:
@@ -203,19 +203,19 @@ def count_growth(scratch):
         _Store.use_objects, _Store.use_buckets, _Store.use_parts, _Store.use_uploads, _Store.use_versions,
         _Store.use_listings, _Store.use_users,
     )  # fmt: skip
-    with _running_store(scratch, MANY) as crowded, _running_store(scratch, FEW) as small:
+    with _running_store(scratch, MANY) as large, _running_store(scratch, FEW) as small:
         for sample in range(FEW):
             for step in steps:
                 step(small, sample)
-                step(crowded, sample)
-            found = {name: [counts, crowded.found[name]] for name, counts in small.found.items()}
+                step(large, sample)
+            found = {name: [counts, large.found[name]] for name, counts in small.found.items()}
             if sample + 1 >= _SAMPLES and not any(find_growth(found)):
                 break
     return found
 
 
 def find_growth(found):
-    """Describes each count that more than doubles in the crowded store, apart from those of the EXCEPTIONS."""
+    """Describes each count that more than doubles in the large store, apart from those of the EXCEPTIONS."""
     for request, columns in found.items():
         for kind, allowance, few, many in zip(GROWTH_KINDS, _ALLOWANCES, *columns, strict=True):
             if many > 2 * few + allowance and request not in EXCEPTIONS:

@@ -5,7 +5,7 @@ sends one request at a time. Each GET is the first of its object. `calls` are th
 each resumption of a coroutine. `hand-offs` go to threads, and `commits` are those of indexes. System calls are counted
 only for root.
 
-The store `crowded` has two columns, of which the second may be at most twice the first. See tests.bench.growth.
+The store `large` has two columns, of which the second may be at most twice the first. See tests.bench.growth.
 """
 
 import argparse
@@ -33,8 +33,8 @@ STORES = {
     "six-drives-gateway": lambda bench: bench.fresh_node(NODE_WORKERS=3),
     "three-nodes": lambda bench: bench.fresh_cluster(),
 }
-CROWDED = "crowded"
-_NAMES = (*STORES, CROWDED)
+LARGE = "large"
+_NAMES = (*STORES, LARGE)
 _SIZES = {"4k": 4 * KIB, "16k": 16 * KIB, "64k": 64 * KIB, "256k": 256 * KIB, "1m": MIB, "16m": 16 * MIB}  # fmt: skip
 # The factor by which each kind may exceed its recorded count. The wake-ups of an event loop vary most.
 _MARGINS = (1.15, 1.2, 1.2, 1.2, 1.2, 1.5)
@@ -116,8 +116,8 @@ def main(arguments):
     options = parser.parse_args(arguments)
     if unknown := set(options.stores) - set(_NAMES):
         parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(_NAMES)}")
-    if options.commit and CROWDED in options.stores:
-        parser.error(f"{CROWDED} cannot be measured for another commit")
+    if options.commit and LARGE in options.stores:
+        parser.error(f"{LARGE} cannot be measured for another commit")
     recorded, found = tomllib.loads(RECORDED.read_text()), {}
     # In memory, because a slow disk changes how files are synced.
     with tempfile.TemporaryDirectory(dir="/dev/shm") as scratch:
@@ -125,7 +125,7 @@ def main(arguments):
         if source:
             check_out(options.commit, source)
         for store in options.stores or (STORES if source else _NAMES):
-            if store == CROWDED:
+            if store == LARGE:
                 found[store] = count_growth(Path(scratch))
             elif source or options.record:
                 found[store] = count_work(store, Path(scratch), source)
@@ -140,7 +140,7 @@ def main(arguments):
     excesses = [
         f"{s}, {text}" for s in STORES for text in find_excesses(found.get(s, {}), recorded[s])
     ]
-    excesses += [f"{CROWDED}, {text}" for text in find_growth(found.get(CROWDED, {}))]
+    excesses += [f"{LARGE}, {text}" for text in find_growth(found.get(LARGE, {}))]
     print("\n".join(excesses) or "All counts are within their budgets.")
     return 1 if excesses else 0
 
@@ -149,7 +149,7 @@ def _format(stores):
     lines = [f"# From `python -m tests.bench.work`: {', '.join(KINDS)}."]
     for store, found in stores.items():
         lines += ["", f"[{store}]"]
-        if store == CROWDED:
+        if store == LARGE:
             lines += [f"# With {FEW} and with {MANY:,} of everything: {', '.join(GROWTH_KINDS)}."]
         lines += [f"{request} = {counts}" for request, counts in found.items()]
     return "\n".join([*lines, ""])

@@ -1,6 +1,6 @@
 """Fills a stopped node with many parts, versions, delete markers, uploads and users.
 
-Usage: python -m tests.bench.crowded_store DRIVES STATE COUNT
+Usage: python -m tests.bench.large_store DRIVES STATE COUNT
 
 One of each kind is made through the S3 layer. The others are copies of its record, so all parts of an object have the
 same shards. The bucket `crowd` has versioning, and these keys:
