@@ -12,7 +12,7 @@ import httpx2
 from tests.kubernetes.clients import Bucket
 from tests.support.kubernetes.images import REPOSITORY
 from tests.support.kubernetes.programs import PATIENCE_SECONDS, attempt, run
-from tests.support.waiting import block_until, eventually
+from tests.support.waiting import block_until
 
 CHART = "deploy/helm/storectl"
 # All pods share the processors of one host.
@@ -120,9 +120,13 @@ class Release:
                 and status.get("readyReplicas") == replicas == len(self.list_ready())
             )
 
+        def is_reachable() -> bool:
+            with socket.socket() as probe:
+                return probe.connect_ex((self._find_address(), 9000)) == 0
+
         self.wait(is_rolled_out)
-        # kube-proxy follows a moment later.
-        eventually(lambda: socket.create_connection((self._find_address(), 9000)).close())
+        # kube-proxy follows a moment later. Until then it refuses connections, or sends them to a deleted pod.
+        block_until(is_reachable)
 
     def describe(self) -> str:
         return attempt("""
