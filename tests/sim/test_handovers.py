@@ -64,7 +64,9 @@ async def partition_that_returns(rng, trace):
         await world.store.delete(bucket, b"key")
         assert await world.purge(object_row(bucket.bucket_id, b"key"))
         await world.begin_move(new, old)
-        await trio.sleep(5)
+        # The oracle must watch all the time, because anti-entropy soon removes a row that only one drive has.
+        deadline = trio.current_time() + 5
+        await world.until(lambda: trio.current_time() > deadline)
         world.kept = []
         await world.until_left(new)
 
