@@ -213,9 +213,9 @@ class DriveProxy:
         self._inner, self._died = inner, died
 
     def __getattr__(self, name):
-        if self._died.is_set():
-            raise DriveError("we are dead")
         found = getattr(self._inner, name)
+        if self._died.is_set() and callable(found):  # the properties of a real drive never raise
+            raise DriveError("we are dead")
         return DriveProxy.stages(found, self._died) if name == "open_stage" else found
 
     @staticmethod
@@ -225,14 +225,6 @@ class DriveProxy:
     def find_local(self, header):
         """See Drive. Like a real drive that is out of service, it returns None and does not raise."""
         return None if self._died.is_set() else self._inner.find_local(header)
-
-    @property
-    def drive_id(self):
-        return self._inner.drive_id
-
-    @property
-    def state(self):
-        return self._inner.state
 
     @property
     def cost(self):
