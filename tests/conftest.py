@@ -30,7 +30,7 @@ for _name in "STATE", "ENDPOINT", "PROFILE", "TOKEN", "ACCESS_KEY", "SECRET_KEY"
     os.environ.pop(f"STORECTL_{_name}", None)
 
 pytest.register_assert_rewrite("tests.support")  # before any of its modules is imported
-pytest_plugins = ["tests.support.fixtures"]
+pytest_plugins = ["tests.support.fixtures", "tests.proofs.progress"]
 # These need root, and run only if they are named, as by the `make` targets of the same names.
 collect_ignore = ["disks", "kubernetes"]
 

@@ -1,7 +1,7 @@
 """Runs the checks of a release one at a time, and records the commit and the result of each.
 
-A proof that has passed on the present product code is skipped, so an interrupted run can simply be started again. The
-exit status is 0 if all chosen proofs have passed. Some need root, and all need the machine to themselves.
+A proof or a test that has passed on the present product code is skipped, so an interrupted run can simply be started
+again. The exit status is 0 if all chosen proofs have passed. Some need root, and all need the machine to themselves.
 """
 
 import argparse
@@ -12,6 +12,7 @@ import sys
 import time
 from pathlib import Path
 
+from tests.proofs.progress import VARIABLE, Progress
 from tests.proofs.record import Record, Result
 
 LOGS = Path(".cache/proofs")
@@ -65,26 +66,37 @@ def _run_missing(record: Record, names: list[str]) -> None:
 def _run(record: Record, name: str) -> Result:
     if (commit := record.find_commit()) is None:
         sys.exit("a result must belong to a commit; commit your changes first")
+    progress = Progress(LOGS.absolute() / f"{name}.progress")
+    if not any(map(record.has_same_product, progress.read("commit"))):
+        progress.begin(commit)
+    environment = {key: value for key, value in os.environ.items() if key not in _SELECTORS}
     log, began = LOGS / f"{name}.txt", time.monotonic()
     print(f"{time.strftime('%H:%M')} running {name}, with its output in {log}", flush=True)
     with log.open("w") as output:
         status = subprocess.call(
             ["make", "--no-print-directory", *PROOFS[name]],
-            env={key: value for key, value in os.environ.items() if key not in _SELECTORS},
+            env=environment | {VARIABLE: str(progress.path)},
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
         )
     if record.find_commit() != commit:
+        progress.begin(commit)
         sys.exit(f"the checkout has changed while {name} ran, so its result is not recorded")
-    minutes = round((time.monotonic() - began) / 60, 1)
-    return Result(commit, status == 0, time.strftime("%Y-%m-%d"), minutes)
+    minutes = (time.monotonic() - began) / 60
+    failures = progress.read("failed") or ({commit} if status else set())
+    if record.state_of(name) == "failed":
+        earlier = record.results[name]
+        minutes, failures = minutes + earlier.minutes, failures.union(earlier.failures)
+    date = time.strftime("%Y-%m-%d")
+    return Result(commit, status == 0, date, round(minutes, 1), tuple(sorted(failures)))
 
 
 def _describe(record: Record, name: str) -> str:
     line = f"{name:12}{record.state_of(name)}"
     if result := record.results.get(name):
-        return f"{line:22}{result.commit}  {result.date}  {result.minutes:g} minutes"
+        line = f"{line:22}{result.commit}  {result.date}  {result.minutes:g} minutes"
+        line += "".join(f"\n{'':12}has failed: {failure}" for failure in result.failures)
     return line
 
 

@@ -12,13 +12,20 @@ _VERSION_LINE = "^__version__ = "
 _WRITTEN_BY_PROOFS = RESULTS, "docs"
 
 
-class Result(msgspec.Struct, frozen=True):
-    """The latest complete run of one proof."""
+class Result(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The latest complete run of one proof.
+
+    Attributes:
+        minutes: The time of all complete runs on this product code.
+        failures: The tests that have failed on this product code, even if they passed later, and the commits of the
+            runs that failed without naming a test.
+    """
 
     commit: str
     passed: bool
     date: str
     minutes: float
+    failures: tuple[str, ...] = ()
 
 
 class Record:
@@ -40,10 +47,14 @@ class Record:
         """Returns "passed", "failed", "not run", or "outdated" if the product has changed since the run."""
         if (result := self.results.get(name)) is None:
             return "not run"
-        changes = self._git("diff", f"-I{_VERSION_LINE}", result.commit, "--", *_PRODUCT)
-        if changes.returncode or changes.stdout:  # the commit may be gone after a rebase
+        if not self.has_same_product(result.commit):
             return "outdated"
         return "passed" if result.passed else "failed"
+
+    def has_same_product(self, commit: str) -> bool:
+        """Returns whether a commit has the product code of the checkout. It has not if it is gone after a rebase."""
+        changes = self._git("diff", f"-I{_VERSION_LINE}", commit, "--", *_PRODUCT)
+        return not (changes.returncode or changes.stdout)
 
     def find_commit(self) -> str | None:
         """Returns the commit that a proof would test now, or None if there are uncommitted changes."""

@@ -14,6 +14,23 @@ sim chaos:
 \t@echo $@ $(CASES) >>.cache/ran; test ! -e .cache/$@-fails
 soak:
 \t@echo changed >>storectl/__init__.py
+long:
+\t@$(PYTHON) -B -m pytest --disable-plugin-autoload -p no:cacheprovider -p tests.proofs.progress
+"""
+TESTS = """
+import os, pytest
+
+@pytest.fixture(params=["good", "call", "teardown", "interrupt"])
+def name(request):
+    with open(".cache/ran", "a") as ran:
+        print(request.param, file=ran)
+    yield request.param
+    assert request.param != "teardown" or os.path.exists("mended")
+
+def test(name):
+    assert name != "call" or os.path.exists("mended")
+    if name == "interrupt" and not os.path.exists("mended"):
+        raise KeyboardInterrupt
 """
 
 
@@ -32,7 +49,7 @@ def prove(checkout, *arguments):
     status = subprocess.call(
         [sys.executable, "-m", "tests.proofs", *arguments],
         cwd=checkout,
-        env=os.environ | {"PYTHONPATH": str(ROOT), "CASES": "few"},
+        env=os.environ | {"PYTHONPATH": str(ROOT), "PYTHON": sys.executable, "CASES": "few"},
     )
     return status, ran.read_text().split()
 
@@ -50,6 +67,21 @@ def test_a_run_goes_on_after_a_failure_and_the_next_repeats_only_that(checkout):
     assert prove(checkout, "--show") == (1, [])
     (checkout / ".cache/sim-fails").unlink()
     assert prove(checkout, "sim", "chaos") == (0, ["sim"])
+    result = Record(checkout).results["sim"]
+    assert result.failures == (result.commit,)
+
+
+def test_a_test_that_has_passed_is_repeated_only_for_another_product(checkout):
+    names = ["good", "call", "teardown", "interrupt"]
+    commit(checkout, {"test_a.py": TESTS})
+    assert prove(checkout, "long") == (1, names)
+    commit(checkout, {"mended": ""})
+    assert prove(checkout, "long") == (0, names[1:])
+    failures = Record(checkout).results["long"].failures
+    assert failures == ("test_a.py::test[call]", "test_a.py::test[teardown]")
+    commit(checkout, {"storectl/new.py": "import trio"})
+    assert prove(checkout, "long") == (0, names)
+    assert not Record(checkout).results["long"].failures
 
 
 def test_a_result_holds_until_the_product_changes_in_more_than_its_version(checkout):
