@@ -226,10 +226,6 @@ class DriveProxy:
         """See Drive. Like a real drive that is out of service, it returns None and does not raise."""
         return None if self._died.is_set() else self._inner.find_local(header)
 
-    @property
-    def cost(self):
-        return self._inner.cost
-
     def exclude_unreferenced(self, bodies):
         """Never raises, as on a real drive: a task that was already woken runs one more step after the crash."""
         if not self._died.is_set():
