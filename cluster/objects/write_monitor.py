@@ -51,6 +51,7 @@ class WriteMonitor:
         self._emit = emit
         self.slow_drives = SlowDrives(lag_seconds)
         self.clocks = defaultdict[DriveId, BusyClock](BusyClock)
+        self.laggards: set[DriveId] = set()  # at the last review
         self._writes: dict[WatchedWrite, None] = {}  # ordered, so that a simulation repeats
         self._ticker = Ticker(nursery, _TICK_SECONDS, self._review)
         self._left_out_at: dict[DriveId, float] = {}
@@ -73,7 +74,8 @@ class WriteMonitor:
     def _review(self, now: float) -> bool:
         """Counts one tick however late it comes, so that a stall of this process is not blamed on a drive."""
         self._writes = {write: None for write in self._writes if write.is_busy}
-        for drive in sorted({one for write in self._writes for one in write.find_laggards(now)}):
+        self.laggards = {one for write in self._writes for one in write.find_laggards(now)}
+        for drive in sorted(self.laggards):
             if self.slow_drives.note_lag(drive, _TICK_SECONDS, now):
                 self._emit(DriveFarSlower(drive.hex()[:8]))
         slow = self.slow_drives.find(now)

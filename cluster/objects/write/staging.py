@@ -103,6 +103,9 @@ class Staging:
         self._steps = max(self._steps, size / _STEP_BYTES)
         for shard in self._shards:
             shard.put(blocks[shard.position], lease)
+            # Blocks that fit into the buffers of a full link would make its drives seem idle beside the laggard.
+            if self._monitor.laggards:
+                shard.measure_exactly()
         self._monitor.watch(self)
 
     async def confirm(self, *, can_recode: bool) -> None:
