@@ -8,12 +8,11 @@ import statistics
 import struct
 import threading
 import time
-from collections import Counter, defaultdict
+from collections import defaultdict
 from pathlib import Path
 from typing import NamedTuple
 
 from cli.serve.supervisor import find_children
-from cluster.engine.index.prefetch import PREFETCH_THREADS
 from cluster.engine.index.sqlite import INDEX_FILE
 
 MIB = 1 << 20
@@ -27,12 +26,8 @@ _TOLERANCES = {
     "threads": (0, 3),
     "shards (MiB)": (0.15, 0),  # the clients choose the sizes of their objects at random
     "other files (MiB)": (0.05, 1),
+    "their contents (MiB)": (0.05, 1),
 }
-# An index keeps these at their peak until its drive is reopened, so their trend only tells when it was last overloaded.
-# They are left out of the quantities above, and no index may stay beyond its limit.
-_LIMITS = {"prefetch threads": PREFETCH_THREADS, "log and free pages (MiB)": 16 + 4}
-_USUAL_LOG_DESCRIPTORS = 5  # of an open drive without prefetch threads
-_LOG_FILE = f"{INDEX_FILE}-wal"
 # The page size, the number of pages and that of free pages. See "Database File Format" of SQLite, section 1.3.
 _INDEX_HEADER = struct.Struct(">16xH10xI4xI")
 
@@ -47,9 +42,7 @@ class Trend(NamedTuple):
 
     @property
     def is_flat(self) -> bool:
-        """Whether it stays within its limit, or else within its tolerance in the last quarter, when caches are full."""
-        if self.quantity in _LIMITS:
-            return max(self.quarters) <= _LIMITS[self.quantity]
+        """Whether the last quarter is no higher than the third, within the tolerance. Caches fill in the first half."""
         fraction, amount = _TOLERANCES[self.quantity]
         return self.quarters[3] <= self.quarters[2] * (1 + fraction) + amount
 
@@ -95,7 +88,7 @@ class Sampler(threading.Thread):
             with contextlib.suppress(OSError):  # it is down
                 pid = node.process.pid
                 for name, member in {"supervisor": pid, **find_children(pid)}.items():
-                    yield Sample(now, f"node{node.number} {name}", member, measure_process(member))
+                    yield Sample(now, f"node{node.number} {name}", member, _measure(member))
         yield Sample(now, "cluster", None, disk_use(*(node.directory for node in nodes)))
         yield Sample(now, "remote", None, disk_use(self._stores.remote.root))
 
@@ -132,49 +125,37 @@ class Sampler(threading.Thread):
         ]
 
 
-def measure_process(pid: int) -> dict[str, float]:
-    """Returns the quantities of a process. A prefetch thread shows in its descriptors of an index and its log."""
+def _measure(pid):
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     status = dict(line.split(":", 1) for line in lines)
     if "VmRSS" not in status:
         raise ProcessLookupError(pid)  # a zombie
-    files = []
-    for link in Path(f"/proc/{pid}/fd").iterdir():
-        with contextlib.suppress(FileNotFoundError):  # it was closed meanwhile
-            files.append(link.readlink())
-    logs = Counter(path for path in files if path.name == _LOG_FILE)
-    prefetchers = [max(0, count - _USUAL_LOG_DESCRIPTORS) for count in logs.values()]
     return {
         "memory (MiB)": int(status["VmRSS"].split()[0]) / 1024,
-        "descriptors": len(files) - 2 * sum(prefetchers),
-        "threads": int(status["Threads"]) - sum(prefetchers),
-        "prefetch threads": max(prefetchers, default=0),
+        "descriptors": len(list(Path(f"/proc/{pid}/fd").iterdir())),
+        "threads": int(status["Threads"]),
     }
 
 
 def disk_use(*directories: Path) -> dict[str, float]:
     """Adds up the sizes of the shard files, and of the other files: indexes, state directories and audit logs.
 
-    The space that indexes keep for reuse is not included. It is returned for the index that has most of it.
+    The contents of the other files exclude the space that is kept for reuse: write-ahead logs and free pages.
     """
-    shards, others, kept = 0, 0, Counter()
+    sizes = {"shards (MiB)": 0.0, "other files (MiB)": 0.0, "their contents (MiB)": 0.0}
     for parent, _, names in itertools.chain(*map(os.walk, directories)):
         for path in (Path(parent, name) for name in names if not name.startswith(_NOT_COUNTED)):
             with contextlib.suppress(OSError):  # it was deleted meanwhile
                 if "/shards/" in parent:
-                    shards += path.stat().st_size
+                    sizes["shards (MiB)"] += path.stat().st_size / MIB
                 else:
-                    others += (content := _content_bytes(path))
-                    kept[parent] += path.stat().st_size - content
-    return {
-        "shards (MiB)": shards / MIB,
-        "other files (MiB)": others / MIB,
-        "log and free pages (MiB)": max(kept.values(), default=0) / MIB,
-    }
+                    sizes["other files (MiB)"] += path.stat().st_size / MIB
+                    sizes["their contents (MiB)"] += _content_bytes(path) / MIB
+    return sizes
 
 
 def _content_bytes(path):
-    if path.name == _LOG_FILE:
+    if path.name == f"{INDEX_FILE}-wal":
         return 0
     if path.name != INDEX_FILE:
         return path.stat().st_size
