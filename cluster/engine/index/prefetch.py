@@ -4,6 +4,7 @@ One thread answers all lookups of an index, in order. While it is waiting for th
 that are queued behind it, and discard the results. It then finds their pages in the page cache.
 """
 
+import math
 import resource
 import time
 from collections import OrderedDict
@@ -19,12 +20,35 @@ from cluster.engine.index.threads import ReaderThread
 
 _T = TypeVar("_T")
 PREFETCH_THREADS = 7  # at most; each is started when it is first needed
-_SEEK_SECONDS = (
-    0.002  # for each page; an SSD is so much faster that more threads would only cost CPU time
-)
+# For each page. An SSD is so much faster that more threads would only cost CPU time.
+_SEEK_SECONDS = 0.002
 _BLOCKS_PER_PAGE = 8
 _MAX_WAITING = 1024
-_COLD_SECONDS = 1.0  # after the last seek
+_AVERAGED_SECONDS = 1.0
+_COLD_SHARE = 1 / 3  # of the time; below it, few lookups queue behind a seek
+
+
+class SeekLoad:
+    """A moving average of the share of time for which lookups wait for seeks.
+
+    One slow read says little, because on a busy machine a thread also waits for the processor after it has read from an
+    SSD. Several threads may record without a lock, since a lost update only delays the estimate.
+    """
+
+    def __init__(self) -> None:
+        self._share = self._updated = 0.0
+
+    @property
+    def is_high(self) -> bool:
+        """Whether prefetching is worth its threads. This ends about a second after the last seek."""
+        return self._share > _COLD_SHARE
+
+    def record(self, begun: float, ended: float, pages: float) -> None:
+        """Adds lookups that ran between two monotonic times, in seconds, and read `pages` pages from the disk."""
+        share = self._share * math.exp(min(0, self._updated - ended) / _AVERAGED_SECONDS)
+        if 0 < pages * _SEEK_SECONDS < ended - begun:
+            share += (ended - begun) / _AVERAGED_SECONDS
+        self._share, self._updated = min(1, share), ended
 
 
 class PrefetchThreads:
@@ -36,15 +60,14 @@ class PrefetchThreads:
         self._idle: list[ReaderThread] = []
         self._waiting: OrderedDict[RowKey, bool] = OrderedDict()
         self._is_stopped = self.is_cold = False
-        self._last_seek = 0.0
+        self._seeks = SeekLoad()
 
     def measure(self, work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
         """See Prefetcher."""
         (begun, before), result = _sample(), work(index)
         now, blocks = _sample()
-        if 0 < (blocks - before) / _BLOCKS_PER_PAGE * _SEEK_SECONDS < now - begun:
-            self._last_seek = now
-        self.is_cold = now < self._last_seek + _COLD_SECONDS
+        self._seeks.record(begun, now, (blocks - before) / _BLOCKS_PER_PAGE)
+        self.is_cold = self._seeks.is_high
         return result
 
     def add(self, row: RowKey, *, with_body: bool) -> None:

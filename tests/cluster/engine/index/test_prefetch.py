@@ -8,11 +8,29 @@ import pytest
 
 from cluster.base.threads import loop_calls
 from cluster.engine.index.group_read import GroupRead
-from cluster.engine.index.prefetch import PREFETCH_THREADS, PrefetchThreads
+from cluster.engine.index.prefetch import PREFETCH_THREADS, PrefetchThreads, SeekLoad
 from cluster.engine.index.sqlite import Index
 from cluster.engine.index.threads import ReaderThread
 from cluster.engine.running_calls import RunningCalls
 from tests.support.waiting import until
+
+
+@pytest.mark.parametrize(
+    ("lookups", "is_high"),  # the milliseconds and the pages of each
+    [
+        pytest.param([(16, 2)] * 30, True, id="hard disk"),
+        pytest.param([(500, 64)], True, id="one batch on a hard disk"),
+        pytest.param([(16, 2), (1, 0)] * 40, True, id="half cached"),
+        pytest.param([(9000, 500), (1200, 0)], False, id="cached again"),
+        pytest.param([(1, 4)] * 2000, False, id="SSD"),
+        pytest.param([(200, 0), (2, 1), (35, 1)] * 50, False, id="SSD with a busy processor"),
+    ],
+)
+def test_only_sustained_seeks_make_an_index_cold(lookups, is_high):
+    load, now = SeekLoad(), 1e6
+    for milliseconds, pages in lookups:
+        load.record(now, now := now + milliseconds / 1000, pages)
+    assert load.is_high == is_high
 
 
 @pytest.mark.parametrize(("is_cold", "at_once"), [(True, PREFETCH_THREADS + 1), (False, 1)])
