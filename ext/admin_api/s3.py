@@ -87,7 +87,7 @@ async def _run(site: AdminSite, request: Request, send: Send) -> None:
     caller = await site.authenticate(request)
     head, body = caller.head, _AsgiBody(request, caller.head)
     response = await site.s3.handle(head, body, _s3_caller(site, request, caller))
-    headers = list(response.headers)
+    headers = [one for one in response.headers if one[0] != b"Date"]  # Hypercorn adds its own
     if response.status not in {204, 304}:
         length = len(response.body) if isinstance(response.body, bytes) else None
         headers.append((b"Content-Length", b"%d" % (response.length or length or 0)))

@@ -23,7 +23,7 @@ _STORED = frozenset({
     b"cache-control", b"content-disposition", b"content-encoding", b"content-language", b"content-type", b"expires",
 })  # fmt: skip
 _HARMLESS = frozenset({
-    b"accept-ranges", b"allow", b"content-range", b"etag", b"last-modified", b"retry-after",
+    b"accept-ranges", b"allow", b"content-range", b"date", b"etag", b"last-modified", b"retry-after",
 })  # fmt: skip
 # Control characters, the marks that change the direction of text, and what file systems give a meaning to.
 _UNSAFE_IN_NAMES = re.compile(

@@ -142,6 +142,7 @@ def test_a_bucket_from_its_creation_to_its_removal(cluster, remote):
         ("big one", 1, 9000),
         ("kept", 0, 0),
     ]
+    assert json.loads(run(cluster.nodes[0], "uploads", "list", "--json")) == listed
     assert "0 uploads" in remote("uploads", "abort", "shared", "--older-than", "1h", "--yes")
     assert "1 upload " in remote("uploads", "abort", "shared", "big one", "--yes")
     usage = run(cluster.nodes[2], "bucket", "usage", "shared").splitlines()[1].split()
