@@ -46,8 +46,9 @@ class _Store:
 
     def _read_counts(self):
         pid = self._node.process.pid
+        seconds = exact_cpu_seconds(pid)  # first, because it waits for the end of the request
         calls = counted_node.read_counts(self._directory)[0]
-        return calls, read_bytes(pid) / KIB, exact_cpu_seconds(pid) * 1e6
+        return calls, read_bytes(pid) / KIB, seconds * 1e6
 
     def _measure(self, name, send):
         if name in EXCEPTIONS and name in self.found:

@@ -26,10 +26,25 @@ def cpu_seconds(pid):
 
 
 def exact_cpu_seconds(pid):
-    """Like `cpu_seconds`, but not rounded to clock ticks."""
+    """Like `cpu_seconds`, but not rounded to clock ticks.
+
+    It waits until the process sleeps, because Linux adds the time of a running thread only at the next tick.
+    """
+    deadline = time.monotonic() + 60
+    while _is_running(pid):
+        assert time.monotonic() < deadline, f"process {pid} never sleeps"
+        time.sleep(0.001)
     clock = ctypes.c_int()
     assert ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)) == 0
     return time.clock_gettime(clock.value)
+
+
+def _is_running(pid):
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended meanwhile
+            if (thread / "stat").read_text().rpartition(")")[2].split()[0] == "R":
+                return True
+    return False
 
 
 def main_thread_seconds(pid):
