@@ -9,6 +9,8 @@ import shutil
 import time
 from pathlib import Path
 
+from tests.support.waiting import block_until
+
 SECTOR_BYTES = 512  # /proc/diskstats and rusage count in these, whatever the device has
 _RESET_PEAK = "5"  # proc(5), clear_refs: the peak starts again at what is resident now
 
@@ -30,10 +32,7 @@ def exact_cpu_seconds(pid):
 
     It waits until the process sleeps, because Linux adds the time of a running thread only at the next tick.
     """
-    deadline = time.monotonic() + 60
-    while _is_running(pid):
-        assert time.monotonic() < deadline, f"process {pid} never sleeps"
-        time.sleep(0.001)
+    block_until(lambda: not _is_running(pid), 60, describe=lambda: f"process {pid} never sleeps")
     clock = ctypes.c_int()
     assert ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)) == 0
     return time.clock_gettime(clock.value)
