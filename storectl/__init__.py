@@ -1,3 +1,3 @@
 """The public Python API of storectl."""
 
-__version__ = "1.3.0.dev0"
+__version__ = "1.3.0"
