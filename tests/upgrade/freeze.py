@@ -1,4 +1,4 @@
-"""Records the formats of the highest feature level, and a store that has them, in tests/upgrade/frozen.
+"""Records the formats of the highest feature level, and stores that have them, in tests/upgrade/frozen.
 
 Run `python -m tests.upgrade.freeze`, but only while that level is not released (docs/formats/changes.md).
 """
@@ -7,12 +7,14 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 from cluster.layout.levels import SUPPORTED_LEVEL
 from tests.support.checkout import ROOT
 from tests.support.upgrade.frozen_stores import FROZEN
 from tests.support.upgrade.sample_store import make_sample_store
+from tests.support.upgrade.sample_volume import make_sample_volume
 
 
 def read_formats(level: int) -> set[str]:
@@ -35,15 +37,20 @@ def _pack(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return entry
 
 
+def _write_archive(name: str, make_store: Callable[[Path], list[Path]]) -> None:
+    with tempfile.TemporaryDirectory(prefix="storectl-") as directory:
+        paths = make_store(Path(directory))
+        with tarfile.open(FROZEN / f"{name}.tar.xz", "w:xz") as archive:
+            for path in paths:
+                archive.add(path, path.name, filter=_pack)
+
+
 def freeze() -> None:
     added = find_current_formats().difference(*map(read_formats, range(1, SUPPORTED_LEVEL)))
     name = f"level-{SUPPORTED_LEVEL}"
     (FROZEN / f"{name}.txt").write_text("".join(f"{line}\n" for line in sorted(added)))
-    with tempfile.TemporaryDirectory(prefix="storectl-") as directory:
-        paths = make_sample_store(Path(directory))
-        with tarfile.open(FROZEN / f"{name}.tar.xz", "w:xz") as archive:
-            for path in paths:
-                archive.add(path, path.name, filter=_pack)
+    _write_archive(name, make_sample_store)
+    _write_archive(f"{name}-volume", make_sample_volume)
 
 
 if __name__ == "__main__":

@@ -11,10 +11,14 @@ from tests.support.upgrade.sample_store import point_at_itself, sample_node
 FROZEN = ROOT / "tests/upgrade/frozen"
 
 
-def unpack_frozen_store(root, level):
-    with tarfile.open(FROZEN / f"level-{level}.tar.xz") as archive:
+def unpack_frozen(name, root):
+    with tarfile.open(FROZEN / f"{name}.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(root)
+
+
+def unpack_frozen_store(root, level):
+    unpack_frozen(f"level-{level}", root)
     return sample_node(root)
 
 

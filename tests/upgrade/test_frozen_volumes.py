@@ -1,0 +1,29 @@
+"""This version reads the journals and the imported volumes of earlier versions. See tests/upgrade/freeze.py."""
+
+import json
+from contextlib import closing
+
+import pytest
+
+from cluster.engine.index.sqlite import INDEX_FILE
+from cluster.layout.levels import SUPPORTED_LEVEL
+from tests.support.migrate.stores import connect
+from tests.support.migrate.volumes import contents, drives_in
+from tests.support.minio.importing import ImportingServer
+from tests.support.upgrade.frozen_stores import assert_unchanged, unpack_frozen
+from tests.support.upgrade.sample_store import CONTENTS
+from tests.support.upgrade.sample_volume import FIRST_VOLUME_LEVEL
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.mark.parametrize("level", range(FIRST_VOLUME_LEVEL, SUPPORTED_LEVEL + 1))
+def test_a_frozen_volume_is_served_from_its_journal(tmp_path, level):
+    unpack_frozen(f"level-{level}-volume", tmp_path)
+    (index,) = tmp_path.rglob(INDEX_FILE)
+    index.unlink()
+    server = ImportingServer(drives_in(tmp_path))
+    with server.serving(), closing(connect(server)) as s3:
+        then, now = json.loads((tmp_path / CONTENTS).read_text()), contents(s3)
+        assert_unchanged(then, now)
+        assert now["plain"]["keys"].keys() == then["plain"]["keys"].keys()
