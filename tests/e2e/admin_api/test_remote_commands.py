@@ -22,7 +22,8 @@ WITHOUT_LINUX = """
 import errno, mmap, os, socket, sys, sysconfig, time, trio, truststore, urllib.request
 sysconfig.get_config_vars()
 sys.platform, sys.modules["pyeclib"] = "darwin", None
-del os.O_DIRECT, os.O_NOATIME, os.O_PATH, os.RWF_NOWAIT, os.fdatasync, os.posix_fadvise, os.posix_fallocate
+vars(os).pop("RWF_NOWAIT", None)  # the Python of conda-forge lacks it on Linux, too
+del os.O_DIRECT, os.O_NOATIME, os.O_PATH, os.fdatasync, os.posix_fadvise, os.posix_fallocate
 del os.sched_getaffinity, time.CLOCK_BOOTTIME, mmap.MAP_POPULATE, socket.SO_PEERCRED, errno.EUCLEAN
 from storectl.__main__ import main
 main()
