@@ -26,6 +26,7 @@
 {{- fail (printf "settings: the chart sets %s itself" .) }}
 {{- end }}
 {{- end }}
+{{- $_ := get .Values.settings "node.replace_volumes" | default "mounted" | set $settings "node.replace_volumes" }}
 {{- $selector := include "storectl.selector" . | fromYaml }}
 {{- range keys (.Values.podLabels | default dict) }}
 {{- if or (hasKey $selector .) (eq . "storectl/evictable") }}
