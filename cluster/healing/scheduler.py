@@ -25,6 +25,7 @@ from cluster.healing.gc.fences import (
     copy_fences,
     drop_fences,
     fences_of_live_buckets,
+    find_deleted_buckets,
     find_vanished_buckets,
     group_drives,
     mark_deleted_buckets,
@@ -38,7 +39,6 @@ from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.layout.validation import LayoutError
 from cluster.layout.votes import voters_of
 from cluster.metadata.register_client import RegisterClient
-from cluster.objects.buckets.records import recorded_buckets
 from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
 from cluster.topology.changes.positions import find_positions
 from cluster.topology.layout_drives import LayoutDrives
@@ -241,10 +241,10 @@ class Healing:
                 found.append((copier, drive, await fences_of_live_buckets(copier, drive)))
         if self._agreement.current.is_gc_paused:
             return
-        if any(fences for _, _, fences in found):
-            recorded = await recorded_buckets(self._registers)
-            for copier, drive, fences in found:
-                await mark_deleted_buckets(copier, drive, fences, recorded)
+        fenced = {fence.bucket for _, _, fences in found for fence in fences}
+        deleted = await find_deleted_buckets(self._registers, fenced)
+        for copier, drive, fences in found:
+            await mark_deleted_buckets(copier, drive, fences, deleted)
         await self._drop_old_fences()
 
     async def _drop_old_fences(self) -> None:

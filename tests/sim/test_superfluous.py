@@ -15,10 +15,12 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.healing import due_checks
 from cluster.healing.settings import HealingSettings
 from cluster.objects.buckets import deletion as bucket_deletion
+from cluster.objects.buckets.records import record_ref
 from cluster.objects.model import BodySummary, PartChoice
 from cluster.register.age_rule import Limits
 from cluster.register.eras import EVERY_BUCKET
 from cluster.register.keys import object_row
+from cluster.register.mutations import DeleteVersion
 from cluster.register.remote_bodies import ReferenceCheck
 from tests.sim.background_work import run_cleanup
 from tests.sim.reading import read
@@ -240,6 +242,25 @@ def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage
 
     healing = HealingSettings(limits=QUICK, gone_buckets_seconds=5.0)
     run(work, Plan(sets=2, limits=QUICK, healing=healing, grace_ms=3_000))
+
+
+def test_the_objects_of_a_bucket_that_has_lost_its_record_are_kept():
+    """Only an empty bucket can be deleted, so a missing record alone does not show that this one was."""
+
+    async def work(world):
+        store = world.processes[world.nodes[0]].store
+        registers = store.context.registers
+        bucket = await store.create_bucket("sim", "me", b"")
+        await store.put(bucket, b"key", put_request((1, SIZE), Random(1)))
+        with pytest.raises(NotEmptyError):
+            await store.delete_bucket(bucket)  # this leaves a fence
+        await registers.commit(record_ref(registers, "sim"), DeleteVersion())
+        await trio.sleep(12)
+        for drive in world.bare[0]:
+            assert not drive.disk.index.control().dead
+            assert object_row(bucket.bucket_id, b"key") in drive.disk.index.rows
+
+    run(work, Plan(limits=QUICK, healing=HealingSettings(limits=QUICK, gone_buckets_seconds=5.0)))
 
 
 @pytest.mark.long

@@ -1,8 +1,9 @@
 """Copies fences to drives that missed them, and drops the fences of deleted buckets that have no data left.
 
 The coordinator that deletes a bucket notifies the drives only once. If it dies before that, no drive may know that the
-bucket is gone. The bucket then has a fence but no record. `mark_deleted_buckets` detects this, so that the drives can
-drop the bucket's rows and shards.
+bucket is gone. The bucket then has a fence, but neither a record nor a version. `find_deleted_buckets` detects this, so
+that the drives can drop the bucket's tombstones and open uploads. A missing record alone is not enough, because a disk
+or a forced recovery can lose one (I7).
 
 `drop_fences` removes a bucket's fences once no drive has any of its data. Otherwise fences would accumulate with every
 deletion. Before that, every drive must refuse coordinators that looked the bucket up earlier (see
@@ -15,6 +16,7 @@ from collections.abc import Collection, Sequence
 import msgspec
 
 from cluster.base.clock import floor_at
+from cluster.base.errors import CorruptRowError, StaleBucketError
 from cluster.base.ids import BucketId
 from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier
@@ -22,7 +24,9 @@ from cluster.healing.settings import is_settled
 from cluster.layout.document import Layout
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.partitions import DriveRef
-from cluster.objects.buckets.records import begin_era
+from cluster.metadata.register_client import RegisterClient
+from cluster.objects.buckets.deletion import is_bucket_empty
+from cluster.objects.buckets.records import begin_era, recorded_buckets
 from cluster.register.anti_entropy import BucketFence, DropFences, RaiseFloor, Sync, SyncPage
 from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
 from cluster.register.keys import AFTER_SYSTEM
@@ -47,15 +51,33 @@ async def fences_of_live_buckets(copier: Copier, drive: Drive) -> list[BucketFen
     return [f for f in fences or () if not f.dead and f.bucket != EVERY_BUCKET]
 
 
-async def mark_deleted_buckets(
-    copier: Copier, drive: Drive, fences: Sequence[BucketFence], recorded: Collection[BucketId]
-) -> int:
-    """Marks the fenced buckets that have no record as dead on a drive, and returns their number.
+async def find_deleted_buckets(registers: RegisterClient, fenced: set[BucketId]) -> set[BucketId]:
+    """Returns those of the fenced buckets that have no record and are empty. Raises QuorumError."""
+    if not fenced:
+        return set()
+    unrecorded = fenced - await recorded_buckets(registers)
+    deleted: set[BucketId] = set()
+    for bucket in sorted(unrecorded):
+        if await _was_emptied(registers, bucket):
+            deleted.add(bucket)
+    return deleted
 
-    `recorded` holds the ids of the buckets that have a record. It must have been read after `fences`.
-    """
-    gone = [fence for fence in fences if fence.bucket not in recorded]
-    return await _fence(copier, drive, [fence._replace(dead=True) for fence in gone])
+
+async def _was_emptied(registers: RegisterClient, bucket: BucketId) -> bool:
+    try:
+        return await is_bucket_empty(registers, bucket, list(registers.layout().by_set))
+    except StaleBucketError:  # the coordinator of the deletion has reached another drive
+        return True
+    except CorruptRowError:
+        return False
+
+
+async def mark_deleted_buckets(
+    copier: Copier, drive: Drive, fences: Sequence[BucketFence], deleted: Collection[BucketId]
+) -> None:
+    """Marks those of a drive's fences as dead that belong to the deleted buckets."""
+    dead = [fence._replace(dead=True) for fence in fences if fence.bucket in deleted]
+    await _fence(copier, drive, dead)
 
 
 class VanishedBuckets(msgspec.Struct, frozen=True):

@@ -6,7 +6,7 @@ can determine the outcome.
 """
 
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import attrs
@@ -22,7 +22,7 @@ from cluster.base.errors import (
     StaleBucketError,
     UnavailableError,
 )
-from cluster.base.ids import OpId, RowKey
+from cluster.base.ids import BucketId, OpId, RowKey
 from cluster.base.supervision import run_together
 from cluster.feed.outboxes import flush_bucket
 from cluster.metadata.cover import Cover
@@ -122,7 +122,9 @@ class Deletions:
 
         await _in_all_sets(record, fence_one)
         # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
-        return await _is_empty(registers.with_covers(fenced), record)
+        return await is_bucket_empty(
+            registers.with_covers(fenced), record.bucket_id, record.placement_sets
+        )
 
     async def _flush_changes(self, record: BucketRecord) -> None:
         """Queues the changes that the bucket's tombstones still hold, because they are about to be dropped (I23)."""
@@ -169,14 +171,19 @@ def _removal_of(version_ballot: Ballot) -> OpId:
     return OpId(version_ballot.pack())
 
 
-async def _is_empty(registers: RegisterClient, record: BucketRecord) -> bool:
-    low = object_row(record.bucket_id, b"")
+async def is_bucket_empty(registers: RegisterClient, bucket: BucketId, sets: Sequence[int]) -> bool:
+    """Returns whether a quorum of each partition shows no version or delete marker in a bucket.
+
+    Raises:
+        QuorumError: A partition has no read quorum.
+        CorruptRowError: A row of the bucket is lost, or cannot be read.
+        StaleBucketError: A drive knows that the bucket has been deleted.
+    """
+    low = object_row(bucket, b"")
     cursor: RowKey | None = low
     while cursor is not None:
         span = Span(start=cursor, stop=end_of(low), bucket_epoch=ANY_EPOCH)
-        found, cursor = await Scanner(registers).scan(
-            record.placement_sets, span, 100, only_live=False
-        )
+        found, cursor = await Scanner(registers).scan(sets, span, 100, only_live=False)
         if any(decode_outline(item.encoded) for item in found):
             return False
     return True

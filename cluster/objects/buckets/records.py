@@ -80,8 +80,8 @@ async def write_bucket(
 async def recorded_buckets(registers: RegisterClient) -> set[BucketId]:
     """Returns the ids of all buckets that have a record, including those being deleted. Raises QuorumError.
 
-    A bucket that was fenced before this call and is not in the result has been deleted, because a bucket's record is
-    written before its first fence and its id is never reused.
+    A bucket that was fenced before this call and is not in the result has no record any more, because a bucket's
+    record is written before its first fence and its id is never reused.
     """
     ids: set[BucketId] = set()
     for name, _ in await recorded_names(registers):
