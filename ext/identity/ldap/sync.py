@@ -2,7 +2,8 @@
 
 Any node may do it. The one that first finds it due says so in a register, and a node that has failed lets the others go
 first. Two runs at a time are harmless. A person loses access only through a complete answer of the directory, and gets
-it back, with its access keys, if it is found again.
+it back, with its access keys, if it is found again. Only an operator removes a user, because a wrong filter looks
+exactly like everybody leaving.
 """
 
 from collections.abc import Sequence
@@ -15,10 +16,7 @@ from msgspec.structs import replace
 
 from cluster.access.records import LDAP_GRANTS, LdapGrant, LdapGrants, LdapGroup, LdapPerson, User
 from cluster.access.registries import EntryKind
-from cluster.admin.api.base import AdminError
-from cluster.admin.api.iam import RemoveUser
 from cluster.admin.api.ldap import LdapSyncResult
-from cluster.admin.service import supervise_operation
 from cluster.base.errors import ClusterError, ConfigError, NotFoundError, UnavailableError
 from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import Emit
@@ -27,9 +25,8 @@ from cluster.node.running import Node
 from ext.identity.ldap.client import ENTRY_NAME, LdapAccess, LdapClient, find_access
 from ext.identity.ldap.errors import DirectoryDownError, DirectoryError
 from ext.identity.ldap.searches import DirectorySearch
-from ext.identity.ldap.users import DIRECTORY_CALLER, LdapUsers
+from ext.identity.ldap.users import LdapUsers
 
-KEPT_MS = 30 * 86_400_000  # how long the user of a person who has left is kept
 _POLL_SECONDS, _RETRY_SECONDS = 10, 30
 _BATCH, _BATCH_SECONDS = 50, 120
 
@@ -155,7 +152,6 @@ class Synchronizer:
                 try:
                     updated = await LdapUsers(node).update(user, answer)
                     changed += updated.ldap != user.ldap
-                    await _remove_if_long_gone(node, updated)
                 except NotFoundError:
                     continue  # an operator has just removed it
                 except ClusterError as error:
@@ -221,19 +217,6 @@ def _refresh_people(users: Sequence[User], search: DirectorySearch) -> list[Ldap
         except DirectoryError as error:
             answers.append(str(error))
     return answers
-
-
-async def _remove_if_long_gone(node: Node, user: User) -> None:
-    """A user that an operator has disabled stays, so that its person cannot come back as a new one."""
-    core, person = node.core, user.ldap
-    if person is None or person.state != "left" or user.disabled or core.clock_doubt():
-        return
-    if core.runtime.wall_ms() - person.since_ms > KEPT_MS:
-        with (
-            suppress(AdminError),
-            supervise_operation(RemoveUser(user.name), DIRECTORY_CALLER, core.runtime.emit),
-        ):
-            await LdapUsers(node).remove(user)
 
 
 def _publish(status: LdapSyncStatus) -> LdapSyncStatus:

@@ -37,7 +37,7 @@ from ext.identity.ldap.client import NO_DIRECTORY
 from ext.identity.ldap.entries import latest_password_set
 
 # The audit log names this caller for what the directory has caused.
-DIRECTORY_CALLER = AdminCaller("directory", "ldap")
+_DIRECTORY_CALLER = AdminCaller("directory", "ldap")
 _MAX_PLAIN_NAME = 40
 _CHANGES = CounterMeter(
     "ldap_user_changes_total",
@@ -137,7 +137,7 @@ class LdapUsers:
         before, after = ({group.dn for group in one.groups} for one in (old, new))
         joined, left = tuple(sorted(after - before)), tuple(sorted(before - after))
         change = UpdateLdapUser(name, new.dn, new.state, joined, left)
-        with supervise_operation(change, DIRECTORY_CALLER, self._node.core.runtime.emit):
+        with supervise_operation(change, _DIRECTORY_CALLER, self._node.core.runtime.emit):
             _CHANGES.add(1, (new.state,))
 
 

@@ -9,7 +9,6 @@ import pytest
 from cli.chaos.faults import shift_clock
 from cluster.admin.api import iam, ldap
 from cluster.admin.api.base import AdminError
-from ext.identity.ldap.sync import KEPT_MS
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import running_cluster
 from tests.support.e2e.commands import text_output
@@ -72,21 +71,20 @@ def test_nothing_of_ldap_is_stored_before_the_upgrade(tmp_path):
         world.send(policy)
 
 
-def test_a_user_is_removed_a_month_after_leaving_the_directory(tmp_path):
+def test_only_an_operator_removes_a_user_who_has_left_the_directory(tmp_path):
     with connected_node(tmp_path) as world:
-        people = {name: world.add_writer(name) for name in ("barred", "gone", "resting")}
-        for name in people:
-            world.new_key(name)
-        world.send(iam.DisableUser("ldap:barred"))
-        world.slapd.delete(people["barred"]), world.slapd.delete(people["gone"])
-        world.slapd.change(people["resting"], userAccountControl=["514"])
-        states = world.sync()
-        shift_clock(world.node.state, KEPT_MS + 60_000)
-        assert world.sync() == states  # the clock is not trusted
+        person = world.add_writer("gone")
+        key = world.new_key("gone")
+        world.slapd.delete(person)
+        assert world.sync() == {"ldap:gone": "left"}
+        assert not may_write(world.node, key)
+        shift_clock(world.node.state, 365 * 86_400_000)
         text_output(world.node, "node", "accept-clock")
-        assert world.sync() == {"ldap:barred": "left", "ldap:resting": "disabled"}
-        keys = json.loads(text_output(world.node, "key", "list", "--json"))
-        assert sorted(key["user"] for key in keys) == ["ldap:barred", "ldap:resting"]
+        assert world.sync() == {"ldap:gone": "left"}
+        assert len(json.loads(text_output(world.node, "key", "list", "--json"))) == 1
+        text_output(world.node, "user", "remove", "ldap:gone")
+        assert world.sync() == {}
+        assert json.loads(text_output(world.node, "key", "list", "--json")) == []
 
 
 def test_a_server_that_hangs_delays_only_the_sign_ins(tmp_path):
