@@ -114,6 +114,7 @@ class DriveTasks:
                 reclaimable,
                 external,
                 (total, free),
+                journal,
                 inodes,
                 file_system,
                 self._disk,
@@ -122,6 +123,7 @@ class DriveTasks:
                     free_pages.measure(free_list or 0),
                     None if place == root else files.free_bytes(place),
                     files.free_bytes(root),
+                    self._directory.journal_usage,
                     files.free_inodes(root),
                     files.file_system_id(root),
                     self._disk or files.disk_id(root),
@@ -134,8 +136,6 @@ class DriveTasks:
                 reason = f"{root} is gone ({error.strerror}): mount the drive"
                 self._health.take_out(DriveState.MISSING, reason)
             return
-        free = max(0, free - self._directory.held_bytes)
-        self._space.index_copies = 3 if self._directory.journal.is_current else 1
         if free_list is not None:
             self._space.forget_shards(finished)
             self._reclaimable = max(0, reclaimable - free_pages.residue)
@@ -148,9 +148,10 @@ class DriveTasks:
                     file_system,
                     self._disk,
                     committed=committed,
+                    journal=journal,
                 )
             else:
-                self._space.update(total, free, 0, inodes, file_system, self._disk)
+                self._space.update(total, free, 0, inodes, file_system, self._disk, journal=journal)
                 of_index.update(*external, self._reclaimable, committed=committed)
             if self._should_reclaim():
                 self._has_free_pages.unpark_all()

@@ -13,7 +13,6 @@ from pathlib import Path
 import apsw
 
 from cluster.base.ids import DriveId, RowKey
-from cluster.drives.drive import UNLIMITED
 from cluster.engine.index.check import IndexCheck
 from cluster.engine.index.damage.page_access import PageAccess
 from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK
@@ -30,11 +29,12 @@ from cluster.engine.local.external.move import remove_unused
 from cluster.engine.local.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.engine.local.free_pages import FreePages
+from cluster.engine.local.free_space import NO_JOURNAL, JournalUsage
 from cluster.engine.local.index_pages import check_roots
 from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
 from cluster.engine.local.index_verification import reloaded_from_disk, verify_pages
 from cluster.engine.local.journal.opening import RESTORED, IndexOpening
-from cluster.engine.local.journal.writer import NEXT_JOURNAL, Journal
+from cluster.engine.local.journal.writer import JOURNALED, NEXT_JOURNAL, Journal
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
 from cluster.engine.local.log_check import are_frames_intact, recover_index
 from cluster.engine.local.opened_mark import was_opened
@@ -96,7 +96,7 @@ class DriveDirectory:
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
         self.may_retry = False  # the last batch failed for a reason outside the drive
         self._log_checked_at = time.monotonic()  # noqa: TID251 - threads have no Trio clock
-        self._used_bytes = 0  # of the index, at the last `measure_journal`
+        self._snapshot_bytes = 0  # at the last `measure_snapshot`
         self._lock = DriveLock(root)
         with ExitStack() as on_error, ExitStack() as verifying:
             on_error.callback(self._lock.release)
@@ -229,7 +229,7 @@ class DriveDirectory:
         """Commits a batch.
 
         If the file system is full, the ballast is removed and the log is emptied, so that the commit can reuse the
-        space of the log.
+        space of the log. If that is not enough, the journal gives way.
 
         Raises:
             apsw.FullError: The batch does not fit even then.
@@ -242,14 +242,21 @@ class DriveDirectory:
                 self._ballast.release()
                 self._check_log()
                 self.checkpointer.checkpoint(truncate=True)
-            try:
-                self._commit(batch)  # the failed transaction was rolled back as a whole
-            except apsw.FullError:
-                self.is_out_of_space = True
-                raise
+            self._commit_again(batch)
         except Exception as error:
             self.may_retry = classify_error(error) is ErrorClass.TRANSIENT
             raise
+
+    def _commit_again(self, batch: Batch) -> None:
+        try:
+            self._commit(batch)  # the failed transaction was rolled back as a whole
+        except apsw.FullError:
+            if self.external or not self.journal.stored_bytes:
+                self.is_out_of_space = True
+                raise
+            self.journal.empty()
+            batch.ctl.pop(JOURNALED, None)
+            self._commit_again(batch)
 
     def _commit(self, batch: Batch) -> None:
         def work() -> None:
@@ -262,18 +269,24 @@ class DriveDirectory:
 
         self.repair.attempt(work, probe)
 
-    def measure_journal(self) -> tuple[int, int, int]:
-        """Returns the bytes of the journal, of the index's pages in use, and of free space. Raises as `apply`."""
-        total, free = self._files.free_bytes(self.root)
+    def measure_snapshot(self) -> int:
+        """Returns about how many bytes a new journal would have. Raises as `apply`."""
         with self._checkpointing:
-            self._used_bytes = self.checkpointer.used_bytes()
-        return self.journal.measure_stored(), self._used_bytes, free if total else UNLIMITED
+            self._snapshot_bytes = self.checkpointer.used_bytes()
+        return self._snapshot_bytes
 
     @property
-    def held_bytes(self) -> int:
-        """The free space that is kept for the next rewrite of the journal, or for a rebuild of the index."""
-        journal = self.journal
-        return max(0, self._used_bytes - journal.rewritten_bytes) if journal.is_current else 0
+    def journal_usage(self) -> JournalUsage:
+        """The space of the journal, which includes that for its next rewrite or for a rebuild of the index."""
+        journal, snapshot = self.journal, self._snapshot_bytes
+        if not journal.is_wanted:
+            return NO_JOURNAL
+        stored, rewritten = journal.stored_bytes, journal.rewritten_bytes
+        if stored:
+            return JournalUsage(stored + rewritten, max(0, snapshot - rewritten))
+        if rewritten:
+            return JournalUsage(rewritten, max(0, 2 * snapshot - rewritten))
+        return JournalUsage(0, snapshot * 5 // 2)  # it must be able to grow for a while
 
     def rewrite_journal(self) -> bool:
         """See Journal.rewrite_some."""

@@ -129,7 +129,13 @@ class LocalDrive(IndexedDrive):
         self._registers.rows.on_bad_body = self._recovery.report_bad_body
         self._registers.rows.on_corrupt = self._leave_for_rebuild
         self.journal = JournalTasks(
-            directory, self._commits, threads, self.health, self._space, opening.runtime.emit
+            directory,
+            self._commits,
+            threads,
+            self.health,
+            self._space,
+            self.measure,
+            opening.runtime.emit,
         )
         self.journal.report_opening()
         directory.repair.on_cut = partial(
@@ -205,7 +211,7 @@ class LocalDrive(IndexedDrive):
         seconds = self._settings.free_seconds
         return [
             (0.0, self._syncs.run),
-            (seconds, self.tasks.follow_commits),
+            (seconds, self._follow_commits),
             (seconds, self.journal.sync),
             (0.0, self.journal.rewrite),
             (seconds, self.tasks.follow_discards),
@@ -218,6 +224,11 @@ class LocalDrive(IndexedDrive):
             (self._settings.collect_seconds, self.tasks.reclaim),
             *([(_NOTE_SECONDS, self._note_index)] if self.directory.external else []),
         ]
+
+    async def _follow_commits(self) -> None:
+        await self.tasks.follow_commits()
+        if self._space.displaces_journal(0, in_index=True):
+            await self._free_space_for(0)
 
     async def _note_index(self) -> None:
         assert self.directory.external is not None
@@ -262,6 +273,19 @@ class LocalDrive(IndexedDrive):
 
     # -- shards
 
+    def _must_free_space(self, size: int) -> bool:
+        return super()._must_free_space(size) or self._space.displaces_journal(
+            size, in_index=self._is_in_index(size)
+        )
+
+    async def _free_space_for(self, size: int) -> None:
+        """Removes garbage, and then the journal if the shard needs its space, too."""
+        await super()._free_space_for(size)
+        try:
+            await self.journal.give_way(size, in_index=self._is_in_index(size))
+        except OSError as error:
+            raise self.health.handle_write_error(error) from error
+
     def _admit(
         self, header: ShardHeader, size_hint: int, *, for_repair: bool
     ) -> Collection[DriveState]:
@@ -295,7 +319,7 @@ class LocalDrive(IndexedDrive):
 
         A shard outside the set of its record gets no lease, because it must wait for its row.
         """
-        if header.home is not None or self._is_closing or self._must_remove_garbage(size_hint):
+        if header.home is not None or self._is_closing or self._must_free_space(size_hint):
             return None
         self._admit(header, size_hint, for_repair=False)
         return ShardLease(

@@ -1,11 +1,22 @@
 """The pure policy that decides whether a drive has enough free space for more data (ADR 19)."""
 
 from collections.abc import Collection, Container, Hashable
+from typing import NamedTuple
 
 from cluster.drives.drive import FULL, UNLIMITED, DriveState, DriveUsage
 
 _COMMIT_BYTES = 64 << 10  # log growth to allow for the commit of one shard
 _RESERVED_INODES = 4096  # capped at a tenth of the file system's inodes
+
+
+class JournalUsage(NamedTuple):
+    """The space in bytes that the journal of a store of one drive takes (ADR 110)."""
+
+    stored: int  # in its files
+    wanted: int  # the free space that it needs besides, to be written or rewritten
+
+
+NO_JOURNAL = JournalUsage(0, 0)
 
 
 class FreeSpace:
@@ -16,6 +27,8 @@ class FreeSpace:
 
     A shard in the index takes its space twice until a checkpoint has copied it from the write-ahead log. If that copy
     did not fit, the log could never be emptied again, and not even a deletion could be committed.
+
+    The files of a journal count as free, because the journal gives way to data. See `lacks_journal_space`.
 
     Inodes have a reserve too. A drive that is out of inodes is READONLY and never OUT_OF_SPACE, because records need no
     inodes. A file system that reports no size (ramfs, some FUSE mounts) counts as full only when a write fails with
@@ -34,7 +47,7 @@ class FreeSpace:
         self._free_inodes, self._inode_reserve = 0, 0
         self.usage: DriveUsage | None = None
         self.counts_as_full = False  # fault injection: simulate a full drive
-        self.index_copies = 1  # a row also takes space in a journal, and in the rewrite of that
+        self._journal = NO_JOURNAL
         self.of_index = self  # the space of the file system that holds the index
 
     def separate_index(self) -> None:
@@ -53,6 +66,7 @@ class FreeSpace:
         disk: int = 0,
         *,
         committed: int = 0,
+        journal: JournalUsage = NO_JOURNAL,
     ) -> None:
         """Records the file system's bytes, the `spare` bytes inside the index, the (total, free) inodes, and ids.
 
@@ -60,8 +74,10 @@ class FreeSpace:
         """
         if self.counts_as_full:
             total, free, spare = total or UNLIMITED, 0, 0
+            journal = NO_JOURNAL
+        self._journal = journal
         self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
-        available = max(0, free - self._reserve(total)) if total else UNLIMITED
+        available = max(0, free + journal.stored - self._reserve(total)) if total else UNLIMITED
         self.usage = DriveUsage(
             total=total,
             free=free,
@@ -77,6 +93,15 @@ class FreeSpace:
     def _log_bytes(self) -> int:
         return self.logged_bytes - self._measured_log_bytes
 
+    @property
+    def _free_for_data(self) -> int:
+        return self.usage.free + self._journal.stored if self.usage else 0
+
+    @property
+    def _free_beside_journal(self) -> int:
+        kept = self._journal.wanted if self._journal.stored else 0
+        return self.usage.free - kept if self.usage else 0
+
     def reserve(self, size: int, *, in_index: bool = False, for_repair: bool = False) -> bool:
         """Reserves `size` bytes for a stage, and returns False if they are not available.
 
@@ -85,22 +110,47 @@ class FreeSpace:
         """
         if in_index and self.of_index is not self:
             return self.of_index.reserve(size, in_index=True, for_repair=for_repair)
+        if not self.fits(size, in_index=in_index, for_repair=for_repair):
+            return False
+        # A repair also reserves space for its commit, since the write-ahead log could otherwise fill the disk.
+        self._reserved_bytes += size + for_repair * _COMMIT_BYTES
+        return True
+
+    def fits(self, size: int, *, in_index: bool, for_repair: bool = False) -> bool:
+        """Returns whether this file system has the space that `reserve` asks for."""
         if not in_index and self._free_inodes < self._inode_reserve // 4:
             return False
         if self.usage is None or not self.usage.total:
             return True
-        free = self.usage.free + (self._spare_bytes if in_index else 0)
-        size *= self.index_copies if in_index else 1
+        free = self._free_for_data + (self._spare_bytes if in_index else 0)
         kept = self._reserve(self.usage.total)
         if for_repair:
             kept //= 4
         else:
             kept = max(kept, kept // 2 + self._log_bytes)
-        if self._reserved_bytes + size > free - kept:
+        return self._reserved_bytes + size <= free - kept
+
+    def lacks_journal_space(self, size: int = 0, *, in_index: bool = True) -> bool:
+        """Returns whether the journal has to give way, or to stay away, if a shard of `size` bytes is written.
+
+        A journal may use a quarter of the reserve, so a drive that is full of large objects keeps its small journal.
+        To avoid flapping, a new one may use only an eighth.
+        """
+        if self.usage is None or not self.usage.total or self._journal == NO_JOURNAL:
             return False
-        # A repair also reserves space for its commit, since the write-ahead log could otherwise fill the disk.
-        self._reserved_bytes += size + for_repair * _COMMIT_BYTES
-        return True
+        free = self.usage.free - self._journal.wanted - self._reserved_bytes - size
+        reserve = self._reserve(self.usage.total)
+        if not self._journal.stored:
+            return free < reserve * 7 // 8
+        return free + (self._spare_bytes if in_index else 0) < reserve * 3 // 4
+
+    def displaces_journal(self, size: int, *, in_index: bool) -> bool:
+        """Returns whether a shard of `size` bytes fits, but only in the space that the journal takes."""
+        return (
+            self._journal.stored > 0
+            and self.lacks_journal_space(size, in_index=in_index)
+            and (not size or self.fits(size, in_index=in_index))
+        )
 
     def note_shard(self, shard: Hashable, size: int) -> None:
         """Counts an admitted shard for `is_tight`, because a measurement clears its reservation while it grows."""
@@ -121,7 +171,7 @@ class FreeSpace:
             return self.of_index.is_tight(size, in_index=True)
         if self.usage is None or not self.usage.total:
             return False
-        free = self.usage.free + (self._spare_bytes if in_index else 0)
+        free = self._free_beside_journal + (self._spare_bytes if in_index else 0)
         free -= max(self._reserved_bytes, self._unmeasured_bytes)
         return free - size < self._reserve(self.usage.total) * 5 // 4
 
@@ -131,7 +181,7 @@ class FreeSpace:
         The log may use half of the reserve, but not the free pages of the index.
         """
         if self.usage is not None and self.usage.total:
-            log, free = self._log_bytes + size, self.usage.free
+            log, free = self._log_bytes + size, self._free_for_data
             # The reservations of stages that were opened before the last measurement have been cleared.
             growth = max(self._reserved_bytes, log) - self._spare_bytes
             if log > free or log + growth > free - self._reserve(self.usage.total) // 2:
@@ -154,7 +204,8 @@ class FreeSpace:
     def _decide_own_state(self, state: DriveState) -> DriveState:
         if self.usage is None or (state is not DriveState.ACTIVE and state not in FULL):
             return state
-        free, reserve = self.usage.free + self._spare_bytes, self._reserve(self.usage.total)
+        free = self._free_for_data + self._spare_bytes
+        reserve = self._reserve(self.usage.total)
         if free < reserve // 2 or (free < reserve and state is DriveState.OUT_OF_SPACE):
             return DriveState.OUT_OF_SPACE
         if _is_below(free, reserve, was_full=state in FULL):
@@ -176,7 +227,7 @@ class FreeSpace:
             return True
         if self._free_inodes < 2 * self._inode_reserve:
             return True
-        return self.usage.free + self._spare_bytes < 2 * self._reserve(self.usage.total)
+        return self._free_beside_journal + self._spare_bytes < 2 * self._reserve(self.usage.total)
 
     def _reserve(self, total: int) -> int:
         wanted = max(self._min_free_bytes, int(total * self._min_free_ratio))

@@ -100,7 +100,8 @@ class GarbageCollector:
     async def run(self) -> None:
         """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError."""
         await self._collect_due()
-        await self._remove_unread(lambda: self._space.is_short, _YOUNG_MS)
+        space = self._space
+        await self._remove_unread(lambda: space.is_short or space.lacks_journal_space(), _YOUNG_MS)
         while self._rows.is_recoding:
             await trio.sleep(_RECODING_SECONDS)
             await self._collect_due()

@@ -1,7 +1,7 @@
-"""The background work for a journal: syncing it, and rewriting it when it is missing, damaged or too long."""
+"""The background work for a journal: syncing it, rewriting it when that is due, and giving its space to data."""
 
 import math
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable
 
 import apsw
 import attrs
@@ -10,6 +10,7 @@ import trio
 
 from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import DiskErrorKind
+from cluster.drives.drive import UNLIMITED
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory import DriveDirectory
@@ -21,6 +22,10 @@ from cluster.engine.local.journal.writer import RewriteInterruptedError
 from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
 
 JOURNAL_PENDING = "it is being written"
+_NO_SPACE = (
+    "the data needs its space. It returns by itself after 2.5 times the size of the index has become free beyond the "
+    "drive's reserve. Until then, stop the node for a copy, or copy a snapshot of the file system"
+)
 _SLACK_BYTES = 8 << 20  # a journal may always be this much longer than its index, space permitting
 _IDLE_SECONDS = 10.0
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 2.0, 3600.0
@@ -40,28 +45,14 @@ class JournalNotWritten(msgspec.Struct, frozen=True):
     reason: str
 
 
-class JournalSpace(NamedTuple):
-    """The sizes in bytes that decide about a rewrite. Pure."""
+def is_too_long(journal: int, snapshot: int, free: int, *, is_short: bool) -> bool:
+    """Returns whether a rewrite frees enough. All sizes are in bytes.
 
-    journal: int  # 0 if there is none
-    snapshot: int  # at most the pages that the index uses
-    free: int
-    available: int  # what is free beyond the drive's reserve
-    is_short: bool
-
-    @property
-    def is_too_long(self) -> bool:
-        """Whether a rewrite frees enough. With space to spare, rewrites at most double the bytes that are written."""
-        if self.is_short:
-            return self.journal > self.snapshot * 5 // 4
-        return self.journal > 2 * self.snapshot + min(_SLACK_BYTES, self.free // 16)
-
-    @property
-    def allows_rewrite(self) -> bool:
-        """Whether a new file fits. A first journal, with the space for its rewrites, must not make a drive full."""
-        if self.journal:
-            return self.free > min(self.snapshot, self.journal)
-        return max(self.available, self.free // 8) > 2 * self.snapshot
+    Unless the drive is short of space, rewrites at most double the bytes that are written.
+    """
+    if is_short:
+        return journal > snapshot * 5 // 4
+    return journal > 2 * snapshot + min(_SLACK_BYTES, free // 16)
 
 
 @attrs.define
@@ -73,12 +64,16 @@ class JournalTasks:
     _threads: FileThreads
     _health: DriveHealth
     _space: FreeSpace
+    _measure: Callable[[], Awaitable[None]]  # updates `_space`
     _emit: Emit
     _woken: trio.Event = attrs.field(factory=trio.Event, init=False)
     _seen: int = attrs.field(default=0, init=False)
     _obstacle: str = attrs.field(default="", init=False)
     _retry_seconds: float = attrs.field(default=_FIRST_RETRY_SECONDS, init=False)
     _rebuilt_at: float = attrs.field(default=-math.inf, init=False)
+    _changing: trio.Lock = attrs.field(factory=trio.Lock, init=False)  # the journal's files
+    _away_until: float = attrs.field(default=-math.inf, init=False)  # after it has given way
+    _away_seconds: float = attrs.field(default=_FIRST_RETRY_SECONDS, init=False)
 
     @property
     def problem(self) -> str:
@@ -114,6 +109,30 @@ class JournalTasks:
             if not is_idle or journal.is_suspect or not journal.is_current or self._obstacle:
                 self.wake()
 
+    async def give_way(self, size: int, *, in_index: bool) -> None:
+        """Empties the journal if a shard of `size` bytes needs its space. Raises OSError or DriveError.
+
+        Each time that this recurs within an hour of its return, the journal stays away twice as long.
+        """
+        if not self._space.displaces_journal(size, in_index=in_index):
+            return
+        async with self._changing:
+            await self._measure()
+            if not self._space.displaces_journal(size, in_index=in_index):
+                return
+            now = trio.current_time()
+            if now > self._away_until + _LAST_RETRY_SECONDS:
+                self._away_seconds = _FIRST_RETRY_SECONDS
+            elif now > self._away_until:
+                self._away_seconds = min(2 * self._away_seconds, _LAST_RETRY_SECONDS)
+            self._away_until = now + self._away_seconds
+            self._set_obstacle(_NO_SPACE)
+            # The lock must be held until the files are gone, even if the write is cancelled.
+            with trio.CancelScope(shield=True):
+                await self._threads.run(self._directory.journal.cancel_rewrite, may_take_long=True)
+                await self._threads.run(self._directory.journal.empty, may_take_long=True)
+                await self._measure()
+
     async def rewrite(self) -> None:
         """Waits until it is woken, and rewrites the journal if that is due. Raises apsw.Error for a damaged index."""
         await self._woken.wait()
@@ -140,23 +159,32 @@ class JournalTasks:
     async def _rewrite_if_due(self) -> str:
         """Returns what prevents a rewrite that is due, or ""."""
         directory, journal = self._directory, self._directory.journal
-        sizes = await self._threads.run(directory.measure_journal, may_take_long=True)
-        usage = self._space.usage
-        space = JournalSpace(*sizes, usage.available if usage else 0, self._space.is_short)
-        if journal.is_current and not journal.is_suspect and not space.is_too_long:
+        snapshot = await self._threads.run(directory.measure_snapshot, may_take_long=True)
+        if journal.is_current and not journal.is_suspect and not self._is_too_long(snapshot):
             return ""
         if not directory.repair.is_whole:
             return "the index has lost rows: see `storectl heal status`"
-        if not space.allows_rewrite:
-            return "the drive lacks the space, which is twice the size of its index"
+        decided_at = trio.current_time()
+        await self._measure()
+        if self._space.lacks_journal_space():
+            return _NO_SPACE
         await self._threads.run(directory.check_totals, may_take_long=True)
         has_more = True
         while has_more:
             begun, durable = trio.current_time(), self._commits.durable
-            has_more = await self._threads.run(directory.rewrite_journal, may_take_long=True)
+            async with self._changing:
+                if self._away_until > decided_at:
+                    return _NO_SPACE
+                has_more = await self._threads.run(directory.rewrite_journal, may_take_long=True)
             if journal.is_current and self._commits.durable > durable:
                 await trio.sleep(min(trio.current_time() - begun, 0.1))  # clients get half the time
         return ""
+
+    def _is_too_long(self, snapshot: int) -> bool:
+        usage = self._space.usage
+        free = usage.free if usage and usage.total else UNLIMITED
+        stored = self._directory.journal.stored_bytes
+        return is_too_long(stored, snapshot, free, is_short=self._space.is_short)
 
     def _report_write_error(self, error: OSError) -> None:
         if classify_error(error) is ErrorClass.BROKEN:

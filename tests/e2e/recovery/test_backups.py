@@ -288,10 +288,10 @@ def test_a_store_with_an_unused_second_drive_rebuilds_its_index(node, tmp_path):
 
 
 @LONG
-def test_a_full_drive_keeps_its_journal_or_says_that_it_has_none(tmp_path):
-    def fill():
+def test_the_journal_gives_way_to_data_and_returns(tmp_path):
+    def fill(size):
         count = 0
-        while (status := ask(node, "PUT", f"/filler/{count}", bytes(16_000))[0]) == 200:
+        while (status := ask(node, "PUT", f"/filler/{count}", bytes(size))[0]) == 200:
             count += 1
         assert status == 507
         return count
@@ -300,31 +300,43 @@ def test_a_full_drive_keeps_its_journal_or_says_that_it_has_none(tmp_path):
         for number in range(count):
             assert ask(node, "DELETE", f"/filler/{number}")[0] == 204
 
+    def has_warning():
+        return any("is no backup" in text for text in node.status()["warnings"])
+
     mount = in_mount_namespace(
-        'mount -t tmpfs -o size=32m none "$1" && shift && exec "$@"', tmp_path / "drive1"
+        'mount -t tmpfs -o size=64m none "$1" && shift && exec "$@"', tmp_path / "drive1"
     )
-    settings = (
-        NO_GRACE
-        | ADMIN_LISTENER
-        | {"STORECTL_DRIVE_MIN_FREE_MIB": "3", "STORECTL_ADMIN_METRICS_PUBLIC": "true"}
-    )
+    settings = ADMIN_LISTENER | {"STORECTL_ADMIN_METRICS_PUBLIC": "true"}
     with running_node(tmp_path, drives=1, wrapper=tuple(mount), settings=settings) as node:
         model, metrics = Model(node), Scraper(node)
         drive = Path(f"/proc/{node.process.pid}/root{node.drive(1)}")
         model.begin_copy()
         ask(node, "PUT", "/filler")
-        count = fill()
+        count = fill(1 << 20)
+        assert not has_warning()  # this journal is small enough for the reserve
         (drive / INDEX_FILE).unlink()
         node.wait_logged("DriveReturned")
         model.check(node)
         empty(count)
-        block_until(lambda: (drive / JOURNAL_FILE).stat().st_size < count * 8000)
-        assert "JournalNotWritten" not in node.log.read_text()
+
+        count = fill(16_000)
+        assert count * 16_000 > 48 << 20
+        assert has_warning()
+        assert (drive / JOURNAL_FILE).stat().st_size == 0
+        empty(count)
+        metrics.has("journal_missing", 0)
+
+        for number in range(600):
+            assert ask(node, "PUT", f"/filler/{number}", bytes(16_000))[0] == 200
+        assert ask(node, "PUT", "/filler/large", bytes(60 << 20))[0] == 507
+        assert not has_warning()
+        assert ask(node, "PUT", "/filler/large", bytes(40 << 20))[0] == 200
+        assert has_warning()
+        assert ask(node, "DELETE", "/filler/large")[0] == 204
+        metrics.has("journal_missing", 0)
 
         (drive / "foreign").write_bytes(bytes(shutil.disk_usage(drive).free - (1 << 20)))
-        (drive / JOURNAL_FILE).unlink()
         metrics.has("journal_missing", 1)
-        assert any("is no backup" in text for text in node.status()["warnings"])
         (drive / "foreign").unlink()
         metrics.has("journal_missing", 0)
         model.check(node)

@@ -108,6 +108,7 @@ class Journal:
         self._rewrite: Generator[bool, None, None] | None = None
         self._backlog: deque[tuple[int, bytes]] | None = None  # the commits that a rewrite lacks
         self._commit = self._synced = self.rewritten_bytes = 0
+        self._outdated_bytes = 0  # the size of a file that is not continued
         self.is_wanted = self.is_suspect = False
         self.errors: deque[OSError] = deque(maxlen=8)
 
@@ -115,6 +116,7 @@ class Journal:
         """Continues the stored journal if it has the commits of the index, or else marks it as outdated."""
         self._commit = int(index.value(COMMIT_SEQ) or 0)
         self._follow_layout(index.value("layout") or b"")
+        self._outdated_bytes = self._measure_file()
         if end is None or not self.is_wanted:
             return
         try:
@@ -136,6 +138,12 @@ class Journal:
     def is_current(self) -> bool:
         """Whether the journal has every commit of the index."""
         return self._file is not None
+
+    @property
+    def stored_bytes(self) -> int:
+        """The size of the file, whether or not it is current."""
+        file = self._file
+        return file.size if file else self._outdated_bytes
 
     @property
     def extent(self) -> tuple[bytes, int]:
@@ -206,14 +214,25 @@ class Journal:
         self._close_file()
         if error is not None:
             self.errors.append(error)
-        if self.measure_stored():
+        self._outdated_bytes = 0
+        if self._measure_file():
             self._files.unlink(self._root / JOURNAL_FILE)
             with suppress(OSError):
                 self._files.close(self._files.create(self._root / JOURNAL_FILE))
             self._files.sync_directory(self._root)
 
-    def measure_stored(self) -> int:
-        """Returns the size of the file in bytes, whether or not it is current. Raises OSError."""
+    def empty(self) -> None:
+        """Frees the space of the journal, which ends until its rewrite. Raises OSError.
+
+        The file is unlinked and never truncated, because a program that is copying it must get all of it.
+        """
+        with ExitStack() as stack, self._committing:
+            if self._file is not None:  # freeing its blocks takes too long for this lock
+                stack.callback(self._file.close)
+            self._file = None
+            self._discard()
+
+    def _measure_file(self) -> int:
         try:
             return (self._root / JOURNAL_FILE).stat().st_size
         except FileNotFoundError:
@@ -250,6 +269,12 @@ class Journal:
         if next(steps, False):
             self._rewrite = steps
         return self._rewrite is not None
+
+    def cancel_rewrite(self) -> None:
+        """Removes an unfinished rewrite. No thread may be in `rewrite_some`."""
+        steps, self._rewrite = self._rewrite, None
+        if steps is not None:
+            steps.close()
 
     def _write_anew(
         self, open_index: Callable[[], Index], is_whole: Callable[[], bool]
@@ -315,8 +340,7 @@ class Journal:
 
     def close(self, checkpointed: Path | None = None) -> None:
         """Closes the journal, which no thread may be using. `checkpointed` is the index, if it is closing cleanly."""
-        if self._rewrite is not None:
-            self._rewrite.close()
+        self.cancel_rewrite()
         if self._file is not None and checkpointed is not None:
             with suppress(OSError):  # the next opening then proceeds as after a crash
                 self._mark(self._file, JournalPhase.CLOSED, checkpointed.stat().st_mtime_ns)

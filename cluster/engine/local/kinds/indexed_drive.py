@@ -390,11 +390,11 @@ class IndexedDrive(ABC):
             states = self._admit(header, size_hint, for_repair=for_repair)
             return self._make_stage(header, states, for_repair=for_repair)
 
-        if not for_repair and self._must_remove_garbage(size_hint):
+        if not for_repair and self._must_free_space(size_hint):
             return DeferredStage(partial(self._free_space_for, size_hint), open_now)
         return open_now()
 
-    def _must_remove_garbage(self, size: int) -> bool:
+    def _must_free_space(self, size: int) -> bool:
         is_tight = self._space.is_tight(size, in_index=self._is_in_index(size))
         return is_tight and self.state in STAGING and self._rows.may_have_garbage
 

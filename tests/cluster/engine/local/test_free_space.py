@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.drives.drive import UNLIMITED, DriveState
-from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.free_space import FreeSpace, JournalUsage
 
 GIB = 1 << 30
 ACTIVE, READONLY, OUT_OF_SPACE = DriveState.ACTIVE, DriveState.READONLY, DriveState.OUT_OF_SPACE
@@ -110,3 +110,25 @@ def test_a_file_system_that_reports_no_size_is_never_full(before):
     assert (space.decide_state(before), space.is_short) == (ACTIVE, False)
     assert space.reserve(5 * GIB)
     assert space.usage.available == UNLIMITED
+
+
+@pytest.mark.parametrize(
+    ("free", "stored", "wanted", "size", "fits", "is_displaced"),
+    [
+        (100, 20, 20, 74, True, False),
+        (100, 20, 20, 75, True, True),
+        (100, 20, 20, 112, True, True),
+        (100, 20, 20, 113, False, False),  # emptying the journal would not help
+        (8, 1, 1, 1, True, False),  # a small journal lies within the reserve
+        (8, 1, 1, 2, False, False),
+        (26, 20, 20, 0, True, False),
+        (25, 20, 20, 0, True, True),
+        (1, 1, 1, 0, False, True),  # deletions need the reserve
+        (25, 0, 50, 17, True, False),
+    ],
+)
+def test_a_journal_takes_no_space_from_data(free, stored, wanted, size, fits, is_displaced):
+    space = FreeSpace(min_free_bytes=8 * GIB, min_free_ratio=0)
+    space.update(1000 * GIB, free * GIB, 0, journal=JournalUsage(stored * GIB, wanted * GIB))
+    assert space.fits(size * GIB, in_index=False) == fits
+    assert space.displaces_journal(size * GIB, in_index=False) == is_displaced

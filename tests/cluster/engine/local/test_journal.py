@@ -23,7 +23,7 @@ from cluster.engine.local.file_ops import FileOps
 from cluster.engine.local.journal.entries import JOURNAL_FILE
 from cluster.engine.local.journal.scrub import JournalScrub
 from cluster.engine.local.journal.writer import RewriteInterruptedError
-from cluster.engine.local.journal_tasks import JournalSpace
+from cluster.engine.local.journal_tasks import is_too_long
 from cluster.engine.os_errors import DamagedIndexError
 from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
@@ -443,16 +443,26 @@ def test_the_scrub_finds_damage_in_the_journal(store):
 
 
 @pytest.mark.parametrize(
-    ("gibibytes", "is_short", "is_too_long", "allows_rewrite"),
-    [
-        ((20, 10, 99, 90), False, False, True),
-        ((21, 10, 99, 90), False, True, True),
-        ((13, 10, 11, 0), True, True, True),
-        ((13, 10, 9, 0), True, True, False),
-        ((0, 10, 25, 19), False, False, False),
-        ((0, 10, 27, 21), False, False, True),
-    ],
+    ("gibibytes", "is_short", "expected"),
+    [(20, False, False), (21, False, True), (12, True, False), (13, True, True)],
 )
-def test_when_a_journal_is_rewritten(gibibytes, is_short, is_too_long, allows_rewrite):
-    space = JournalSpace(*(size << 30 for size in gibibytes), is_short)
-    assert (space.is_too_long, space.allows_rewrite) == (is_too_long, allows_rewrite)
+def test_when_a_journal_is_too_long(gibibytes, is_short, expected):
+    assert is_too_long(gibibytes << 30, 10 << 30, 99 << 30, is_short=is_short) == expected
+
+
+def test_a_journal_that_has_given_way_replaces_no_index(store, tmp_path):
+    """The backup keeps the former journal, as one does from which nothing is deleted."""
+    with (store.root / JOURNAL_FILE).open("rb") as copied:
+        size = store.directory.journal.stored_bytes
+        store.directory.rewrite_journal()
+        store.directory.journal.cancel_rewrite()
+        store.directory.journal.empty()
+        former = copied.read()
+    assert len(former) == size
+    assert [path.stat().st_size for path in store.root.glob("journal*")] == [0]
+    store.write(5)
+    backup = shutil.copytree(store.root, tmp_path / "backup")
+    close(store.directory)
+    (backup / JOURNAL_FILE).write_bytes(former)
+    with opened(backup) as restored:
+        assert (dump(restored), restored.rollback) == (store.states[-1], "")
