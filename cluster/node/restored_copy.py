@@ -1,7 +1,8 @@
 """Finishes the restore of a file copy of a running store of one drive, before clients are served (ADR 111).
 
 The index is one state of the store, but the copy lacks the files of some objects that were written or deleted while it
-was made. These versions are deleted, so that they are absent instead of unreadable.
+was made. These versions are deleted, so that they are absent instead of unreadable. If one of them has replaced
+another, the drive has put that back when it was opened.
 
 A version that was moved from MinIO's files may lack its shards although no client has changed it. It stays, because its
 deletion would make older data current, and would let a resumed move unlink its original (ADR 118).
@@ -26,6 +27,7 @@ from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import HeadRow
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.journal.copied_shards import CopiedShards
+from cluster.engine.local.journal.fallback import FALLBACKS_FILE, read_fallbacks
 from cluster.engine.local.journal_tasks import JOURNAL_PENDING
 from cluster.healing.settings import healing_ref
 from cluster.node.core import Core
@@ -44,6 +46,7 @@ from cluster.register.records import Version, decode_state
 from cluster.register.shared import is_shared
 
 MISSING_OBJECTS_FILE = "missing-objects.jsonl"
+OLDER_OBJECTS_FILE = "older-objects.jsonl"
 _DELETIONS_AT_ONCE = 32
 _JOURNAL_SECONDS, _POLL_SECONDS = 10.0, 0.01
 
@@ -53,6 +56,7 @@ class RecoveredFromCopy(msgspec.Struct, frozen=True):
 
     as_of_ms: int  # the wall time of the state that the copy has
     missing: int  # the versions and parts whose data the copy lacks
+    older: int  # the keys that have fallen back to an older version
     set_aside: int  # the shard files of later objects
     message: str
 
@@ -71,13 +75,19 @@ async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | N
         await slots.store_watermarks()  # those of the copy may be ahead of its index
         if slots.marks.problem:
             raise UnavailableError(f"the state directory cannot be written: {slots.marks.problem}")
+        older = await core.runtime.offload(partial(_report_older, root, buckets))
         await drive.end_restore()
     except (OSError, apsw.Error, DriveError) as error:
         raise UnavailableError(
             f"the restored copy in {root} cannot be examined: {error}"
         ) from error
     message = _describe(root, as_of_ms, deleted, kept, newer)
-    event = RecoveredFromCopy(as_of_ms, deleted + kept, newer, message)
+    if older:
+        message += (
+            f". {older:,} keys have an older version because the copy lacks the data of their latest: "
+            f"see {root / OLDER_OBJECTS_FILE}"
+        )
+    event = RecoveredFromCopy(as_of_ms, deleted + kept, older, newer, message)
     core.runtime.emit(event)
     return event
 
@@ -174,6 +184,26 @@ def _name(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Version) -
         "modified": _format_time(version.mtime_ms),
         "etag": version.etag,
     })  # fmt: skip
+
+
+def _report_older(root: Path, buckets: Mapping[BucketId, Bucket]) -> int:
+    """Reports the fallbacks of the drive under the names of their buckets, and returns their number. It blocks."""
+    lines = []
+    for fallback in read_fallbacks(root):
+        row = RowKey(fallback.row)
+        if bucket := buckets.get(bucket_of(row)):
+            line = {
+                "bucket": bucket.name,
+                "key": object_key(row).decode(errors="replace"),
+                "modified": _format_time(fallback.mtime_ms),
+                "etag": fallback.etag,
+                "lost_modified": _format_time(fallback.lost_mtime_ms),
+            }
+            lines.append(msgspec.json.encode(line))
+    if lines:
+        _append(root / OLDER_OBJECTS_FILE, lines)
+    (root / FALLBACKS_FILE).unlink(missing_ok=True)
+    return len(lines)
 
 
 def _append(path: Path, lines: Sequence[bytes]) -> None:

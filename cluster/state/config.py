@@ -290,8 +290,8 @@ class Config:
     read_grace_seconds: float = _setting(
         "drive.read_grace_seconds",
         900.0,
-        "How long overwritten or deleted data is kept for downloads in progress. On a nearly full "
-        "drive, it is at most one minute.",
+        "How long overwritten or deleted data is kept for downloads and file copies in progress. "
+        "On a nearly full drive, it is at most one minute.",
     )
     min_free_mib: int = _setting(
         "drive.min_free_mib",

@@ -22,6 +22,11 @@ def read_formats(level: int) -> set[str]:
     return set((FROZEN / f"level-{level}.txt").read_text().splitlines())
 
 
+def read_formats_without_level() -> set[str]:
+    """Returns the lines of the additions that docs/formats/changes.md allows without a level."""
+    return set((FROZEN / "without-level.txt").read_text().splitlines())
+
+
 def find_current_formats() -> set[str]:
     """Returns the lines that describe this checkout."""
     command = [sys.executable, "-m", "tests.upgrade.formats"]
@@ -47,6 +52,7 @@ def _write_archive(name: str, make_store: Callable[[Path], list[Path]]) -> None:
 
 def freeze() -> None:
     added = find_current_formats().difference(*map(read_formats, range(1, SUPPORTED_LEVEL)))
+    added -= read_formats_without_level()
     name = f"level-{SUPPORTED_LEVEL}"
     (FROZEN / f"{name}.txt").write_text("".join(f"{line}\n" for line in sorted(added)))
     _write_archive(name, make_sample_store)

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
-from tests.upgrade.freeze import find_current_formats, read_formats
+from tests.upgrade.freeze import find_current_formats, read_formats, read_formats_without_level
 
 RULES = "see docs/formats/changes.md"
 
@@ -33,8 +33,8 @@ def find_relaxed(current: set[str]) -> set[str]:
 @pytest.mark.slow
 def test_the_formats_are_those_that_were_frozen():
     current, known = find_current_formats(), set()
-    for level in range(FIRST_LEVEL, SUPPORTED_LEVEL + 1):
-        added = read_formats(level)
+    levels = range(FIRST_LEVEL, SUPPORTED_LEVEL + 1)
+    for added in *map(read_formats, levels), read_formats_without_level():
         assert not find_bad_additions(known, added), RULES
         known |= added
     removed = known - current - find_relaxed(current)

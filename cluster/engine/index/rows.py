@@ -19,7 +19,7 @@ from cluster.register.anti_entropy import RowAt
 from cluster.register.counts import NO_COUNTS, Counts
 from cluster.register.keys import is_object
 from cluster.register.messages import ScanRow, Skip
-from cluster.register.records import BodyId
+from cluster.register.records import BodyId, KeyState
 
 _BODY = struct.Struct(">16sQ")  # body id and rowid
 NOT_STAGED = "not staged at commit"  # why a shard is in the repair queue if its write was late
@@ -105,6 +105,8 @@ class Batch:
     )
     ctl: dict[str, bytes] = attrs.field(factory=dict)
     refilled: dict[int, RowKey] = attrs.field(factory=dict)  # see Losses.after_refill
+    # For the journal, the new states of those `heads` that had versions before.
+    replaced: dict[RowKey, KeyState] = attrs.field(factory=dict)
     changes: list[tuple[Any, ...]] | None = None  # all of the above, if the journal has listed them
     # Called with whether the batch is durable.
     done: list[Callable[[bool], None]] = attrs.field(factory=list)

@@ -19,7 +19,7 @@ from cluster.register.messages import CHOSEN
 
 # Journals store these numbers, and rely on what the statements do (docs/formats/journal.md).
 (
-    _NOTHING, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _DROP_BODY, _PUT_BODY, _DROP_HEAD, _OPEN_UPLOAD, _CLOSE_UPLOAD,
+    NO_CHANGE, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _DROP_BODY, _PUT_BODY, _DROP_HEAD, _OPEN_UPLOAD, _CLOSE_UPLOAD,
     _PUT_SHARD, _DROP_SHARD, _PUT_MISSING, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE,
     _DROP_GARBAGE, _REPLACE_CHECK, _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE, _SET_STATE,
 ) = range(25)  # fmt: skip
@@ -157,7 +157,7 @@ def _write(db: apsw.Connection, changes: Sequence[Change]) -> None:
         values += change
         if len(change) < _COLUMNS:
             values += _PADDING[len(change)]
-    values += (_NOTHING, *_PADDING[1]) * (size - len(changes))
+    values += (NO_CHANGE, *_PADDING[1]) * (size - len(changes))
     db.execute(_STATEMENTS[size], values)
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import apsw
 
-from cluster.base.ids import DriveId, RowKey
+from cluster.base.ids import ClusterId, DriveId, RowKey
 from cluster.engine.index.check import IndexCheck
 from cluster.engine.index.damage.page_access import PageAccess
 from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK
@@ -33,6 +33,7 @@ from cluster.engine.local.free_space import NO_JOURNAL, JournalUsage
 from cluster.engine.local.index_pages import check_roots
 from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
 from cluster.engine.local.index_verification import reloaded_from_disk, verify_pages
+from cluster.engine.local.journal.fallback import VersionFallback
 from cluster.engine.local.journal.opening import RESTORED, IndexOpening
 from cluster.engine.local.journal.writer import JOURNALED, NEXT_JOURNAL, Journal
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
@@ -191,6 +192,15 @@ class DriveDirectory:
         if self.external:
             self.external.adopt_index(is_restored=bool(self.restored_ms))
 
+    def fall_back(self, cluster: ClusterId, grace_ms: int) -> None:
+        """Runs VersionFallback if the drive is a restored copy. Call it before the drive serves. Raises as `apply`."""
+        if self.restored_ms and self.journal.is_wanted:
+            fallback = VersionFallback(
+                self.root, cluster, self._files, self.writer, grace_ms, self.last_body
+            )
+            fallback.run(self.restored_ms, self.apply)
+            self.last_body = fallback.last_body
+
     def _remove_old_copies(self, drive: DriveId, directories: Sequence[Path]) -> None:
         """Deletes what interrupted moves of the index have left. After a rollback, that may be the newer index."""
         if not self.rollback:
@@ -272,7 +282,7 @@ class DriveDirectory:
     def measure_snapshot(self) -> int:
         """Returns about how many bytes a new journal would have. Raises as `apply`."""
         with self._checkpointing:
-            self._snapshot_bytes = self.checkpointer.used_bytes()
+            self._snapshot_bytes = self.checkpointer.used_bytes() + self.journal.carried_bytes
         return self._snapshot_bytes
 
     @property
@@ -288,12 +298,13 @@ class DriveDirectory:
             return JournalUsage(rewritten, max(0, 2 * snapshot - rewritten))
         return JournalUsage(0, snapshot * 5 // 2)  # it must be able to grow for a while
 
-    def rewrite_journal(self) -> bool:
+    def rewrite_journal(self, keep_ms: int = 0) -> bool:
         """See Journal.rewrite_some."""
         repair, cuts = self.repair, self.repair.cuts
         return self.journal.rewrite_some(
             partial(Index, self.index_root, vfs=self._vfs),
             lambda: repair.is_whole and repair.cuts == cuts,
+            keep_ms,
         )
 
     def check_totals(self) -> None:

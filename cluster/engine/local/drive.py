@@ -1,7 +1,7 @@
 """A drive in a local directory, which stores registers in its index and shards in files."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -135,6 +135,7 @@ class LocalDrive(IndexedDrive):
             self.health,
             self._space,
             self.measure,
+            self._garbage,
             opening.runtime.emit,
         )
         self.journal.report_opening()
@@ -488,20 +489,27 @@ async def open_local_drive(
         errors=errors,
     )
     files = files or FileOps()
-    open_directory = partial(
-        DriveDirectory,
-        root,
-        member.drive,
-        files,
-        vfs,
-        ballast_bytes=opening.settings.ballast_bytes,
-        acknowledged=acknowledged,
-        unjournaled=unjournaled,
-        knows_last_commit=knows_last_commit,
-        check_index=check_index,
-        is_alone=is_alone,
-        index_directories=opening.settings.index_directories,
-    )
+
+    def open_directory() -> DriveDirectory:
+        directory = DriveDirectory(
+            root,
+            member.drive,
+            files,
+            vfs,
+            ballast_bytes=opening.settings.ballast_bytes,
+            acknowledged=acknowledged,
+            unjournaled=unjournaled,
+            knows_last_commit=knows_last_commit,
+            check_index=check_index,
+            is_alone=is_alone,
+            index_directories=opening.settings.index_directories,
+        )
+        with ExitStack() as on_error:
+            on_error.callback(directory.release)
+            on_error.callback(directory.close, checkpoint=False)
+            directory.fall_back(cluster, opening.settings.read_grace_ms)
+            on_error.pop_all()
+        return directory
 
     def make_drive(directory: DriveDirectory, threads: FileThreads) -> LocalDrive:
         return LocalDrive(directory, cluster, opening, files, threads)

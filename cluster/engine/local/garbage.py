@@ -64,6 +64,14 @@ class GarbageCollector:
         self.downloads = RecentBodies(settings.short_grace_ms / 1000)  # see Drive.stat_shard
         self._lock = trio.Lock()  # a shard must not be removed twice
 
+    @property
+    def grace_ms(self) -> int:
+        """The grace period, which is shorter on a nearly full drive."""
+        settings = self._settings
+        if self._space.is_short:
+            return min(settings.read_grace_ms, settings.short_grace_ms)
+        return settings.read_grace_ms
+
     async def free_space_for(self, size: int, *, in_index: bool) -> None:
         """Removes garbage that nobody reads until a shard of `size` bytes fits (ADR 119). Raises as `run`."""
         is_needed = partial(self._space.is_tight, size, in_index=in_index)
@@ -120,7 +128,7 @@ class GarbageCollector:
         On a nearly full drive, the grace period is shortened and remaining garbage counts as infinitely overdue.
         """
         settings, is_short = self._settings, self._space.is_short
-        early_ms = max(0, settings.read_grace_ms - settings.short_grace_ms) if is_short else 0
+        early_ms = settings.read_grace_ms - self.grace_ms
         async with self._lock:
             late = await self._rows.collect(
                 settings.collect_batch, self._unlink, early_ms=early_ms, set_aside=self._set_aside

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import apsw
 import attrs
@@ -16,6 +17,7 @@ from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_threads import FileThreads
 from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.garbage import GarbageCollector
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.journal.entries import JOURNAL_FILE
 from cluster.engine.local.journal.writer import RewriteInterruptedError
@@ -65,6 +67,7 @@ class JournalTasks:
     _health: DriveHealth
     _space: FreeSpace
     _measure: Callable[[], Awaitable[None]]  # updates `_space`
+    _garbage: GarbageCollector
     _emit: Emit
     _woken: trio.Event = attrs.field(factory=trio.Event, init=False)
     _seen: int = attrs.field(default=0, init=False)
@@ -82,6 +85,11 @@ class JournalTasks:
         if not journal.is_wanted or (journal.is_current and not journal.is_suspect):
             return ""
         return self._obstacle or ("" if journal.is_current else JOURNAL_PENDING)
+
+    @property
+    def _needs_rewrite(self) -> bool:
+        journal = self._directory.journal
+        return not journal.is_current or journal.is_suspect or journal.is_due
 
     def report_opening(self) -> None:
         """Reports the damage that was found when the drive was opened, and a rebuild of its index."""
@@ -106,7 +114,7 @@ class JournalTasks:
         is_idle, self._seen = self._seen == self._commits.durable, self._commits.durable
         if journal.is_wanted:
             await self._threads.run(journal.sync)
-            if not is_idle or journal.is_suspect or not journal.is_current or self._obstacle:
+            if not is_idle or self._needs_rewrite or self._obstacle:
                 self.wake()
 
     async def give_way(self, size: int, *, in_index: bool) -> None:
@@ -139,6 +147,8 @@ class JournalTasks:
         self._woken, journal = trio.Event(), self._directory.journal
         while journal.errors:
             self._report_write_error(journal.errors.popleft())
+        if journal.is_current and journal.is_due:
+            await self._collect_garbage()
         try:
             if journal.is_wanted:
                 self._set_obstacle(await self._rewrite_if_due())
@@ -156,11 +166,18 @@ class JournalTasks:
         await trio.sleep(self._retry_seconds)
         self._retry_seconds = min(2 * self._retry_seconds, _LAST_RETRY_SECONDS)
 
+    async def _collect_garbage(self) -> None:
+        """Keeps the small shards that became due while the node was stopped out of the new journal."""
+        deadline = trio.current_time() + _IDLE_SECONDS
+        has_more = True
+        while has_more and trio.current_time() < deadline:
+            has_more = await self._garbage.collect() is not None
+
     async def _rewrite_if_due(self) -> str:
         """Returns what prevents a rewrite that is due, or ""."""
         directory, journal = self._directory, self._directory.journal
         snapshot = await self._threads.run(directory.measure_snapshot, may_take_long=True)
-        if journal.is_current and not journal.is_suspect and not self._is_too_long(snapshot):
+        if not self._needs_rewrite and not self._is_too_long(snapshot):
             return ""
         if not directory.repair.is_whole:
             return "the index has lost rows: see `storectl heal status`"
@@ -169,13 +186,14 @@ class JournalTasks:
         if self._space.lacks_journal_space():
             return _NO_SPACE
         await self._threads.run(directory.check_totals, may_take_long=True)
+        step = partial(directory.rewrite_journal, self._garbage.grace_ms)
         has_more = True
         while has_more:
             begun, durable = trio.current_time(), self._commits.durable
             async with self._changing:
                 if self._away_until > decided_at:
                     return _NO_SPACE
-                has_more = await self._threads.run(directory.rewrite_journal, may_take_long=True)
+                has_more = await self._threads.run(step, may_take_long=True)
             if journal.is_current and self._commits.durable > durable:
                 await trio.sleep(min(trio.current_time() - begun, 0.1))  # clients get half the time
         return ""

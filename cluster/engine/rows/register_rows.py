@@ -295,6 +295,8 @@ class RegisterRows:
             self.bodies.drop_old_lists(row, state)
         encoded = write.encoded
         batch.heads[key] = _head_row(key, register, encoded, row)
+        if old.versions:
+            batch.replaced[key] = state
         batch.chosen.discard(key)
         self.chosen_flags.drop(key)
         self.chosen_flags.write_if_due()

@@ -6,6 +6,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import sys
 import threading
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
@@ -15,9 +16,10 @@ from random import Random
 
 import pytest
 
-from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.engine.local.journal.entries import JOURNAL_FILE
-from cluster.node.restored_copy import MISSING_OBJECTS_FILE
+from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
+from cluster.engine.index.whole_tables import check_whole
+from cluster.engine.local.journal.entries import JOURNAL_FILE, SALT_BYTES
+from cluster.node.restored_copy import MISSING_OBJECTS_FILE, OLDER_OBJECTS_FILE
 from tests.support.docs.code_blocks import blocks_of
 from tests.support.drives.file_copy import copy_slowly
 from tests.support.e2e.client import Client, ask, client_of
@@ -77,6 +79,9 @@ class Model:
 
     def check(self, node):
         present = []
+        # Without a grace period, a copy can lack a key's data, but have that of an earlier version.
+        has_older = (node.drive(1) / OLDER_OBJECTS_FILE).exists()
+        older = read_report(node, OLDER_OBJECTS_FILE) if has_older else []
         with client_of(node) as client:
             for key, values in self.values.items():
                 status, _, body = client.ask("GET", f"/data/{key}")
@@ -84,7 +89,7 @@ class Model:
                 is_allowed = (
                     body in values if status == 200 else values == [None] or len(values) > 1
                 )
-                assert is_allowed, (key, status)
+                assert is_allowed or (f"/data/{key}" in older and len(values) > 1), (key, status)
                 present += [key] * (status == 200)
             assert re.findall("<Key>(.*?)<", client.ask("GET", "/data")[2].decode()) == sorted(
                 present
@@ -234,6 +239,102 @@ def test_the_start_says_what_a_copy_lacks(node, tmp_path, is_shared, versions):
     assert (node.drive(1) / "damaged" / later.name).exists()
     ask(node, "PUT", "/data/short", b"short" * 70_000)
     assert ask(node, "GET", "/data/short") == (200, b"short" * 70_000)
+
+
+def read_report(node, name):
+    lines = map(json.loads, (node.drive(1) / name).read_text().splitlines())
+    return sorted(f"/{line['bucket']}/{line['key']}" for line in lines)
+
+
+def upload_parts(client, path, parts):
+    upload = re.search(b"<UploadId>(.*?)<", client.ask("POST", path, query="uploads=")[2])[1]
+    query, listed = f"uploadId={upload.decode()}", ""
+    for number, part in enumerate(parts, 1):
+        etag = client.ask("PUT", path, part, f"partNumber={number}&{query}")[1]["etag"]
+        listed += f"<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"
+    document = f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>"
+    assert client.ask("POST", path, document.encode(), query)[0] == 200
+
+
+@pytest.mark.parametrize("is_large", [False, pytest.param(True, marks=LONG)])
+def test_a_key_falls_back_to_the_version_whose_data_the_copy_has(tmp_path, is_large):
+    """The copy takes the shards first, and the journal after many changes and a rewrite."""
+
+    def put(path, size):
+        body = os.urandom(size)
+        status, headers, _ = client.ask("PUT", path, body)
+        assert status == 200
+        versions[path].append(headers.get("x-amz-version-id"))
+        return body
+
+    def check():
+        for path, body in expected.items():
+            assert ask(node, "GET", path) == (200, body), path
+        for path in "/data/deleted", "/data/recreated":
+            assert ask(node, "HEAD", path)[0] == 404
+
+    versions, backup = defaultdict(list), tmp_path / "backup"
+    sizes = {f"/data/{size}": size for size in (0, 900, 16_000, 70_000)}
+    sizes |= {"/versions/kept": 70_000, "/versions/pruned": 70_000, "/shared/key": 300_000}
+    with running_node(tmp_path / "volume", drives=1) as node:
+        with client_of(node) as client:
+            for bucket in "/data", "/versions", "/shared":
+                client.ask("PUT", bucket)
+            client.ask("PUT", "/versions", VERSIONING, "versioning=")
+            run(node, "bucket", "dedup", "shared", "on")
+            for path in *sizes, "/data/deleted", "/data/recreated":
+                put(path, 70_000)
+            expected = {path: put(path, size) for path, size in sizes.items()}
+            parts = [os.urandom(5 << 20) for _ in range(17 if is_large else 1)] + [b"end"]
+            upload_parts(client, "/data/parts", parts)
+            expected["/data/parts"] = b"".join(parts)
+            for path in "/data/deleted", "/data/recreated":
+                client.ask("DELETE", path)
+            shutil.copytree(node.drive(1) / "shards", tmp_path / "shards")
+
+            for path in *expected, "/data/recreated":
+                for _ in range(40 if is_large else 2):
+                    put(path, 300_000)
+            upload_parts(client, "/data/900", [os.urandom(70_000)])
+            for version in versions["/versions/pruned"][:2]:
+                client.ask("DELETE", "/versions/pruned", query=f"versionId={version}")
+        journal = node.drive(1) / JOURNAL_FILE
+        salt = journal.read_bytes()[:SALT_BYTES]
+        node.kill()
+        node.start()
+        block_until(lambda: journal.read_bytes()[:SALT_BYTES] != salt)
+        list(copy_slowly(node.root, backup, Random(0)))
+        shutil.rmtree(backup / "drive1/shards")
+        (tmp_path / "shards").rename(backup / "drive1/shards")
+
+        restore(node, backup)
+        check()
+        assert read_report(node, OLDER_OBJECTS_FILE) == sorted(expected)
+        assert "/data/recreated" in read_report(node, MISSING_OBJECTS_FILE)
+        assert any(f"{len(expected)} keys" in text for text in node.status()["warnings"])
+        node.stop()
+        with closing(Index(node.drive(1))) as index:
+            check_whole(index)
+            garbage = {data_id for data_id, _ in index.due_garbage(sys.maxsize, sys.maxsize)}
+        for path in node.drive(1).glob("shards/*/*"):
+            if bytes.fromhex(path.stem) in garbage:
+                path.unlink()
+        node.start()
+        check()
+
+
+def test_a_rotation_removes_the_past_from_the_journal(node, tmp_path):
+    journal, content = node.drive(1) / JOURNAL_FILE, b"the content of a deleted object"
+    ask(node, "PUT", "/data")
+    ask(node, "PUT", "/data/key", content)
+    ask(node, "DELETE", "/data/key")
+    assert content in journal.read_bytes()
+    passphrase = tmp_path / "passphrase"
+    passphrase.write_text("a passphrase that is long enough")
+    passphrase.chmod(0o600)
+    backup = "--backup", str(tmp_path / "secrets"), "--passphrase-file", str(passphrase)
+    run(node, "cluster", "rotate", "master-key", "--yes", *backup)
+    block_until(lambda: content not in journal.read_bytes())
 
 
 @pytest.mark.parametrize(

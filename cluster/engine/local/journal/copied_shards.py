@@ -1,6 +1,5 @@
 """Compares the index of a live copy with its shard files, which were copied earlier or later. All calls block."""
 
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -40,24 +39,31 @@ class CopiedShards:
         """Returns the versions in some rows from `start` on whose data the copy lacks, and where to go on."""
         heads = self._index.checked_heads(start, None, _ROWS_AT_A_TIME)
         found = [
-            (head, version) for _, head in heads if head for version in self._list_lacking(head)
+            (head, version)
+            for _, head in heads
+            if head
+            for version in decode_state(head.state).versions
+            if self.lacks_data(head, version)
         ]
         return found, RowKey(heads[-1][0] + b"\0") if len(heads) == _ROWS_AT_A_TIME else None
 
-    def _list_lacking(self, head: HeadRow) -> Iterator[Version]:
-        rowids = unpack_bodies(head.bodies)
-        for version in decode_state(head.state).versions:
-            parts = named_parts(
-                KeyState((version,)), lambda body: self._index.body(rowids.get(body, 0))
-            )
-            if version.tiered is None and any(map(self._lacks, parts)):
-                yield version
+    def list_parts(self, head: HeadRow, version: Version) -> list[Part]:
+        """Returns the parts of one of a row's versions."""
+        return named_parts(
+            KeyState((version,)),
+            lambda body: self._index.body(unpack_bodies(head.bodies).get(body, 0)),
+        )
 
-    def _lacks(self, part: Part) -> bool:
+    def lacks_data(self, head: HeadRow, version: Version) -> bool:
+        """Returns whether the copy lacks data of one of a row's versions."""
+        return version.tiered is None and any(map(self.lacks, self.list_parts(head, version)))
+
+    def lacks(self, part: Part) -> bool:
+        """Returns whether the copy lacks the data of a part."""
         if part.shared is not None:
             head = self._index.heads([part.shared.row]).get(part.shared.row)
             body = decode_state(head.state).live if head else None
-            return body is None or any(map(self._lacks, body.parts))
+            return body is None or any(map(self.lacks, body.parts))
         row = self._index.shard(part.data_id, 0)
         if part.k + part.m != 1 or not part.size or (row is not None and row.body is not None):
             return False

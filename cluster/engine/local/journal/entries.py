@@ -3,6 +3,7 @@
 import enum
 import os
 import struct
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -38,7 +39,7 @@ class JournalRows(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class JournalCommit(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """The changes of a batch, as `list_changes` yields them."""
+    """The changes of a batch, as `list_changes` yields them, and the notes of `note_former_versions`."""
 
     commit: int
     time_ms: int
@@ -85,6 +86,11 @@ class DamagedJournalError(Exception):
     """A journal lacks entries before its end."""
 
 
+def wall_ms() -> int:
+    """Returns the time for an entry."""
+    return time.time_ns() // 1_000_000  # noqa: TID251 - threads have no Trio clock
+
+
 def pack_frame(salt: bytes, offset: int, entry: bytes) -> bytes:
     """Returns the frame of an encoded entry. It is valid only at this offset of the file with this salt."""
     length, crc = len(entry), crc32c.crc32c(entry, offset & 0xFFFF_FFFF, gil_release_mode=0)
@@ -94,8 +100,12 @@ def pack_frame(salt: bytes, offset: int, entry: bytes) -> bytes:
 class JournalReader:
     """Reads the bytes that an open journal has at the time of this call. All methods raise OSError."""
 
-    def __init__(self, fd: int, files: FileOps) -> None:
+    def __init__(self, fd: int, files: FileOps, read_ahead: int = 0) -> None:
+        """Reading `read_ahead` bytes at a time saves system calls, but a bad sector then hides that many before it."""
         self._fd, self._files, self.size = fd, files, os.fstat(fd).st_size
+        self._read_ahead = read_ahead
+        self._buffer = bytearray()
+        self._buffer_offset = 0
         self.salt = bytes(self._read(0, SALT_BYTES))
 
     def read_entries(self, offset: int = 0) -> Iterator[tuple[Entry, int]]:
@@ -142,6 +152,15 @@ class JournalReader:
         return None
 
     def _read(self, offset: int, length: int) -> bytearray:
+        if length >= self._read_ahead:
+            return self._read_file(offset, length)
+        if not 0 <= offset - self._buffer_offset <= len(self._buffer) - length:
+            self._buffer = self._read_file(offset, self._read_ahead)
+            self._buffer_offset = offset
+        start = offset - self._buffer_offset
+        return self._buffer[start : start + length]
+
+    def _read_file(self, offset: int, length: int) -> bytearray:
         data = bytearray(min(length, self.size - offset))
         if (count := self._files.read(self._fd, [data], offset)) < len(data):
             # A read stops short of a bad sector, and only the next one fails.
@@ -150,10 +169,10 @@ class JournalReader:
 
 
 @contextmanager
-def open_journal(root: Path, files: FileOps) -> Iterator[JournalReader]:
+def open_journal(root: Path, files: FileOps, *, read_ahead: int = 0) -> Iterator[JournalReader]:
     """Opens the journal of the drive at `root` for reading. Raises OSError."""
     fd = files.open_read(root / JOURNAL_FILE)
     try:
-        yield JournalReader(fd, files)
+        yield JournalReader(fd, files, read_ahead)
     finally:
         files.close(fd)

@@ -5,8 +5,8 @@ is ever changed, so a program that opens it at any time, and reads it at any spe
 """
 
 import os
+import sys
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, ExitStack, closing, suppress
@@ -31,7 +31,10 @@ from cluster.engine.local.journal.entries import (
     JournalStart,
     encode_entry,
     pack_frame,
+    wall_ms,
 )
+from cluster.engine.local.journal.former_versions import note_former_versions, read_notes
+from cluster.engine.local.journal.retention import RETENTION_MS, find_deadline
 from cluster.engine.os_errors import DamagedIndexError, ErrorClass, classify_error
 from cluster.engine.rows.layout_copy import read_layout
 from cluster.register.keys import AFTER_SYSTEM
@@ -39,6 +42,10 @@ from cluster.register.keys import AFTER_SYSTEM
 NEXT_JOURNAL = f"{JOURNAL_FILE}.new"
 # Control value: the last commit that was appended to the journal, and the last that was durable there at that time.
 JOURNALED = "journaled"
+# Control value: the last commit before the drive was closed, and the wall time in ms at which a rewrite is due.
+JOURNAL_DUE = "journal_due"
+_NEVER_MS = sys.maxsize
+_STEP_BYTES = 1 << 20  # of the old journal, in one step of a rewrite
 _MAX_BACKLOG = 16_384  # commits that wait for the next step of a rewrite
 _SYNC_BYTES = 16 << 20  # more dirty pages of a rewrite would hold up the commits
 
@@ -91,6 +98,7 @@ class Journal:
         is_suspect: Whether a part of the file may be damaged, so that it should be rewritten.
         errors: Those that have ended the journal, and have yet to be reported.
         rewritten_bytes: The size of the unfinished rewrite.
+        carried_bytes: The size of the notes that the last rewrite has taken over.
     """
 
     def __init__(
@@ -109,11 +117,17 @@ class Journal:
         self._backlog: deque[tuple[int, bytes]] | None = None  # the commits that a rewrite lacks
         self._commit = self._synced = self.rewritten_bytes = 0
         self._outdated_bytes = 0  # the size of a file that is not continued
+        self.carried_bytes = 0
+        self._index: Index | None = None
+        self._due_ms = 0  # see `is_due`
+        self._next_due_ms = _NEVER_MS  # the same for the file that is being rewritten
+        self._noted_ms = wall_ms()  # no note of a former version is later
         self.is_wanted = self.is_suspect = False
         self.errors: deque[OSError] = deque(maxlen=8)
 
     def open(self, index: Index, end: JournalEnd | None, *, is_current: bool) -> None:
         """Continues the stored journal if it has the commits of the index, or else marks it as outdated."""
+        self._index = index
         self._commit = int(index.value(COMMIT_SEQ) or 0)
         self._follow_layout(index.value("layout") or b"")
         self._outdated_bytes = self._measure_file()
@@ -131,6 +145,9 @@ class Journal:
             self._discard(error)
         self._synced = end.entry.commit
         self.is_suspect = end.phase is not JournalPhase.CLOSED  # a power failure can leave holes
+        closed_after, due_ms = map(int, (index.value(JOURNAL_DUE) or b"0 0").split())
+        if closed_after == self._commit and not self.is_suspect:
+            self._due_ms = due_ms
         if not is_current:
             self._close_file()
 
@@ -138,6 +155,13 @@ class Journal:
     def is_current(self) -> bool:
         """Whether the journal has every commit of the index."""
         return self._file is not None
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the file has kept deleted data or old secrets for as long as it may. See `find_deadline`."""
+        if self._due_ms == _NEVER_MS:
+            return False
+        return not 0 < self._due_ms - wall_ms() <= RETENTION_MS  # the clock may have been set back
 
     @property
     def stored_bytes(self) -> int:
@@ -174,10 +198,19 @@ class Journal:
         self._commit = number
 
     def _append(self, batch: Batch, number: int) -> None:
+        assert self._index is not None
+        now_ms = wall_ms()
+        if (due_ms := find_deadline(batch, now_ms)) is not None:
+            self._due_ms = min(self._due_ms, due_ms)
+            self._next_due_ms = min(self._next_due_ms, due_ms)
         if file := self._file:
             batch.ctl[JOURNALED] = b"%d %d" % (number, self._synced)
+            if "clean" in batch.ctl:
+                batch.ctl[JOURNAL_DUE] = b"%d %d" % (number, self._due_ms)
+        if notes := note_former_versions(self._index, batch):
+            self._noted_ms = now_ms
         batch.changes = list(list_changes(batch))
-        entry = encode_entry(JournalCommit(number, _wall_ms(), batch.changes))
+        entry = encode_entry(JournalCommit(number, now_ms, batch.changes + notes))
         if (backlog := self._backlog) is not None:
             backlog.append((number, entry))
             # `recheck_garbage` reads two tables, of which the snapshot may have only one.
@@ -259,13 +292,19 @@ class Journal:
 
     # -- rewriting
 
-    def rewrite_some(self, open_index: Callable[[], Index], is_whole: Callable[[], bool]) -> bool:
+    def rewrite_some(
+        self, open_index: Callable[[], Index], is_whole: Callable[[], bool], keep_ms: int
+    ) -> bool:
         """Writes the next piece of a new journal while commits go on, and returns whether more pieces follow.
 
         A rewrite keeps the arguments of its first call. `is_whole` says that no repair has changed the index since.
+        The notes of the versions that were replaced within the last `keep_ms` are taken over.
         Raises OSError, apsw.Error or RewriteInterruptedError, after which the next call begins again.
         """
-        steps, self._rewrite = self._rewrite or self._write_anew(open_index, is_whole), None
+        steps, self._rewrite = (
+            self._rewrite or self._write_anew(open_index, is_whole, keep_ms),
+            None,
+        )
         if next(steps, False):
             self._rewrite = steps
         return self._rewrite is not None
@@ -277,7 +316,7 @@ class Journal:
             steps.close()
 
     def _write_anew(
-        self, open_index: Callable[[], Index], is_whole: Callable[[], bool]
+        self, open_index: Callable[[], Index], is_whole: Callable[[], bool], keep_ms: int
     ) -> Generator[bool, None, None]:
         path, backlog = self._root / NEXT_JOURNAL, deque[tuple[int, bytes]]()
 
@@ -296,16 +335,13 @@ class Journal:
             new = _JournalFile(self._files.create(path), salt, 0, self._files)
             on_error.callback(new.close)
             new.append(encode_entry(JournalStart(JOURNAL_VERSION, self._drive)))
-            with self._committing:
-                self._backlog = backlog
+            yield from self._carry_notes(new, backlog, wall_ms() - keep_ms)
             for piece in read_pieces(stack.enter_context(closing(open_index()))):
                 if piece.has_placeholder:
                     raise DamagedIndexError("the metadata of an object is lost")
                 catch_up(piece.commit)
                 new.append(encode_entry(JournalRows(piece.table, piece.after, piece.rows)))
-                if new.size > new.synced_bytes + _SYNC_BYTES:
-                    new.sync()
-                self.rewritten_bytes = new.size
+                self._end_step(new)
                 yield True
             new.sync()
             with self._committing:
@@ -317,7 +353,48 @@ class Journal:
                     stack.callback(self._file.close)
                 self._file, self._synced, self.is_suspect = new, self._commit, False
                 self._backlog = None
+                self._due_ms = self._next_due_ms
                 self._sync_name()
+
+    def _carry_notes(
+        self, new: _JournalFile, backlog: deque[tuple[int, bytes]], since_ms: int
+    ) -> Generator[bool, None, None]:
+        """Appends the recent notes of the old file to `new`, and has the commits after them go to `backlog`.
+
+        Most of the file is read before the backlog begins, because that would overflow meanwhile.
+        """
+        empty_size = new.size
+        offset = yield from self._copy_notes(new, since_ms, 0, sys.maxsize)
+        with self._committing:
+            self._backlog = backlog
+            self._next_due_ms = _NEVER_MS
+            last_commit = self._commit
+        yield from self._copy_notes(new, since_ms, offset, last_commit)
+        self.carried_bytes = new.size - empty_size
+        if self.carried_bytes:
+            with self._committing:
+                self._next_due_ms = min(self._next_due_ms, wall_ms() + RETENTION_MS)
+
+    def _copy_notes(
+        self, new: _JournalFile, since_ms: int, start: int, last_commit: int
+    ) -> Generator[bool, None, int]:
+        """Returns the offset in the old file up to which it has read."""
+        if self._noted_ms <= since_ms:
+            return start
+        offset = step_start = start
+        for notes, offset in read_notes(self._root, self._files, start):
+            if notes and notes.time_ms > since_ms and notes.commit <= last_commit:
+                new.append(encode_entry(notes))
+            if offset > step_start + _STEP_BYTES:
+                step_start = offset
+                self._end_step(new)
+                yield True
+        return offset
+
+    def _end_step(self, new: _JournalFile) -> None:
+        if new.size > new.synced_bytes + _SYNC_BYTES:
+            new.sync()
+        self.rewritten_bytes = new.size
 
     def _sync_name(self) -> None:
         try:
@@ -333,7 +410,7 @@ class Journal:
             self._files.unlink(self._root / NEXT_JOURNAL)
 
     def _mark(self, file: _JournalFile, phase: JournalPhase, index_mtime_ns: int = 0) -> None:
-        file.append(encode_entry(JournalMark(self._commit, _wall_ms(), phase, index_mtime_ns)))
+        file.append(encode_entry(JournalMark(self._commit, wall_ms(), phase, index_mtime_ns)))
         file.sync()
 
     # -- closing
@@ -350,7 +427,3 @@ class Journal:
         file, self._file = self._file, None
         if file is not None:
             file.close()
-
-
-def _wall_ms() -> int:
-    return time.time_ns() // 1_000_000  # noqa: TID251 - threads have no Trio clock

@@ -12,6 +12,10 @@ import apsw
 import pytest
 from msgspec.structs import replace
 
+from cluster.access.key_encryption_keys import KEY_ENCRYPTION_KEYS_DOCUMENT
+from cluster.access.master_key import ESCROW_DOCUMENT
+from cluster.access.records import KEYS, ROOT
+from cluster.access.rotation import ROTATION_DOCUMENT
 from cluster.base.clock import Ballot
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.engine.index import whole_tables
@@ -20,9 +24,10 @@ from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, PAGE_BYTES, Index
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.journal.entries import JOURNAL_FILE, wall_ms
+from cluster.engine.local.journal.retention import RETENTION_MS, find_deadline
 from cluster.engine.local.journal.scrub import JournalScrub
-from cluster.engine.local.journal.writer import RewriteInterruptedError
+from cluster.engine.local.journal.writer import JOURNAL_DUE, RewriteInterruptedError
 from cluster.engine.local.journal_tasks import is_too_long
 from cluster.engine.os_errors import DamagedIndexError
 from cluster.layout.encoding import encode_layout
@@ -30,6 +35,7 @@ from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.register.counts import Counts
 from cluster.register.keys import object_row, system_row
 from cluster.register.messages import LIVE
+from cluster.register.records import EMPTY
 from tests.support.drives.file_copy import copy_slowly
 from tests.support.drives.index_batches import some_batch
 from tests.support.topology.layouts import drive_ref, make_layout
@@ -466,3 +472,50 @@ def test_a_journal_that_has_given_way_replaces_no_index(store, tmp_path):
     (backup / JOURNAL_FILE).write_bytes(former)
     with opened(backup) as restored:
         assert (dump(restored), restored.rollback) == (store.states[-1], "")
+
+
+OBJECT, ROTATION = object_row(b"b" * 16, b"key"), system_row(ROTATION_DOCUMENT)
+
+
+@pytest.mark.parametrize(
+    ("batch", "deadline"),
+    [
+        (Batch(heads={OBJECT: HeadRow(OBJECT, Ballot(1, 0, 0), LIVE, b"new", b"")}), None),
+        (Batch(replaced={system_row(b"growth"): EMPTY}, drop_bodies={1}), None),
+        (Batch(replaced={OBJECT: EMPTY}), 7 + RETENTION_MS),
+        (Batch(heads={OBJECT: None}), 7 + RETENTION_MS),
+        (Batch(drop_shards=[(bytes(16), 0)]), 7 + RETENTION_MS),
+        (Batch(replaced={system_row(KEYS + b"id"): EMPTY}), 7 + RETENTION_MS),
+        *(
+            (Batch(replaced={system_row(name): EMPTY}), 0)
+            for name in (KEY_ENCRYPTION_KEYS_DOCUMENT, ESCROW_DOCUMENT, ROOT, ROTATION_DOCUMENT)
+        ),
+    ],
+)
+def test_how_long_a_journal_may_keep_what_a_commit_removes(batch, deadline):
+    assert find_deadline(batch, 7) == deadline
+
+
+def test_a_rotation_during_a_rewrite_requires_another(store):
+    journal = store.directory.journal
+    store.directory.rewrite_journal()
+    store.commit(Batch(replaced={ROTATION: EMPTY}))
+    store.rewrite()
+    assert journal.is_due
+    store.rewrite()
+    assert not journal.is_due
+    close(store.directory)
+
+
+@pytest.mark.parametrize(
+    ("row", "cleanly", "is_due"),
+    [(OBJECT, True, False), (ROTATION, True, True), (OBJECT, False, True)],
+)
+def test_restarts_do_not_postpone_a_rewrite(store, row, cleanly, is_due):
+    store.commit(Batch(replaced={row: EMPTY}))
+    latest_ms = wall_ms() + RETENTION_MS
+    close(store.directory, cleanly=cleanly)
+    for _ in range(2):
+        with opened(store.root) as directory:
+            assert directory.journal.is_due == is_due
+            assert int(directory.writer.value(JOURNAL_DUE).split()[1]) <= latest_ms

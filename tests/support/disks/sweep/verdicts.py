@@ -144,15 +144,16 @@ NOT_SWEPT = {
     "They are another name, or another copy, of a file in the table.": ("meta.db-log", "format.json.1"),
     "The node never reads them.": (
         "damaged", "former-index", "node-key.old", "former", "former-2", "missing-objects.jsonl",
+        "older-objects.jsonl",
     ),
     "It exists only for a moment, to test a disk that has failed already.": ("probe",),
     "They only connect a drive with an index on another disk.": (
         "owner.json", "meta.db-commit", "meta.db-layout", "meta.db.new",
     ),
     "Each start writes it anew. Another test starts a node that cannot write it.": ("endpoint.json",),
-    "They exist only during a rotation, a join, a fork, a move or a rewrite.": (
+    "They exist only during a rotation, a join, a fork, a move, a rewrite or a restore.": (
         "key-share.next", "cluster.key.next", "authority.pem.next", "authority.pem.previous", "node-key.pem.next",
-        "admission", "fork.json", "moved-to", "moving-from", "journal.new",
+        "admission", "fork.json", "moved-to", "moving-from", "journal.new", "fallbacks",
     ),
     "They exist only in some stores, and have a copy in `state-mirror` like the files in the table.": (
         "key-server", "clock-jump.json", "last-backup", "last-root", "last-token", "minio-variables.json",
