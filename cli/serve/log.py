@@ -7,7 +7,7 @@ that they cannot forge a line or a field.
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from enum import Enum
 from typing import Any
@@ -176,8 +176,15 @@ def _for_feed(value: object) -> object:
 
 
 def _plain(value: object) -> Any:
-    if isinstance(value, bytes):
+    """Returns a field without Python's notation, also for the ids inside a collection or a struct."""
+    if isinstance(value, bytes | bytearray | memoryview):
         return value.hex()
+    if isinstance(value, msgspec.Struct):
+        return _plain(msgspec.structs.asdict(value))
+    if isinstance(value, Mapping):
+        return ",".join(f"{_plain(name)}:{_plain(item)}" for name, item in value.items())
+    if isinstance(value, list | tuple | set | frozenset):
+        return ",".join(str(_plain(item)) for item in value)
     return value.value if isinstance(value, Enum) else str(value)
 
 

@@ -12,6 +12,7 @@ from hypothesis import example, given, strategies as st
 
 from cli.serve.log import Log
 from cluster.base.line_writer import LineWriter
+from cluster.healing.rebalance.rebalancer import RebuildRefused
 from s3.service import Failure
 from tests.support.s3.answered_requests import answered
 
@@ -62,6 +63,12 @@ def test_no_text_ends_a_line_or_passes_for_another_field(text):
     shown = written(event, as_json=True)
     assert shown.splitlines() == [shown[:-1]]
     assert json.loads(shown)["key"] == text
+
+
+def test_the_ids_in_a_collection_are_shown_in_hex():
+    event = RebuildRefused((b"\x01\xab", b"\xff\x00"), "no space")
+    assert " drives=01ab,ff00 " in written(event, as_json=False)
+    assert json.loads(written(event, as_json=True))["drives"] == ["01ab", "ff00"]
 
 
 def test_a_value_with_spaces_or_quotes_is_quoted():
