@@ -10,6 +10,7 @@ import msgspec
 import trio
 
 from cluster.base.cache import MIB, SizedCache
+from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Object, Objects
@@ -169,8 +170,7 @@ class Context:
     region: str  # of all buckets; if empty, the region that each client signs for
     now: Callable[[], float]  # seconds since 1970
     offload: Offload
-    # Returns why `now` cannot be trusted to end a retention period, or "" if it can.
-    clock_doubt: Callable[[], str] = str
+    clock_verdict: Callable[[], ClockVerdict] = ClockVerdict  # how far `now` can be trusted
     # Returns whether the cluster has reached a feature level.
     has_level: Callable[[int], bool] = lambda _: True
     day_seconds: float = 86_400.0  # of lifecycle rules and restores; shorter in tests
@@ -196,6 +196,27 @@ class Context:
     encrypted_offsets: SizedCache[Hashable, Sequence[int]] = attrs.field(
         factory=lambda: SizedCache(4 * MIB)
     )
+
+    def earliest_now(self) -> float:
+        """Returns the time by which retention periods end, in seconds since 1970.
+
+        It has been reached even if a clock in doubt is wrong. It is 0 if the clock may end no period at all.
+        """
+        now_ms = int(self.now() * 1000)
+        return (self.clock_verdict().earliest_ms(now_ms) or 0) / 1000
+
+    def latest_now(self) -> float:
+        """Returns the time at which a retention period begins, in seconds since 1970.
+
+        It has not been passed even if a clock in doubt is wrong. Raises S3Error (ServiceUnavailable) if the clock may
+        be too far off for that.
+        """
+        now_ms = int(self.now() * 1000)
+        verdict = self.clock_verdict()
+        if (latest_ms := verdict.latest_ms(now_ms)) is None:
+            message = f"No retention period can be set now: {verdict.doubt}."
+            raise S3Error("ServiceUnavailable", message, reason=verdict.doubt)
+        return latest_ms / 1000
 
     def contributed(self, kind: type[_T]) -> list[_T]:
         """Returns the contributions that are of this class."""

@@ -57,7 +57,8 @@ def node_list(*, state: Path | None, as_json: bool) -> None:
 def node_accept_clock(*, node: str, state: Path | None, as_json: bool) -> None:
     """Confirm that a node's clock is right after it has jumped.
 
-    The node then uses the new time to expire objects and uploads, and to end retention periods.
+    The node then uses the new time at once to expire objects and uploads, and to end retention periods. Otherwise it
+    waits for as long as the jump.
     """
     clock = call_node(state, api.AcceptClock(node))
     if clock.doubt:

@@ -73,7 +73,7 @@ class FrontEnd:
             objects=core.store,
             region=config.region,
             now=runtime.now,
-            clock_doubt=core.clock_doubt,
+            clock_verdict=core.clock_verdict,
             has_level=lambda level: core.layout.feature_level >= level,
             day_seconds=config.lifecycle_day_seconds,
             offload=runtime.offload,

@@ -520,8 +520,8 @@ def _expirer(config: Config, node: Node, runtime: SystemRuntime) -> Expirer:
             day_seconds=config.lifecycle_day_seconds, upload_days=config.upload_days
         ),
         now=runtime.now,
-        clock_doubt=node.core.clock_watch.doubt,
-        hybrid_ms=lambda: node.core.clock.tick().hlc,
+        clock_verdict=node.core.clock_verdict,
+        clock_history=node.core.clock_watch.history,
         is_mine=lambda bucket: node.is_assigned(int.from_bytes(bucket.bucket_id[:4], "big")),
         wait_running=node.core.wait_until_expiry_runs,
         backlog=node.core.feed.backlog,

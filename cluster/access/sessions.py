@@ -9,6 +9,7 @@ from cluster.access.editor import RecordEditor
 from cluster.access.records import SIGN_OUTS, TOKENS, AdminToken, SignOut
 from cluster.access.registers import list_names, list_records
 from cluster.access.session_tokens import first_session_id
+from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ExistsError, NotFoundError, UnavailableError
 
 _KEPT_MS = 24 * 3600 * 1000  # how long a sign-out outlasts its session, for nodes with late clocks
@@ -20,7 +21,7 @@ class Sessions:
     """The records of sessions. The methods raise the errors of RecordEditor."""
 
     _editor: RecordEditor
-    _clock_doubt: Callable[[], str]
+    _clock_verdict: Callable[[], ClockVerdict]
 
     async def add_token(self, token: AdminToken) -> None:
         """Stores the record that makes an admin token valid."""
@@ -38,9 +39,11 @@ class Sessions:
         """Ends a sign-in on all nodes, and removes some sign-outs whose sessions have expired."""
         with suppress(ExistsError):
             await self._editor.create(SignOut(session_id), "the session has ended already")
-        if self._clock_doubt():
+        wall_ms = self._editor.runtime.wall_ms()
+        now_ms = self._clock_verdict().earliest_ms(wall_ms)
+        if now_ms is None:
             return
-        expired = first_session_id(max(0, self._editor.runtime.wall_ms() - _KEPT_MS))
+        expired = first_session_id(max(0, now_ms - _KEPT_MS))
         with suppress(UnavailableError, NotFoundError):
             names = await list_names(
                 self._editor.registers, SIGN_OUTS, below=SIGN_OUTS + expired.encode()

@@ -2,7 +2,7 @@
 
 The hybrid clock never goes back, merges the clock of every message, and advances at the rate of real time. It is driven
 by the steady clock (`Runtime.steady_ms`), so a step of the wall clock does not affect it. It can be years ahead of the
-wall clock if a node once started with a wrong date, so hybrid times must only be compared with each other (ADR 22).
+wall clock if a node once started with a wrong date, so a hybrid time is not a date (ADR 22).
 """
 
 import struct

@@ -1,18 +1,25 @@
-"""Decides whether a wall clock can be trusted to expire data (ADR 22).
+"""Decides how far a wall clock can be trusted to expire data and to date retention periods (ADR 22).
 
 A clock is trusted if it has not jumped and agrees with the majority. It is described by its offset from this process's
 steady clock (`Runtime.steady_ms`), so a reading stays valid until that wall clock is set. All times are in
 milliseconds.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.base.clock import MAX_SKEW_MS
 
-SETTLING_MS = 3_600_000  # a harmless jump is accepted after this time
-HARMLESS_MS = 15 * 60_000  # the clock skew that S3 allows between client and server
+SETTLING_MS = 3_600_000  # the longest time for which a backward jump is in doubt
+# Steps of a clock that follow each other within this time count as one jump.
+SAME_JUMP_MS = 15 * 60_000
+# 1 January 2025. This software is younger, so a clock that shows an earlier date has not been set.
+FIRST_DATE_MS = 1_735_689_600_000
+# The most by which a retention period is lengthened because the clock may be behind.
+MAX_MARGIN_MS = 86_400_000
+_MAX_PENDING_JUMPS = 100
 _UNITS = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000))
 
 
@@ -28,32 +35,136 @@ class ClockReading(msgspec.Struct, frozen=True):
         return abs(self.offset_ms - other.offset_ms) <= MAX_SKEW_MS
 
 
-class JumpDetector:
-    """Detects jumps of this node's wall clock, by comparing its offset with the last trusted one."""
+class ClockVerdict(msgspec.Struct, frozen=True):
+    """What a node may conclude from its wall clock. The defaults describe a trusted clock.
 
-    def __init__(self, trusted_ms: int, now_ms: int) -> None:
-        """Starts with `trusted_ms` as the offset of a correct wall clock. In all methods, `now_ms` is steady time."""
-        self._trusted_ms = self._stable_ms = trusted_ms
+    Attributes:
+        doubt: Why the clock is not trusted, and what to do. It is empty if the clock is trusted.
+        ahead_ms: How far the clock may be ahead, or None if no period may end by it.
+        behind_ms: How far the clock may be behind, or None if no period may begin by it.
+    """
+
+    doubt: str = ""
+    ahead_ms: int | None = 0
+    behind_ms: int | None = 0
+
+    def earliest_ms(self, wall_ms: int) -> int | None:
+        """Returns a date that has been reached even if the clock is wrong, or None if there is none."""
+        return None if self.ahead_ms is None else wall_ms - self.ahead_ms
+
+    def latest_ms(self, wall_ms: int) -> int | None:
+        """Returns a date that has not been passed even if the clock is wrong, or None if there is none."""
+        return None if self.behind_ms is None else wall_ms + self.behind_ms
+
+
+class ForwardJump(msgspec.Struct, frozen=True):
+    """A forward jump that is in doubt until as much time has passed as it has skipped."""
+
+    size_ms: int
+    happened_ms: int  # steady time; in a stored jump, the date after the jump
+
+
+class JumpDetector:
+    """Detects jumps of this node's wall clock, and ends the doubt about each after a waiting time.
+
+    Each forward jump has its own waiting time, so a clock that is corrected at every boot does not fall further and
+    further behind. In all methods, `now_ms` is steady time.
+    """
+
+    def __init__(self, offset_ms: int, now_ms: int) -> None:
+        """Starts with `offset_ms` as the offset of a correct wall clock."""
+        self._expected_ms = offset_ms  # the trusted offset plus the pending jumps
+        self._pending: list[ForwardJump] = []
+        self._stable_ms = offset_ms
         self._stable_since_ms = now_ms
 
     def read(self, offset_ms: int, now_ms: int) -> ClockReading:
         """Returns the reading for the wall clock's current offset.
 
-        A jump is reported until the clock returns to the trusted time. A backward jump, which only delays expiry, and a
-        forward jump of at most HARMLESS_MS are also accepted once the clock has been stable for SETTLING_MS.
+        A jump is reported until the clock returns to the trusted time, or for as long as the jump is. A backward jump
+        is reported for at most SETTLING_MS, unless it leads to a date before FIRST_DATE_MS.
         """
         if abs(offset_ms - self._stable_ms) > MAX_SKEW_MS:
-            self._stable_ms, self._stable_since_ms = offset_ms, now_ms
-        has_settled = now_ms - self._stable_since_ms >= SETTLING_MS
-        if has_settled and offset_ms - self._trusted_ms <= HARMLESS_MS:
+            self._stable_ms = offset_ms
+            self._stable_since_ms = now_ms
+        self._pending = [jump for jump in self._pending if now_ms - jump.happened_ms < jump.size_ms]
+        trusted_ms = self._expected_ms - self._pending_ms()
+        if now_ms + offset_ms < FIRST_DATE_MS:
+            known_ms = max(trusted_ms, FIRST_DATE_MS - now_ms)
+            return ClockReading(offset_ms, offset_ms - known_ms)
+
+        step_ms = offset_ms - self._expected_ms
+        stable_for_ms = now_ms - self._stable_since_ms
+        if now_ms + trusted_ms < FIRST_DATE_MS:
+            # The first date that the node ever learns contradicts nothing, like the date at a start.
             self.accept(offset_ms, now_ms)
-        jumped_ms = offset_ms - self._trusted_ms
-        return ClockReading(offset_ms, jumped_ms if abs(jumped_ms) > MAX_SKEW_MS else 0)
+        elif offset_ms < trusted_ms - MAX_SKEW_MS:
+            if stable_for_ms < min(trusted_ms - offset_ms, SETTLING_MS):
+                return ClockReading(offset_ms, offset_ms - trusted_ms)
+            self.accept(offset_ms, now_ms)
+        elif step_ms > MAX_SKEW_MS:
+            self._add_jump(step_ms, now_ms)
+        elif step_ms < -MAX_SKEW_MS:
+            self._undo_jumps(-step_ms)
+        elif stable_for_ms >= SETTLING_MS:
+            # Small corrections add up to a jump only within this time.
+            self._expected_ms = self._stable_ms = offset_ms
+            self._stable_since_ms = now_ms
+        return ClockReading(offset_ms, self._pending_ms())
 
     def accept(self, offset_ms: int, now_ms: int) -> None:
-        """Trusts this offset from now on."""
-        self._trusted_ms = self._stable_ms = offset_ms
+        """Trusts this offset from now on, unless the clock has not been set."""
+        if now_ms + offset_ms < FIRST_DATE_MS:
+            return
+        self._expected_ms = self._stable_ms = offset_ms
         self._stable_since_ms = now_ms
+        self._pending = []
+
+    def save(self, now_ms: int) -> tuple[int, list[ForwardJump]]:
+        """Returns the date without any backward jump that is in doubt, and the pending jumps, dated by it."""
+        jumps = [
+            replace(jump, happened_ms=jump.happened_ms + self._expected_ms)
+            for jump in self._pending
+        ]
+        return now_ms + self._expected_ms, jumps
+
+    def restore(self, saved_ms: int, jumps: Sequence[ForwardJump], now_ms: int) -> None:
+        """Continues from what `save` returned before a restart. Call it before the first `read`.
+
+        A later date than the saved one is taken as downtime, which counts as waiting time. An earlier date either
+        undoes the jumps that lie after it, or is a backward jump.
+        """
+        wall_ms = now_ms + self._expected_ms
+        trusted_date_ms = saved_ms - sum(jump.size_ms for jump in jumps)
+        if trusted_date_ms < FIRST_DATE_MS:
+            return
+        if wall_ms < trusted_date_ms - MAX_SKEW_MS:
+            self._expected_ms = saved_ms - now_ms
+        else:
+            jumps = [jump for jump in jumps if jump.happened_ms <= wall_ms + MAX_SKEW_MS]
+        self._pending = [
+            replace(jump, happened_ms=jump.happened_ms - self._expected_ms) for jump in jumps
+        ]
+
+    def _pending_ms(self) -> int:
+        return sum(jump.size_ms for jump in self._pending)
+
+    def _add_jump(self, size_ms: int, now_ms: int) -> None:
+        self._expected_ms += size_ms
+        if self._pending:
+            is_same_jump = now_ms - self._pending[-1].happened_ms < SAME_JUMP_MS
+            if is_same_jump or len(self._pending) >= _MAX_PENDING_JUMPS:
+                size_ms += self._pending.pop().size_ms
+        self._pending.append(ForwardJump(size_ms, now_ms))
+
+    def _undo_jumps(self, back_ms: int) -> None:
+        """Subtracts a backward step from the pending jumps, beginning with the latest."""
+        self._expected_ms -= back_ms
+        while self._pending and back_ms > MAX_SKEW_MS:
+            jump = self._pending.pop()
+            back_ms -= jump.size_ms
+            if back_ms < -MAX_SKEW_MS:
+                self._pending.append(replace(jump, size_ms=-back_ms))
 
 
 def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: int) -> bool:
@@ -67,10 +178,10 @@ def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: i
     return 2 * agreeing > nodes and 2 * sum(witnesses) > len(witnesses)
 
 
-def describe_problem(clock: ClockReading, heard: Collection[ClockReading]) -> str:
-    """Returns the end of the sentence "The clock ...", or "" if the clock can be trusted.
+def judge_clock(clock: ClockReading, heard: Collection[ClockReading], now_ms: int) -> ClockVerdict:
+    """Returns the verdict on a clock. Its `doubt` is the end of the sentence "The clock ...".
 
-    `heard` holds the readings of all known clocks, including this one.
+    `heard` holds the readings of all known clocks, including this one. `now_ms` is steady time.
     """
     differences = sorted(
         clock.offset_ms - other.offset_ms for other in heard if not clock.agrees_with(other)
@@ -78,16 +189,29 @@ def describe_problem(clock: ClockReading, heard: Collection[ClockReading]) -> st
     if 2 * len(differences) >= len(heard):
         ahead_ms = differences[len(differences) // 2]
         others = "another node's" if len(differences) == 1 else "those of most nodes"
-        return (
+        doubt = (
             f"is {_duration(ahead_ms)} {'ahead of' if ahead_ms > 0 else 'behind'} {others}. "
             "Synchronize the clocks by NTP"
         )
-    if clock.jumped_ms:
-        return (
-            f"has jumped {'forward' if clock.jumped_ms > 0 else 'back'} by {_duration(clock.jumped_ms)}. "
-            "Correct it or, if it is right now, run `storectl node accept-clock` on that node"
-        )
-    return ""
+        behind_ms = max(0, -differences[0], -clock.jumped_ms)
+        # A COMPLIANCE retention that is far too long cannot be undone either.
+        is_near = max(behind_ms, ahead_ms) <= MAX_MARGIN_MS
+        return ClockVerdict(doubt, None, behind_ms if is_near else None)
+    if now_ms + clock.offset_ms < FIRST_DATE_MS:
+        return ClockVerdict("has not been set. Synchronize it by NTP", None, None)
+    if not clock.jumped_ms:
+        return ClockVerdict()
+    advice = (
+        "Correct it if it is wrong. If it is right, it is trusted again within {}, or as soon as you run "
+        "`storectl node accept-clock` on that node"
+    )
+    size_ms = abs(clock.jumped_ms)
+    if clock.jumped_ms > 0:
+        doubt = f"has jumped forward by {_duration(size_ms)}. {advice.format(_duration(size_ms))}"
+        return ClockVerdict(doubt, size_ms, 0)
+    waiting = _duration(min(size_ms, SETTLING_MS))
+    doubt = f"has jumped back by {_duration(size_ms)}. {advice.format(waiting)}"
+    return ClockVerdict(doubt, None, size_ms if size_ms <= MAX_MARGIN_MS else None)
 
 
 def _duration(ms: int) -> str:

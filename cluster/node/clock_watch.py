@@ -1,7 +1,6 @@
 """Monitors the wall clocks of this node and its peers, and reports those that cannot be trusted (ADR 22).
 
-Lifecycle rules, the expiry of uploads and the end of retention periods depend on the date, so they call
-`ClockWatch.doubt` first.
+Lifecycle rules, the expiry of uploads and retention periods depend on the date, so they ask for `ClockWatch.verdict`.
 """
 
 from collections.abc import Callable, Mapping
@@ -10,16 +9,27 @@ from pathlib import Path
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
-from cluster.base.clock import MAX_SKEW_MS
-from cluster.base.clock_trust import ClockReading, JumpDetector, describe_problem, is_confirmed
+from cluster.base.clock import MAX_SKEW_MS, Ballot, HybridClock
+from cluster.base.clock_history import ClockHistory, ClockSample, OffsetChange
+from cluster.base.clock_trust import (
+    ClockReading,
+    ClockVerdict,
+    ForwardJump,
+    JumpDetector,
+    is_confirmed,
+    judge_clock,
+)
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
-from cluster.state.mirror import read_mirrored, remove_mirrored, write_mirrored
+from cluster.state.mirror import read_mirrored, write_mirrored
 
 _POLL_SECONDS = 2.0
+_DATE_STORED_EVERY_MS = 3_600_000
+_LAST_STORE_SECONDS = 2.0  # how long a stopping node waits for its state directory
 
 
 class ClockInDoubt(msgspec.Struct, frozen=True):
@@ -38,70 +48,104 @@ class JumpNotStored(msgspec.Struct, frozen=True):
     reason: str
 
 
-class _StoredJump(msgspec.Struct, frozen=True):
-    """A forward jump of the clock. It is kept in the state directory, because a restart does not correct the clock."""
+class _StoredClock(msgspec.Struct, frozen=True):
+    """What a node remembers of its clock across a restart. Version 1.3 knows only the first two fields."""
 
-    wall_ms: int  # when it was noticed
-    jumped_ms: int
+    wall_ms: int  # the last known date
+    jumped_ms: int  # the sum of `jumps`
+    jumps: list[ForwardJump] | None = None
+    changes: tuple[OffsetChange, ...] = ()
+    sample: ClockSample | None = None
+    is_behind: bool = False  # the clock showed an earlier date than `wall_ms`, or was not set
+
+    def is_outdated_by(self, present: "_StoredClock") -> bool:
+        """Returns whether more has changed than that a little time has passed."""
+        return (
+            not -MAX_SKEW_MS <= present.wall_ms - self.wall_ms < _DATE_STORED_EVERY_MS
+            or present.jumped_ms != self.jumped_ms
+            or present.is_behind != self.is_behind
+            or present.changes != self.changes
+            or (present.sample is not None and self.sample is None)
+        )
 
 
-def explain_doubt(layout: Layout, node: NodeId, problem: str) -> str:
-    """Builds the message for operators and clients from a result of `describe_problem`."""
-    return (
-        f"the clock of node {name_of(layout, node)} {problem}. Until then that node "
-        "expires nothing and ends no retention period"
+def explain_doubt(layout: Layout, node: NodeId, verdict: ClockVerdict) -> ClockVerdict:
+    """Completes the `doubt` in a result of `judge_clock` to the message for operators and clients."""
+    if not verdict.doubt:
+        return verdict
+    if verdict.ahead_ms is not None:
+        effect = "expires objects and ends retention periods by the time without the jump"
+    elif verdict.behind_ms is not None:
+        effect = "expires nothing and ends no retention period"
+    else:
+        effect = "expires nothing, and neither begins nor ends a retention period"
+    name = name_of(layout, node)
+    return replace(
+        verdict, doubt=f"the clock of node {name} {verdict.doubt}. Until then that node {effect}"
     )
 
 
 class ClockWatch:
-    """The clock monitor of a node. Every query reads the clock afresh, and `run` logs changes and persists jumps."""
+    """The clock monitor of a node. Every query reads the clock afresh, and `run` logs changes and persists them."""
 
     def __init__(
         self,
         me: NodeId,
         layout: Callable[[], Layout],
         peer_clock: Callable[[NodeId], ClockReading | None],
+        hybrid: HybridClock,
         runtime: Runtime,
     ) -> None:
         """`peer_clock` returns the latest reading of a peer's clock, or None if the peer is down."""
         self._me, self._layout, self._peer_clock, self._runtime = me, layout, peer_clock, runtime
+        self._hybrid = hybrid
         self._detector = JumpDetector(self._offset_ms(), runtime.steady_ms())
+        self._history = ClockHistory()
         self._file: Path | None = None
-        self._stored_ms = 0  # the jump in that file
+        self._stored: _StoredClock | None = None  # what this process has written to that file
+        self._storing = trio.Lock()
         self._is_store_failing = False
 
-    async def persist_jumps_in(self, file: Path) -> None:
-        """Persists jumps in this file. A jump from before the restart is restored, unless the clock was set back."""
-        self._file = file
+    async def persist_in(self, file: Path) -> None:
+        """Continues from what this file says about the time before the restart, and keeps the file up to date."""
         try:
-            stored = msgspec.json.decode(
-                await self._runtime.offload(partial(read_mirrored, file)), type=_StoredJump
-            )
+            data = await self._runtime.offload(partial(read_mirrored, file))
+            self._restore(msgspec.json.decode(data, type=_StoredClock))
         except (OSError, UnicodeDecodeError, msgspec.MsgspecError):
-            return
-        self._stored_ms = stored.jumped_ms
-        if self._runtime.wall_ms() > stored.wall_ms - MAX_SKEW_MS:
-            self._detector.accept(self._offset_ms() - stored.jumped_ms, self._runtime.steady_ms())
+            pass  # the node starts like a new one
+        self._file = file
+        await self._store()
 
     def own(self) -> ClockReading:
         """Reads this node's clock."""
         return self._detector.read(self._offset_ms(), self._runtime.steady_ms())
 
-    def doubt(self) -> str:
-        """Returns why this node's clock cannot be trusted and what to do, or an empty string if it is trusted."""
+    def verdict(self) -> ClockVerdict:
+        """Returns how far this node's clock can be trusted now."""
         own = self.own()
-        problem = describe_problem(own, [own, *self._others()])
-        return problem and explain_doubt(self._layout(), self._me, problem)
+        verdict = judge_clock(own, [own, *self._others()], self._runtime.steady_ms())
+        return explain_doubt(self._layout(), self._me, verdict)
 
     def problems(self) -> Mapping[NodeId, str]:
-        """Returns the equivalent of `doubt` for each node whose clock is known to be untrustworthy."""
+        """Returns the doubt about each node whose clock is known to be untrustworthy."""
         clocks = {self._me: self.own()} | self._read_peers()
-        found = {node: describe_problem(clock, clocks.values()) for node, clock in clocks.items()}
-        return {
-            node: explain_doubt(self._layout(), node, problem)
-            for node, problem in found.items()
-            if problem
+        now_ms = self._runtime.steady_ms()
+        verdicts = {
+            node: judge_clock(clock, clocks.values(), now_ms) for node, clock in clocks.items()
         }
+        return {
+            node: explain_doubt(self._layout(), node, verdict).doubt
+            for node, verdict in verdicts.items()
+            if verdict.doubt
+        }
+
+    def history(self) -> ClockHistory:
+        """Returns the history of this node's clocks up to now."""
+        own = self.own()
+        if own.jumped_ms >= 0:
+            wall_ms = self._runtime.steady_ms() + own.offset_ms
+            self._history.observe(self._hybrid.tick().hlc, wall_ms)
+        return self._history
 
     def ahead_ms(self, peer: NodeId) -> int | None:
         """Returns how far a peer's clock is ahead of this node's, or None if that is unknown."""
@@ -116,15 +160,21 @@ class ClockWatch:
     async def run(self) -> None:
         """Polls the clocks until cancelled."""
         logged = ""
-        while True:
-            await trio.sleep(_POLL_SECONDS)
-            own, nodes = self.own(), len(self._layout().nodes)
-            if own.jumped_ms and is_confirmed(own, self._others(), nodes):
-                self._detector.accept(own.offset_ms, self._runtime.steady_ms())
-            await self._store()
-            if (doubt := self.doubt()) != logged:
-                logged = doubt
-                self._runtime.emit(ClockInDoubt(doubt) if doubt else ClockTrusted())
+        try:
+            while True:
+                await trio.sleep(_POLL_SECONDS)
+                own, nodes = self.own(), len(self._layout().nodes)
+                if own.jumped_ms and is_confirmed(own, self._others(), nodes):
+                    self._detector.accept(own.offset_ms, self._runtime.steady_ms())
+                await self._store()
+                if (doubt := self.verdict().doubt) != logged:
+                    logged = doubt
+                    self._runtime.emit(ClockInDoubt(doubt) if doubt else ClockTrusted())
+        finally:
+            if self._file is not None:
+                # The next start would take a jump since the last poll for downtime.
+                with trio.move_on_after(_LAST_STORE_SECONDS, shield=True):
+                    await self._store()
 
     def _offset_ms(self) -> int:
         return self._runtime.wall_ms() - self._runtime.steady_ms()
@@ -137,18 +187,50 @@ class ClockWatch:
         peers = (entry.node for entry in self._layout().nodes if entry.node != self._me)
         return {peer: clock for peer in peers if (clock := self._peer_clock(peer)) is not None}
 
+    def _restore(self, stored: _StoredClock) -> None:
+        jumps = stored.jumps
+        if jumps is None:
+            jumps = [ForwardJump(stored.jumped_ms, stored.wall_ms)]
+        now_ms = self._runtime.steady_ms()
+        self._detector = JumpDetector(self._offset_ms(), now_ms)
+        self._detector.restore(stored.wall_ms, jumps, now_ms)
+        self._history = ClockHistory(stored.changes, stored.sample)
+        if stored.sample is not None:
+            # The history relies on a hybrid clock that does not go back, even if this start has an earlier date.
+            self._hybrid.advance_past(Ballot(stored.sample.hybrid_ms, 0, 0))
+        if stored.is_behind and self.own().jumped_ms >= 0:
+            self._record_correction_while_stopped(stored)
+
+    def _record_correction_while_stopped(self, stored: _StoredClock) -> None:
+        """Treats the apparent downtime as a correction, because the clock was behind when the node stopped."""
+        last = stored.sample or ClockSample(stored.wall_ms, 0)
+        latest_stop_ms = stored.wall_ms - last.offset_ms + _DATE_STORED_EVERY_MS
+        stop_ms = min(latest_stop_ms, self._hybrid.tick().hlc)
+        self._history = ClockHistory(stored.changes, last)
+        self._history.observe(stop_ms, self._runtime.wall_ms())
+
     async def _store(self) -> None:
-        jumped_ms = max(self.own().jumped_ms, 0)
-        if self._file is None or abs(jumped_ms - self._stored_ms) <= MAX_SKEW_MS:
+        """Brings the history up to date, and writes the file if it is outdated."""
+        history = self.history()
+        if self._file is None:
             return
-        data = msgspec.json.encode(_StoredJump(self._runtime.wall_ms(), jumped_ms))
-        write = partial(write_mirrored, self._file, data)
-        remove = partial(remove_mirrored, self._file)
-        try:
-            await self._runtime.offload(write if jumped_ms else remove)
-        except OSError as error:
-            if not self._is_store_failing:
-                self._runtime.emit(JumpNotStored(str(error)))
-            self._is_store_failing = True
-        else:
-            self._stored_ms, self._is_store_failing = jumped_ms, False
+        async with self._storing:
+            is_behind = self.own().jumped_ms < 0
+            wall_ms, jumps = self._detector.save(self._runtime.steady_ms())
+            jumped_ms = sum(jump.size_ms for jump in jumps)
+            present = _StoredClock(
+                wall_ms, jumped_ms, jumps, history.changes, history.sample, is_behind
+            )
+            if self._stored is not None and not self._stored.is_outdated_by(present):
+                return
+            try:
+                await self._runtime.offload(
+                    partial(write_mirrored, self._file, msgspec.json.encode(present))
+                )
+            except OSError as error:
+                if not self._is_store_failing:
+                    self._runtime.emit(JumpNotStored(str(error)))
+                self._is_store_failing = True
+            else:
+                self._stored = present
+                self._is_store_failing = False

@@ -20,6 +20,7 @@ from cluster.access.passwords import Passwords
 from cluster.access.registries import Registries
 from cluster.access.sessions import Sessions
 from cluster.base.clock import HybridClock
+from cluster.base.clock_trust import ClockVerdict
 from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background
@@ -165,7 +166,7 @@ class Coordinator(abc.ABC):
         )
         self.passwords = Passwords(self.directory.editor)
         self.registries = Registries(self.directory.editor, self.credentials)
-        self.sessions = Sessions(self.directory.editor, self.clock_doubt)
+        self.sessions = Sessions(self.directory.editor, self.clock_verdict)
 
     @property
     def layout(self) -> Layout:
@@ -178,8 +179,8 @@ class Coordinator(abc.ABC):
         return SubscriberQueues(self.registers, lambda: self.layout)
 
     @abc.abstractmethod
-    def clock_doubt(self) -> str:
-        """Returns why this node's wall clock cannot be trusted and what to do, or an empty string if it is trusted."""
+    def clock_verdict(self) -> ClockVerdict:
+        """Returns how far this node's wall clock can be trusted now."""
 
     def is_up(self, node: NodeId) -> bool:
         """Returns whether a node is this one or is up according to the failure detector."""

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 import trio
 
+from cluster.base.clock_trust import ClockVerdict
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running, run_together
@@ -118,7 +119,11 @@ class Core(Coordinator):
             process=self._identity.start,
         )  # fmt: skip
         self.clock_watch = ClockWatch(
-            me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
+            me,
+            lambda: self.layout,
+            lambda node: self.peers.node(node).wall_clock,
+            self.clock,
+            runtime,
         )
 
     def _make_background_control(self, switch: BackgroundSwitch) -> BackgroundControl:
@@ -219,9 +224,9 @@ class Core(Coordinator):
         answers = await self.gateways.ask(query)
         return {0: self.queries.answer(query), **answers}
 
-    def clock_doubt(self) -> str:
+    def clock_verdict(self) -> ClockVerdict:
         """See Coordinator."""
-        return self.clock_watch.doubt()
+        return self.clock_watch.verdict()
 
     def _count_waiting(self) -> float:
         return self.store.context.waits.average() + self.gateways.count_waiting()
@@ -255,7 +260,7 @@ class Core(Coordinator):
             addresses=self.addresses.to_gossip(),
             hybrid_clock=self.clock.tick(),
             clock_offset_ms=self.clock_watch.own().offset_ms,
-            clock_doubt=self.clock_watch.doubt(),
+            clock_verdict=self.clock_watch.verdict(),
             sign_of_copy=self.outbound.sign_of_copy,
             waiting=self._count_all_waiting(),
             notices=self.store.context.stop_notices.copy_all(trio.current_time()),

@@ -6,11 +6,13 @@ from contextlib import suppress
 import msgspec
 import trio
 
+from cluster.access.key_encryption_keys import MAX_DELETION_DAYS
 from cluster.base.errors import UnavailableError
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
 
 _POLL_SECONDS = 600.0
+_LONGEST_PERIOD_MS = MAX_DELETION_DAYS * 86_400_000
 
 
 class EncryptionKeyDeleted(msgspec.Struct, frozen=True):
@@ -20,11 +22,27 @@ class EncryptionKeyDeleted(msgspec.Struct, frozen=True):
 
 
 async def delete_due_keys(core: Core, is_assigned: Callable[[int], bool]) -> None:
-    """Runs until cancelled. Like an expiry of objects, a deletion needs a trusted clock, and can be paused."""
+    """Runs until cancelled. Like an expiry of objects, a deletion allows for a wrong clock, and can be paused."""
     while True:
         await trio.sleep(_POLL_SECONDS)
         await core.wait_until_expiry_runs()
-        if core.layout.feature_level >= SECOND_LEVEL and is_assigned(0) and not core.clock_doubt():
+        if core.layout.feature_level < SECOND_LEVEL or not is_assigned(0):
+            continue
+        if (now_ms := _find_waited_date_ms(core)) is not None:
             with suppress(UnavailableError):
-                for name in await core.key_encryption_keys.delete_due(core.runtime.wall_ms()):
+                for name in await core.key_encryption_keys.delete_due(now_ms):
                     core.runtime.emit(EncryptionKeyDeleted(name))
+
+
+def _find_waited_date_ms(core: Core) -> int | None:
+    """Returns the date up to which waiting periods have really passed, or None if the clock cannot tell.
+
+    A period may have begun while the clock was behind, so the time that a recent correction has skipped does not count,
+    even if the correction is trusted.
+    """
+    wall_ms = core.runtime.wall_ms()
+    earliest_ms = core.clock_verdict().earliest_ms(wall_ms)
+    if earliest_ms is None:
+        return None
+    skipped_ms = core.clock_watch.history().skipped_ms(wall_ms - _LONGEST_PERIOD_MS)
+    return min(earliest_ms, wall_ms - skipped_ms)

@@ -344,7 +344,7 @@ groups:
           summary: >-
             The clock of node {{ $labels.node }} has jumped, or disagrees with the other nodes.
           description: >-
-            Nothing expires while that lasts. Correct the clock, and run NTP.
+            Expiry is delayed while that lasts. Correct the clock, and run NTP.
           runbook_url: docs/how-to/alerts.md#storectlclockwrong
 
       - alert: StorectlLdapSyncFailing

@@ -70,7 +70,7 @@ async def keep_recording_growth(node: Node) -> None:
     while True:
         await trio.sleep(delay)
         delay = _FIRST_SECONDS
-        if node.waits is None and node.is_assigned(0) and not node.core.clock_doubt():
+        if node.waits is None and node.is_assigned(0) and not node.core.clock_verdict().doubt:
             delay = _PERIOD_SECONDS
             with suppress(ClusterError):  # the next hour makes up for it
                 await record_growth(node)

@@ -274,8 +274,8 @@ _OF_NODE: Measures[Node] = {
     ): _count_exposed_secrets,
     GaugeMeter(
         "node_clock_trusted",
-        "Whether this node trusts its wall clock. Nothing expires while it does not.",
-    ): lambda node: not node.core.clock_doubt(),
+        "Whether this node trusts its wall clock. Expiry is delayed while it does not.",
+    ): lambda node: not node.core.clock_verdict().doubt,
     GaugeMeter(
         "node_may_be_copy",
         "Whether this node's drives were copied or moved, so that replication, notifications and changes on tiers wait "

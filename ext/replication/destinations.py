@@ -227,7 +227,7 @@ class OtherDestination:
         """See Destination."""
         headers, meta = {}, source.meta
         if not source.version.delete_marker:
-            is_retained = meta.lock.is_retained(source.context.now())
+            is_retained = meta.lock.is_retained(source.context.earliest_now())
             headers = source.object_headers() | source.attribute_headers(with_retention=is_retained)
             headers[ORIGINAL_ID] = source.version.order.hex()
             used = sum(len(name) + len(value) for name, value in meta.user.items())
@@ -252,5 +252,6 @@ class OtherDestination:
             if error.status != 404:
                 raise
             return
-        for request in attribute_updates(bucket, key, there, wanted, found, server.now()):
+        now = source.context.earliest_now()
+        for request in attribute_updates(bucket, key, there, wanted, found, now):
             await server.call(request)

@@ -86,7 +86,7 @@ async def _compare(source: SourceVersion, replica: ListedVersion, destination: D
         return "has other tags"
     # The default retention of the destination may protect it for longer. Some servers drop the milliseconds.
     is_shorter = found.lock.until_ms // 1000 < meta.lock.until_ms // 1000
-    if meta.lock.is_retained(source.context.now()) and (
+    if meta.lock.is_retained(source.context.earliest_now()) and (
         is_shorter or found.lock.mode != meta.lock.mode
     ):
         return "has another retention"

@@ -129,9 +129,11 @@ class Transitions:
             if bucket.bucket_id != first.bucket_id or not rules.are_active:
                 return
             keys = await pages.read()
-            if doubt := core.clock_doubt():
-                raise UnavailableError(doubt)
-            now = self._runtime.wall_ms() / 1000
+            wall_ms = self._runtime.wall_ms()
+            verdict = core.clock_verdict()
+            if (now_ms := verdict.earliest_ms(wall_ms)) is None:
+                raise UnavailableError(verdict.doubt)
+            now = now_ms / 1000
             moves = [move for key, found in keys for move in _find_moves(rules, key, found, now)]
             await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
             if moves:

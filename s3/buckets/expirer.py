@@ -1,7 +1,7 @@
 """The daily scan that applies lifecycle rules, and aborts abandoned multipart uploads.
 
-The scan also reviews which quotas apply to each bucket. Nothing expires while the node's clock is not trusted;
-the scan is repeated when it is trusted again.
+The scan also reviews which quotas apply to each bucket. While the node's clock is in doubt, only what is due by the
+earliest possible date expires, and the scan is repeated when that date changes.
 
 Each node scans a share of the buckets. It is safe for two nodes to scan the same bucket, because each deletion is
 conditional on the exact version that was examined.
@@ -17,6 +17,8 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import MAX_SKEW_MS
+from cluster.base.clock_history import ClockHistory
+from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError
 from cluster.base.supervision import run_for_each, run_together
 from cluster.feed.model import FeedBacklog
@@ -88,8 +90,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         now: Returns the wall clock, in seconds since 1970.
-        clock_doubt: Returns why `now` cannot be trusted, or "" if it can.
-        hybrid_ms: Returns the hybrid clock, from which ballots take their time.
+        clock_verdict: Returns how far `now` can be trusted.
+        clock_history: Returns the history that translates the time of a ballot to a date.
         is_mine: Returns whether this node is responsible for a bucket.
         wait_running: Waits while background work is paused.
         backlog: Measures the queues of the change feed whose names have a prefix.
@@ -98,8 +100,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     objects: Objects
     settings: ExpirySettings
     now: Callable[[], float]
-    clock_doubt: Callable[[], str]
-    hybrid_ms: Callable[[], int]
+    clock_verdict: Callable[[], ClockVerdict]
+    clock_history: Callable[[], ClockHistory]
     is_mine: Callable[[Bucket], bool]
     wait_running: Callable[[], Awaitable[None]]
     backlog: Callable[[str], Awaitable[FeedBacklog]]
@@ -111,18 +113,19 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         day = self.settings.day_seconds
         await trio.sleep(day / 100 * self.rng.random())
         while True:
-            is_done = True
+            ahead_ms = self.clock_verdict().ahead_ms
             try:
-                is_done = await self.run_once()
+                if not await self.run_once():
+                    ahead_ms = None
                 left = day - self.now() % day
             except ClusterError as error:  # no quorum now
                 self.emit(ExpiryFailed(bucket="", reason=str(error)))
                 left = 0.0
-            if is_done:
+            if ahead_ms == 0:
                 await trio.sleep(left)
             else:
                 with trio.move_on_after(left):  # quotas are still reviewed every day
-                    await self._wait_for_trusted_clock()
+                    await self._wait_for_less_doubt(ahead_ms)
             await trio.sleep(day / 100 * self.rng.random())
 
     async def run_once(self) -> bool:
@@ -155,27 +158,32 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             self.emit(ObjectsExpired(bucket=bucket.name, versions=versions, uploads=uploads))
         return True
 
-    async def _wait_for_trusted_clock(self) -> None:
-        while self.clock_doubt():  # noqa: ASYNC110 - nothing announces that a clock was set
+    async def _wait_for_less_doubt(self, scanned_ahead_ms: int | None) -> None:
+        """Waits until `ClockVerdict.ahead_ms` is less than during the last scan. Nothing announces that."""
+        while True:
+            ahead_ms = self.clock_verdict().ahead_ms
+            if ahead_ms is not None and (scanned_ahead_ms is None or ahead_ms < scanned_ahead_ms):
+                return
             await trio.sleep(_CLOCK_POLL_SECONDS)
 
     def _trusted_now(self) -> float:
-        """Returns the time in seconds since 1970. Raises _ClockDoubtError if the clock is not trusted."""
-        now = self.now()
-        if doubt := self.clock_doubt():
-            raise _ClockDoubtError(doubt)
-        return now
+        """Returns a time that has been reached, in seconds since 1970. Raises _ClockDoubtError if none is known."""
+        wall_ms = int(self.now() * 1000)
+        verdict = self.clock_verdict()
+        if (earliest_ms := verdict.earliest_ms(wall_ms)) is None:
+            raise _ClockDoubtError(verdict.doubt)
+        return earliest_ms / 1000
 
-    def _date_of(self, mtime_ms: int, hybrid_ms: int, now: float) -> float:
+    def _date_of(self, mtime_ms: int, hybrid_ms: int) -> float:
         """Estimates when a version or upload was written, in seconds since 1970.
 
         The modification time is used, unless the time of the ballot shows that the write is more recent. That happens
         if the wall clock was behind when it was written.
         """
-        by_ballot_ms = now * 1000 - (self.hybrid_ms() - hybrid_ms)
+        by_ballot_ms = self.clock_history().latest_date_ms(hybrid_ms)
         return (by_ballot_ms if by_ballot_ms > mtime_ms + MAX_SKEW_MS else mtime_ms) / 1000
 
-    def _facts_of(self, versions: Sequence[Version], now: float) -> list[StoredVersion]:
+    def _facts_of(self, versions: Sequence[Version]) -> list[StoredVersion]:
         """Returns what the rules need to know of the versions of a key, which are ordered newest first.
 
         An imported version is older than its ballot. Its sender has chosen its date, so its predecessor is noncurrent
@@ -183,7 +191,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         """
         found, successor_arrived = [], 0.0
         for version in versions:
-            arrived = self._date_of(version.mtime_ms, version.version_ballot.hlc, now)
+            arrived = self._date_of(version.mtime_ms, version.version_ballot.hlc)
             modified = version.mtime_ms / 1000 if version.is_imported else arrived
             is_migrated = version.is_imported and not version.is_replica
             kept_from = 0 if is_migrated else successor_arrived
@@ -226,7 +234,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         """Returns whether a key is to be removed with all its versions, of which none may be locked."""
         if not any(rule.all_versions or rule.marker_days for rule in rules):
             return False
-        (current,) = self._facts_of(versions[:1], now)
+        (current,) = self._facts_of(versions[:1])
         return has_key_expired(
             rules, key.decode(), current, now, self.settings.day_seconds
         ) and all(
@@ -266,7 +274,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         """Returns (key, version, whether it is current) for each expired version of these keys."""
         found = []
         for key, versions in keys:
-            stored = self._facts_of(versions, now)
+            stored = self._facts_of(versions)
             positions = expired_versions(
                 rules, key.decode(), stored, now, self.settings.day_seconds
             )
@@ -365,7 +373,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             rules = settings_of(await self._read_again(bucket)).lifecycle if uploads else ()
             for info in uploads:
                 key, now = info.key.decode(), self._trusted_now()
-                begun = self._date_of(info.upload.mtime_ms, info.upload.created.hlc, now)
+                begun = self._date_of(info.upload.mtime_ms, info.upload.created.hlc)
                 days, default = self.settings.day_seconds, self.settings.upload_days
                 if expired_upload(rules, key, begun, now, days, default):
                     # It may have been completed or aborted meanwhile.

@@ -87,10 +87,15 @@ def change_settings(
     return lambda attributes: encode_settings(change(decode_settings(attributes)))
 
 
-def protected_by(meta: ObjectMeta, bucket: Bucket, now: float) -> ObjectMeta:
-    """Applies the bucket's default retention, starting now, to a new object that has no retention of its own."""
-    lock = settings_of(bucket).lock.protect(meta.lock, now)
-    return meta if lock is meta.lock else msgspec.structs.replace(meta, lock=lock)
+def protected_by(meta: ObjectMeta, bucket: Bucket, now: Callable[[], float]) -> ObjectMeta:
+    """Applies the bucket's default retention, starting now, to a new object that has no retention of its own.
+
+    `now` is `Context.latest_now`. It is called only for an object that gets the default, and its errors are raised.
+    """
+    defaults = settings_of(bucket).lock
+    if meta.lock.mode or not defaults.mode:
+        return meta
+    return msgspec.structs.replace(meta, lock=defaults.protect(meta.lock, now()))
 
 
 def settings_of(bucket: Bucket) -> BucketSettings:

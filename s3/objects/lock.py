@@ -43,9 +43,7 @@ class LockDefaults(msgspec.Struct, frozen=True, array_like=True):
     years: int = 0
 
     def protect(self, lock: Lock, now: float) -> Lock:
-        """Adds the default retention to a new object's lock."""
-        if lock.mode or not self.mode:
-            return lock
+        """Returns the lock of a new object with the default retention, which begins at `now`."""
         days = self.days + 365 * self.years
         return Lock(self.mode, int(now * 1000) + days * _DAY_MS, lock.hold)
 
@@ -99,9 +97,14 @@ def _parse_retention(mode: str | None, until: str | None, now: float, code: str)
         until_ms = int(parse_date(until) * 1000)
     except ValueError:
         raise S3Error(code, "The retain until date must be provided in ISO 8601 format") from None
+    require_future(until_ms, now)
+    return mode, until_ms
+
+
+def require_future(until_ms: int, now: float) -> None:
+    """Raises S3Error (InvalidArgument) if a retention that a client asks for is over at `now`."""
     if until_ms <= now * 1000:
         raise S3Error("InvalidArgument", "The retain until date must be in the future!")
-    return mode, until_ms
 
 
 def _parse_hold(text: str, code: str) -> bool:

@@ -254,7 +254,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     bucket = await find_bucket(request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
     meta = await in_bucket(context, request, meta, bucket)
-    meta = protected_by(meta, bucket, context.now())
+    meta = protected_by(meta, bucket, context.latest_now)
     meta, key = await with_key(context, meta, request.headers)
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta, is_new=True)]
     await request.keep_client_waiting(known, makes_version=bucket.names_versions)

@@ -20,7 +20,7 @@ from s3.buckets.ownership import with_owner
 from s3.buckets.settings import protected_by, settings_of
 from s3.errors import S3Error, invalid_argument
 from s3.objects.imports import MAY_IMPORT, Origin, change_times_of_headers, origin_of_headers
-from s3.objects.lock import lock_of_headers
+from s3.objects.lock import lock_of_headers, require_future
 from s3.objects.metadata import STANDARD, WEBSITE_REDIRECT, ObjectMeta, from_headers
 from s3.policies.acl import acl_of_headers, names_grantees, without_owner
 from s3.request import Context, Need, S3Request
@@ -86,6 +86,8 @@ async def parse_new_object(context: Context, request: S3Request) -> NewObject:
     acl, origin = acl_of_headers(headers), origin_of_headers(headers)
     # The retention of an imported version may have ended already.
     lock = lock_of_headers(headers, context.now() if origin is None else 0)
+    if lock.mode and origin is None:
+        require_future(lock.until_ms, context.latest_now())
     encryption = wanted_encryption(headers)
     arguments = encryption_arguments(encryption) | retention_arguments(lock.mode, lock.until_ms)
     actions = ["s3:PutObjectRetention"] if lock.mode else []
@@ -144,8 +146,9 @@ def with_default_retention(
     """Applies the bucket's default retention to a new object that has no retention of its own.
 
     A migration keeps exactly the retention that a version had, but only for a caller who could remove the default.
+    Raises S3Error (ServiceUnavailable) if the clock is too doubtful to begin the period.
     """
     is_migrated = origin is not None and not origin.imported.is_replica
     if is_migrated and request.access.allows(Need(_MAY_REMOVE_DEFAULT, request.bucket)):
         return meta
-    return protected_by(meta, bucket, context.now())
+    return protected_by(meta, bucket, context.latest_now)

@@ -23,6 +23,7 @@ from s3.objects.lock import (
     parse_legal_hold,
     parse_retention,
     protected,
+    require_future,
 )
 from s3.objects.metadata import decode, size_of
 from s3.ops.updates import write_attributes
@@ -32,7 +33,6 @@ from s3.protocol.xml import element, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket
 
 _MAX_BODY_BYTES = 4096
-_EARLIEST = 0.0  # a time at which no retention period is over
 _MAX_TRIES = 8
 
 
@@ -70,8 +70,8 @@ async def remove(
         lock, bypass = decode(found.attributes).lock, _may_bypass(request, key, {})
         if not may_remove(lock, context.now(), may_bypass=bypass):
             raise protected()
-        if not may_remove(lock, _EARLIEST, may_bypass=bypass):
-            _require_trusted_clock(context)
+        if not may_remove(lock, context.earliest_now(), may_bypass=bypass):
+            raise _protected_by_doubt(context)
         unchanged = AttributesAre(version_ballot=found.version_ballot, attributes=found.attributes)
         try:
             return await context.objects.delete(
@@ -84,10 +84,10 @@ async def remove(
     raise S3Error("OperationAborted")
 
 
-def _require_trusted_clock(context: Context) -> None:
-    """Raises S3Error (AccessDenied) if the clock cannot be trusted to decide that a retention period has ended."""
-    if doubt := context.clock_doubt():
-        raise S3Error("AccessDenied", f"The object is still protected by object lock: {doubt}.")
+def _protected_by_doubt(context: Context) -> S3Error:
+    """Returns the error for a retention period that is over only if a clock in doubt is right."""
+    doubt = context.clock_verdict().doubt
+    return S3Error("AccessDenied", f"The object is still protected by object lock: {doubt}.")
 
 
 async def get_object_lock(_context: Context, request: S3Request) -> Response:
@@ -160,6 +160,8 @@ class PutRetention(Parsed, frozen=True):
 async def parse_put_retention(context: Context, request: S3Request) -> PutRetention:
     """Parses PutObjectRetention. Raises S3Error."""
     mode, until_ms = parse_retention(await request.body().read_all(_MAX_BODY_BYTES), context.now())
+    if mode:
+        require_future(until_ms, context.latest_now())
     return PutRetention(
         mode, until_ms, needs=[request.target.given(retention_arguments(mode, until_ms))]
     )
@@ -174,8 +176,8 @@ async def put_retention(context: Context, request: S3Request, parsed: PutRetenti
         new = Lock(mode, until_ms, lock.hold)
         if not may_change_lock(lock, new, context.now(), may_bypass=bypass):
             raise protected()
-        if not may_change_lock(lock, new, _EARLIEST, may_bypass=bypass):
-            _require_trusted_clock(context)
+        if not may_change_lock(lock, new, context.earliest_now(), may_bypass=bypass):
+            raise _protected_by_doubt(context)
         return new
 
     return await _change(context, request, parsed, CauseName.RETENTION, change)

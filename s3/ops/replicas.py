@@ -57,7 +57,7 @@ async def put_replica_attributes(
 
     def merge(stored: Version) -> bytes:
         attributes, version_id = stored.attributes, stored.version_id or NULL_VERSION
-        now = _EARLIEST if context.clock_doubt() else context.now()
+        now = context.earliest_now()
         own = decode(attributes)
         merged = merge_changes(own, sent, now)
         for need in _needs(request.target, version_id, own, merged, now):

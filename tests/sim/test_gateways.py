@@ -58,14 +58,14 @@ def test_a_revocation_holds_in_every_gateway_of_the_cluster_when_it_is_acknowled
 def test_a_gateway_doubts_a_clock_from_the_moment_of_its_jump():
     async def work(world, _):
         storage, gateway = world.processes[THIRD], world.gateways[THIRD, 1].core
-        assert not gateway.clock_doubt()
+        assert not gateway.clock_verdict().doubt
         storage.runtime.jumped_ms = 100 * MAX_SKEW_MS
-        assert gateway.clock_doubt()
+        assert gateway.clock_verdict().doubt
         await trio.sleep(5)
-        assert gateway.clock_doubt() == storage.core.clock_doubt() != ""
+        assert gateway.clock_verdict().doubt == storage.core.clock_verdict().doubt != ""
         storage.runtime.jumped_ms = 0
         await trio.sleep(5)
-        assert not gateway.clock_doubt()
+        assert not gateway.clock_verdict().doubt
 
     in_quiet_world(work)
 

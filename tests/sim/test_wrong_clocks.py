@@ -76,7 +76,7 @@ async def named(world):
     await trio.sleep(5)
     watches = {node: process.core.clock_watch for node, process in world.processes.items()}
     (found,) = {frozenset(watch.problems()) for watch in watches.values()}
-    assert found == {node for node, watch in watches.items() if watch.doubt()}
+    assert found == {node for node, watch in watches.items() if watch.verdict().doubt}
     return found
 
 
@@ -96,11 +96,24 @@ def test_every_node_names_the_one_whose_clock_is_wrong(error_ms, restarts):
     run(scenario)
 
 
-def test_clocks_that_jump_together_wait_for_one_operator():
+def test_clocks_that_jump_together_need_only_one_confirmation():
     async def scenario(world, bucket):
         world.set_clocks(NODES, 2 * HOUR_MS)
         assert await named(world) == set(NODES)
         await world.processes[SECOND].core.clock_watch.accept()
+        assert await named(world) == set()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("error_ms", [60_000, -60_000])
+def test_clocks_that_jump_together_are_trusted_after_as_long_as_the_jump(error_ms):
+    async def scenario(world, bucket):
+        world.set_clocks(NODES, error_ms)
+        assert await named(world) == set(NODES)
+        await trio.sleep(45)
+        assert await named(world) == set(NODES)
+        await trio.sleep(5)
         assert await named(world) == set()
 
     run(scenario)

@@ -200,8 +200,9 @@ async def _schedule_deletion(
 ) -> int:
     core = context.node.core
     require_level(core.layout.feature_level, SECOND_LEVEL, "the deletion of an encryption key")
-    if doubt := core.clock_doubt():
-        raise UnavailableError(f"no waiting period can begin now: {doubt}")
+    verdict = core.clock_verdict()
+    if verdict.behind_ms != 0:
+        raise UnavailableError(f"no waiting period can begin now: {verdict.doubt}")
     return await core.key_encryption_keys.schedule_deletion(request.name, request.days)
 
 

@@ -217,7 +217,7 @@ async def _accept_clock(context: AdminContext, request: api.AcceptClock) -> api.
     if target != core.me:
         return await context.forward(target, api.AcceptClock())
     await core.clock_watch.accept()
-    return api.ClockState(core.runtime.wall_ms(), core.clock_watch.doubt())
+    return api.ClockState(core.runtime.wall_ms(), core.clock_verdict().doubt)
 
 
 NODE_OPERATIONS = (

@@ -11,7 +11,7 @@ import attrs
 import trio
 
 from cluster.base.clock import MAX_SKEW_MS
-from cluster.base.clock_trust import ClockReading, describe_problem
+from cluster.base.clock_trust import ClockReading, ClockVerdict, judge_clock
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
@@ -120,13 +120,15 @@ class GatewayCore(Coordinator):
             queued=self.store.context.uploads.waiting,
         )
 
-    def clock_doubt(self) -> str:
+    def clock_verdict(self) -> ClockVerdict:
         """See Coordinator. The verdict of the storage process is used unless the clock has jumped since."""
         offset_ms = self.runtime.wall_ms() - self.runtime.steady_ms()
         clock = ClockReading(offset_ms, jumped_ms=offset_ms - self._state.clock_offset_ms)
         if abs(clock.jumped_ms) <= MAX_SKEW_MS:
-            return self._state.clock_doubt
-        return explain_doubt(self.layout, self.me, describe_problem(clock, [clock]))
+            return self._state.clock_verdict
+        # Only the storage process knows the earlier jumps and the peers, so nothing is concluded until its next report.
+        doubt = judge_clock(clock, [clock], self.runtime.steady_ms()).doubt
+        return explain_doubt(self.layout, self.me, ClockVerdict(doubt, None, None))
 
     def _is_told(self, peer: NodeId) -> bool:
         return peer != self.me and self.peers.node(self.me).is_up

@@ -11,6 +11,7 @@ import attrs
 import msgspec
 
 from cluster.base.clock import Ballot
+from cluster.base.clock_trust import ClockVerdict
 from cluster.base.ids import DataId, DriveId, NodeId
 from cluster.drives.drive import DriveState
 from cluster.erasure.shard_format import ShardHeader
@@ -31,8 +32,8 @@ class NodeState:
     peers: Mapping[NodeId, PeerView]
     addresses: tuple[NodeAddress, ...]  # see AddressBook.to_gossip
     hybrid_clock: Ballot  # a reading; data ids below the clock of the cluster would count as old
-    clock_doubt: str  # see ClockWatch.doubt
-    clock_offset_ms: int  # wall clock minus steady clock when `clock_doubt` was determined
+    clock_verdict: ClockVerdict
+    clock_offset_ms: int  # wall clock minus steady clock when `clock_verdict` was determined
     sign_of_copy: str  # see OutboundWork
     waiting: float  # see ClientWaits.in_cluster
     notices: tuple[NoticeCopy, ...]

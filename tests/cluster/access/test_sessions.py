@@ -12,6 +12,7 @@ from cluster.access.passwords import MAX_PENDING_HASHES, Passwords, _hash, _matc
 from cluster.access.records import SIGN_OUTS, UserGroup
 from cluster.access.registers import list_names
 from cluster.access.sessions import Sessions
+from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ConfigError, ExistsError, OverloadedError, UnavailableError
 from ext.identity.authenticator import SIGN_IN_SECONDS, Authenticator
 from s3.authorization.admin_actions import may_administer
@@ -34,7 +35,7 @@ def with_sessions(node):
         runtime=node.runtime,
         registers=node.registers,
         passwords=Passwords(editor),
-        sessions=Sessions(editor, str),
+        sessions=Sessions(editor, ClockVerdict),
     )
     core.auth = Authenticator(core, outage_actions=[STATUS])
     return core

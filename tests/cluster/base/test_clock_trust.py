@@ -3,14 +3,16 @@
 import pytest
 
 from cluster.base.clock_trust import (
+    FIRST_DATE_MS,
     SETTLING_MS,
     ClockReading,
     JumpDetector,
-    describe_problem,
     is_confirmed,
+    judge_clock,
 )
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
+START = FIRST_DATE_MS + 1000 * DAY  # the steady time at which each case begins
 RIGHT, AHEAD, BEHIND = ClockReading(0), ClockReading(2 * HOUR), ClockReading(-400 * DAY)
 CORRECTED, JUMPED = ClockReading(0, -2 * HOUR), ClockReading(2 * HOUR, 2 * HOUR)
 
@@ -21,19 +23,28 @@ CORRECTED, JUMPED = ClockReading(0, -2 * HOUR), ClockReading(2 * HOUR, 2 * HOUR)
         ([(20_000, 0)], 0),
         ([(2 * HOUR, 0)], 2 * HOUR),
         ([(2 * HOUR, 0), (1000, 1)], 0),
-        ([(2 * HOUR, 0), (2 * HOUR, 100 * DAY)], 2 * HOUR),
+        ([(2 * HOUR, 0), (2 * HOUR, 2 * HOUR - 1)], 2 * HOUR),
+        ([(2 * HOUR, 0), (2 * HOUR, 2 * HOUR)], 0),
+        ([(400 * DAY, 0), (400 * DAY, 399 * DAY)], 400 * DAY),
+        ([(400 * DAY, 0), (HOUR, 1)], HOUR),
+        ([(DAY, 0), (2 * DAY, MINUTE), (2 * DAY, 2 * DAY)], 2 * DAY),  # two steps of one jump
+        ([(n * DAY, n * 12 * HOUR) for n in range(1, 50)], 2 * DAY),  # each jump ends by itself
+        ([(DAY, 0), (-DAY, 1), (DAY, 2)], DAY),
+        ([(-MINUTE, 0), (-MINUTE, MINUTE)], 0),
+        ([(-START, 0), (-START, 9 * DAY)], -START),  # 1970 is never trusted
+        ([(-START, 0), (-START, 9 * DAY), (HOUR, 9 * DAY)], HOUR),
         ([(-DAY, 0), (-DAY, SETTLING_MS - 1)], -DAY),
         ([(-DAY, 0), (-DAY, SETTLING_MS)], 0),
         ([(-DAY, 0), (-DAY, SETTLING_MS), (0, SETTLING_MS + 1)], DAY),
         ([(-DAY, 10 * DAY)], -DAY),  # the time before a jump does not count
         ([(5 * MINUTE, 0), (5 * MINUTE, SETTLING_MS)], 0),
-        ([(20_000 * n, n * MINUTE) for n in range(10)], 180_000),  # small steps add up
+        ([(20_000 * n, n * 1000) for n in range(11)], 200_000),  # small steps add up
         ([(1000 * n, n * HOUR) for n in range(2000)], 0),  # but not those of an hourly ntpdate
     ],
 )
 def test_clock_jumps_are_detected(steps, jumped_ms):
-    detector = JumpDetector(0, 0)
-    readings = [detector.read(offset_ms, now_ms) for offset_ms, now_ms in steps]
+    detector = JumpDetector(0, START)
+    readings = [detector.read(offset_ms, START + now_ms) for offset_ms, now_ms in steps]
     assert readings[-1].jumped_ms == jumped_ms
 
 
@@ -50,9 +61,34 @@ def test_clock_jumps_are_detected(steps, jumped_ms):
     ],
 )
 def test_clock_problems_are_reported(clock, others, message):
-    problem = describe_problem(clock, [clock, *others])
+    problem = judge_clock(clock, [clock, *others], START).doubt
     assert message in problem
     assert bool(problem) is bool(message)
+
+
+@pytest.mark.parametrize(
+    ("clock", "others", "ahead_ms", "behind_ms"),
+    [
+        (RIGHT, [RIGHT, BEHIND], 0, 0),
+        (JUMPED, [JUMPED, JUMPED], 2 * HOUR, 0),
+        (JUMPED, [RIGHT, RIGHT], None, 0),
+        (CORRECTED, [], None, 2 * HOUR),
+        (ClockReading(0, -2 * DAY), [], None, None),
+        (RIGHT, [AHEAD], None, 2 * HOUR),
+        (BEHIND, [RIGHT, RIGHT], None, None),
+        (RIGHT, [BEHIND, BEHIND], None, None),
+        (ClockReading(-START), [], None, None),
+    ],
+)
+def test_how_far_a_clock_may_be_wrong(clock, others, ahead_ms, behind_ms):
+    verdict = judge_clock(clock, [clock, *others], START)
+    assert (verdict.ahead_ms, verdict.behind_ms) == (ahead_ms, behind_ms)
+
+
+def test_the_first_date_of_a_clock_that_was_never_set_is_trusted():
+    detector = JumpDetector(0, MINUTE)
+    assert detector.read(0, MINUTE).jumped_ms < 0
+    assert detector.read(START, 2 * MINUTE).jumped_ms == 0
 
 
 @pytest.mark.parametrize(

@@ -103,14 +103,13 @@ def test_a_jump_outlasts_a_restart_until_the_operator_accepts_it(tmp_path):
 
         clock.set(600_000)  # clients' signatures are still accepted
         assert delete() == (403, True)
-        block_until((node.state / CLOCK_JUMP_FILE).exists)
         node.stop()
         node.start()
         assert delete() == (403, True)
         assert "has jumped forward by 10 minutes" in clock_warnings(node)[0]
         assert node.storectl("node", "accept-clock").returncode == 0
         assert delete() == (204, False)
-        assert not list(node.state.rglob(CLOCK_JUMP_FILE))
+        assert json.loads((node.state / CLOCK_JUMP_FILE).read_text())["jumped_ms"] == 0
 
         shift_clock(node.state, -DAY_MS)  # the fault of `storectl chaos`
         assert "has jumped back by 24 hours" in clock_warnings(node)[0]

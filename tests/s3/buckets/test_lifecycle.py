@@ -5,6 +5,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import TooManyVersionsError, UnavailableError
 from cluster.feed.model import QueueBacklog
 from cluster.objects.model import Quota
@@ -282,14 +283,32 @@ async def bucket_with_a_rule_an_object_and_an_upload():
     return client
 
 
-async def test_nothing_expires_until_the_clock_is_trusted_again(autojump_clock):
-    client, events, doubt = await bucket_with_a_rule_an_object_and_an_upload(), [], "it has jumped"
+DISPUTED = ClockVerdict("it disagrees with the others", None, None)
+
+
+async def test_after_a_forward_jump_only_what_is_due_without_the_jump_expires(autojump_clock):
+    client, events = await bucket_with_a_rule_an_object_and_an_upload(), []
+    verdict = ClockVerdict("it has jumped twice", ahead_ms=9 * 86_400_000)
     now = START_MS / 1000 + 9 * DAY_SECONDS
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(expirer(client.objects, now, events, doubt=lambda: doubt).run)
+        nursery.start_soon(expirer(client.objects, now, events, verdict=lambda: verdict).run)
         await trio.sleep(2000)
-        assert events == [ExpiryFailed(bucket="bkt", reason=doubt)]
-        doubt = ""
+        assert events == []
+        verdict = ClockVerdict("it has jumped", ahead_ms=5 * 86_400_000)
+        await trio.sleep(1000)
+        assert events == [ObjectsExpired(bucket="bkt", versions=1, uploads=0)]
+        nursery.cancel_scope.cancel()
+
+
+async def test_nothing_expires_until_the_clock_is_trusted_again(autojump_clock):
+    client, events = await bucket_with_a_rule_an_object_and_an_upload(), []
+    verdict = DISPUTED
+    now = START_MS / 1000 + 9 * DAY_SECONDS
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(expirer(client.objects, now, events, verdict=lambda: verdict).run)
+        await trio.sleep(2000)
+        assert events == [ExpiryFailed(bucket="bkt", reason=DISPUTED.doubt)]
+        verdict = ClockVerdict()
         await trio.sleep(1000)  # long before midnight
         assert events[1:] == [ObjectsExpired(bucket="bkt", versions=1, uploads=1)]
         nursery.cancel_scope.cancel()
@@ -299,7 +318,7 @@ async def test_an_untrusted_clock_aborts_no_upload_of_a_bucket_without_rules(aut
     client, now = Client(), START_MS / 1000 + 9 * DAY_SECONDS
     await client("PUT", "/bkt")
     await client("POST", "/bkt/big", "uploads")
-    assert not await expirer(client.objects, now, [], doubt=lambda: "it has jumped").run_once()
+    assert not await expirer(client.objects, now, [], verdict=lambda: DISPUTED).run_once()
     assert (await client("GET", "/bkt", "uploads")).texts("Upload/Key") == ["big"]
 
 

@@ -3,7 +3,8 @@
 import attrs
 import pytest
 
-from s3.objects.lock import Lock, may_change_lock, may_remove
+from cluster.base.clock_trust import ClockVerdict
+from s3.objects.lock import Lock, date_text, may_change_lock, may_remove
 from s3.policies.language import grants_of
 from tests.support.s3.client import Client, md5_header
 from tests.support.s3.fake_objects import START_MS
@@ -177,10 +178,12 @@ async def test_configurations_that_are_refused(client, query, body, code):
     assert (await client.refused("PUT", "/bkt", query, body=body)).code == code
 
 
-async def test_an_untrusted_clock_ends_no_retention(client):
+@pytest.mark.parametrize("ahead_ms", [None, 1_800_000_000_000 - START_MS])
+async def test_an_untrusted_clock_ends_no_retention(client, ahead_ms):
     locked, plain = await put(client, **retained("COMPLIANCE")), await put(client)
     governed, doubt = await put(client, **retained()), "the clock has jumped"
-    client.context = attrs.evolve(client.context, now=lambda: 1.8e9, clock_doubt=lambda: doubt)
+    verdict = ClockVerdict(doubt, ahead_ms)
+    client.context = attrs.evolve(client.context, now=lambda: 1.8e9, clock_verdict=lambda: verdict)
     query = f"versionId={locked}"
     refused = await client.refused("DELETE", "/bkt/k", query)
     assert (refused.code, doubt in refused.message) == ("AccessDenied", True)
@@ -190,8 +193,51 @@ async def test_an_untrusted_clock_ends_no_retention(client):
     # What does not depend on the date is still possible.
     await client("DELETE", "/bkt/k", f"versionId={plain}")
     await client("DELETE", "/bkt/k", f"versionId={governed}", headers=BYPASS)
-    doubt = ""
+    verdict = ClockVerdict(doubt, ahead_ms=1000)  # the period is over without this jump, too
     assert (await client("DELETE", "/bkt/k", query)).status == 204
+
+
+async def test_no_retention_begins_by_a_clock_that_may_be_far_behind(client):
+    version = await put(client)
+    upload = (await client("POST", "/bkt/big", "uploads")).texts("UploadId")[0]
+    part = await client("PUT", "/bkt/big", f"partNumber=1&uploadId={upload}", body=b"x")
+    parts = f"<Part><PartNumber>1</PartNumber><ETag>{part.headers['etag']}</ETag></Part>"
+    completion = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode()
+    verdict = ClockVerdict("the clock is a year behind", None, None)
+    client.context = attrs.evolve(client.context, clock_verdict=lambda: verdict)
+    await put(client)  # it gets no retention
+    explicit = {
+        "x-amz-object-lock-mode": "COMPLIANCE",
+        "x-amz-object-lock-retain-until-date": LATEST,
+    }
+    refusals = [
+        await client.refused("PUT", "/bkt/k", headers=explicit),
+        await client.refused(
+            "PUT", "/bkt/k", f"retention&versionId={version}", body=retention("COMPLIANCE", LATEST)
+        ),
+    ]
+    await client(
+        "PUT", "/bkt", "object-lock", body=defaults("<Mode>COMPLIANCE</Mode><Days>1</Days>")
+    )
+    refusals += [
+        await client.refused("PUT", "/bkt/k"),
+        await client.refused("PUT", "/bkt/copy", headers={"x-amz-copy-source": "/bkt/k"}),
+        await client.refused("POST", "/bkt/big", f"uploadId={upload}", body=completion),
+    ]
+    for refusal in refusals:
+        assert refusal.code == "ServiceUnavailable"
+        assert verdict.doubt in refusal.message
+
+
+async def test_a_default_retention_allows_for_a_clock_that_may_be_a_little_behind(client):
+    await client(
+        "PUT", "/bkt", "object-lock", body=defaults("<Mode>COMPLIANCE</Mode><Days>1</Days>")
+    )
+    verdict = ClockVerdict("the clock has jumped back", None, behind_ms=3_600_000)
+    client.context = attrs.evolve(client.context, now=lambda: 1.8e9, clock_verdict=lambda: verdict)
+    await put(client)
+    until = (await client("HEAD", "/bkt/k")).headers["x-amz-object-lock-retain-until-date"]
+    assert until == date_text(1_800_000_000_000 + 25 * 3_600_000)
 
 
 NOW = 1000.0

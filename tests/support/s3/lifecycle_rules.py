@@ -2,6 +2,8 @@
 
 import random
 
+from cluster.base.clock_history import ClockHistory
+from cluster.base.clock_trust import ClockVerdict
 from cluster.feed.model import FeedBacklog
 from s3.buckets.expirer import Expirer, ExpirySettings
 
@@ -22,16 +24,18 @@ def rule(
 OLD = "<NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays>{}</NoncurrentVersionExpiration>"
 
 
-def expirer(objects, now, events, *, doubt=str, hybrid=None, queues=(), **settings):
+def expirer(objects, now, events, *, verdict=ClockVerdict, hybrid=None, queues=(), **settings):
     async def wait_running():
         pass
 
     async def backlog(prefix):
         return FeedBacklog(0, {name: one for name, one in queues if name.startswith(prefix)})
 
+    history = ClockHistory()
+    history.observe(int((hybrid or now) * 1000), int(now * 1000))
     return Expirer(
         objects=objects, settings=ExpirySettings(**settings), now=lambda: now,
         is_mine=lambda _: True, wait_running=wait_running,
-        emit=events.append, rng=random.Random(1), clock_doubt=doubt, hybrid_ms=lambda: int((hybrid or now) * 1000),
+        emit=events.append, rng=random.Random(1), clock_verdict=verdict, clock_history=lambda: history,
         backlog=backlog,
     )  # fmt: skip

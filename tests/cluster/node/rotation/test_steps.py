@@ -14,6 +14,7 @@ from cluster.access.rotation import Rotation
 from cluster.base.errors import ConfigError, ExistsError
 from cluster.base.meters import METERS
 from cluster.layout.levels import FeatureLevelError
+from cluster.node.key_deletion import _find_waited_date_ms
 from cluster.node.rotation import RotationAdvanced
 from cluster.node.startup import open_node
 from cluster.state.backup import (
@@ -251,6 +252,23 @@ async def test_a_node_deletes_a_key_when_its_waiting_period_has_ended(tmp_path, 
         await keys.schedule_deletion("shop", 7)
         await until(lambda: "shop" not in keys._keys)
         assert [key.name for key in await keys.list()] == ["kept"]
+
+
+async def test_a_correction_of_the_clock_shortens_no_waiting_period_of_a_key(tmp_path):
+    class JumpingRuntime(ShiftedRuntime):
+        def steady_ms(self):
+            return self.wall_ms() - self.ahead_ms
+
+    async with open_node(Store(tmp_path).config, JumpingRuntime(), {}) as node:
+        core = node.core
+        await core.key_encryption_keys.create("shop")
+        due_ms = await core.key_encryption_keys.schedule_deletion("shop", 7)
+        core.runtime.ahead_ms += 60 * 86_400_000
+        assert _find_waited_date_ms(core) < due_ms
+        await core.clock_watch.accept()
+        assert _find_waited_date_ms(core) < due_ms
+        core.runtime.ahead_ms -= 60 * 86_400_000
+        assert _find_waited_date_ms(core) is None
 
 
 def test_a_step_waits_for_every_member_and_for_the_backup():

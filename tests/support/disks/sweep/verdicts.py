@@ -155,7 +155,7 @@ NOT_SWEPT = {
         "key-share.next", "cluster.key.next", "authority.pem.next", "authority.pem.previous", "node-key.pem.next",
         "admission", "fork.json", "moved-to", "moving-from", "journal.new", "fallbacks",
     ),
-    "They exist only in some stores, and have a copy in `state-mirror` like the files in the table.": (
+    "Most exist only in some stores. All have a copy in `state-mirror` like the files in the table.": (
         "key-server", "clock-jump.json", "last-backup", "last-root", "last-token", "minio-variables.json",
     ),
 }  # fmt: skip
