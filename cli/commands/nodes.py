@@ -15,7 +15,7 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, NO_WAIT, STATE, TARGET_NODE, YES, confirm, duration_option
 from cli.exits import fail
-from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show
+from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show, warn
 from cli.output.drives import print_node_retirement
 from cli.output.text import escaped, format_time
 from cli.output.topology import print_nodes
@@ -111,8 +111,9 @@ def node_revoke(*, name: str, yes: bool, force: bool, state: Path | None, as_jso
         paragraph(f"This shuts {listed} out permanently. To join again, a node needs empty drives.")
         if plan.holds_data:
             paragraph("The store survives fewer failures, or none, until that data is rebuilt.")
-        if plan.has_cluster_secret:
-            paragraph("The present cluster secret will no longer admit new nodes.")
+        paragraph("Join tokens, and the cluster secrets of all members, will admit no more nodes.")
+    for warning in plan.warnings:
+        warn(warning)
     confirm(yes=yes)
     text = (
         f"The cluster now refuses {listed}. Next, replace the secrets with `storectl key rotate --root` and "

@@ -147,9 +147,9 @@ def _warn_of_secrets(node: Node) -> Iterator[str]:
         yield f"the key server fails, so do not restart this node: {problem}"
     record = node.rotation.record if node.rotation.has_read else None
     yield from list_revocation_warnings(node.layout, record)
-    if node.member is not None and node.member.cluster_secret_id in node.layout.revoked_secrets:
+    if node.member is not None and node.member.is_secret_revoked:
         yield (
-            "the cluster secret of this node admits no new node, because a revoked node knows it: join with "
+            "the cluster secret of this node admits no new node, because a revoked node may know it: join with "
             "`storectl node token`, and give all nodes a new secret at their next restart"
         )
     has_secret = node.member is not None and node.member.cluster_secret_id

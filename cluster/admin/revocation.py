@@ -15,6 +15,7 @@ from cluster.node.running import Node
 from cluster.topology.changes.members import is_in_use
 from cluster.topology.changes.revocation import RISK_REMEDY, revoke_nodes
 from cluster.topology.stopping import drives_on
+from storectl import __version__
 
 _SEARCH_SECONDS = 10.0
 
@@ -42,6 +43,7 @@ async def revoke(node: Node, name: str, *, force: bool, is_plan: bool) -> NodeRe
         names=[name_of(core.layout, one) for one in targets],
         holds_data=any(is_in_use(core.layout, one) for one in targets),
         has_cluster_secret=bool(secret),
+        warnings=tuple(_warn_of_older_nodes(core.layout, targets)),
     )
 
 
@@ -59,6 +61,18 @@ async def _describe_risk(core: Core, targets: Sequence[NodeId]) -> str:
     return ""
 
 
+def _warn_of_older_nodes(layout: Layout, leaving: Sequence[NodeId]) -> Iterator[str]:
+    """Yields a warning for each remaining member whose version does not revoke its own cluster secret."""
+    remaining = set(layout.members).difference(leaving)
+    for entry in layout.nodes:
+        is_older = entry.version != __version__ and entry.version.startswith(("1.2.", "1.3."))
+        if entry.node in remaining and is_older:
+            yield (
+                f"node {name_of(layout, entry.node)} runs storectl {entry.version}. If it has a cluster secret, that "
+                "may still admit a revoked node: upgrade the node"
+            )
+
+
 def list_revocation_warnings(layout: Layout, record: RotationRecord | None) -> Iterator[str]:
     """Yields the steps that remain after a revocation. `record` is None if it has not been read yet. Pure."""
     if record is not None and (exposed := record.list_exposed(len(layout.revoked))):
@@ -69,6 +83,8 @@ def list_revocation_warnings(layout: Layout, record: RotationRecord | None) -> I
         elif rotation is not None:
             advice = "finish the rotation"
         yield f"a revoked node still knows secrets of the cluster: {advice}"
+    if layout.revoked:
+        yield from _warn_of_older_nodes(layout, ())
     for entry in layout.nodes:
         if entry.node in layout.revoked:
             name = name_of(layout, entry.node)

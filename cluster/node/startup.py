@@ -35,6 +35,7 @@ from cluster.node.join.first_start import enter_cluster
 from cluster.node.join.lost_volumes import LostVolumes
 from cluster.node.join.member import ClusterMember, PeerPort, open_peer_port
 from cluster.node.join.peer_watermarks import PeerWatermarks
+from cluster.node.join.secret_history import read_secret_history
 from cluster.node.preparation import (
     find_state_directory,
     open_state_directory,
@@ -153,9 +154,7 @@ async def open_node(
             follows_changes=options.secret is not None,
         )  # fmt: skip
         await keyring.recall()
-        member = (
-            ClusterMember(port, config, state, core, options.secret) if port is not None else None
-        )
+        member = await _make_member(port, config, state, core, options)
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
         spare = SpareRecord.locate(paths, environment)
         state_disk = await runtime.offload(partial(StateDisk, state, spare, slots, core, scrub))
@@ -171,6 +170,17 @@ async def open_node(
         if node.waits is None:
             await activation.wait_registered()
         yield node
+
+
+async def _make_member(
+    port: PeerPort | None, config: Config, state: StateDirectory, core: Core, options: StartOptions
+) -> ClusterMember | None:
+    """Returns None for a node without a peer port."""
+    if port is None:
+        return None
+    secret_id = b"" if options.secret is None else options.secret.id
+    history = await core.runtime.offload(partial(read_secret_history, state, secret_id))
+    return ClusterMember(port, config, state, core, options.secret, history)
 
 
 async def _guard_port(

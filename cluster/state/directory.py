@@ -55,6 +55,8 @@ ROTATING_AUTHORITY_FILES = (NEXT_CERTIFICATE_KEY_FILE, NEXT_AUTHORITY_FILE, PREV
 ADMISSION_FILE = "admission"
 LAST_TOKEN_FILE = "last-token"  # noqa: S105 - holds the SHA-256 of the last join token
 LAST_ROOT_FILE = "last-root"  # see cluster.access.root_history
+PAST_ROOTS_FILE = "past-roots"  # likewise
+CLUSTER_SECRETS_FILE = "cluster-secrets"  # see cluster.node.join.secret_history
 SECRET_FILES = (
     KEY_FILE,
     NEXT_KEY_FILE,
@@ -68,7 +70,8 @@ _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 # NODE_FILE is archived last. Without it, the node's key would count as that of a new node, and yield the old drive ids.
 _FILES_OF_A_STORE = (
     KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,
-    NEXT_KEY_FILE, KEY_SERVER_FILE, *ROTATING_AUTHORITY_FILES, NODE_FILE,
+    NEXT_KEY_FILE, KEY_SERVER_FILE, *ROTATING_AUTHORITY_FILES, CLUSTER_SECRETS_FILE, LAST_ROOT_FILE, PAST_ROOTS_FILE,
+    NODE_FILE,
 )  # fmt: skip
 
 

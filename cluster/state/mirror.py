@@ -23,7 +23,7 @@ MIRROR = "state-mirror"  # a directory of its own, which most file systems place
 _MIRRORED = re.compile(
     r"cluster\.key(\.next|\.old(-\d+)?)?|authority\.pem(\.next|\.previous)?|node-key\.pem(\.next)?|node\.pem"
     r"|(node|root-credentials|drive-faults|clock-jump|minio-variables|endpoint)\.json"
-    r"|key-server|peer-watermarks|last-backup|last-token"
+    r"|key-server|peer-watermarks|last-backup|last-token|last-root|past-roots|cluster-secrets"
 )
 _BINARY = "peer-watermarks"  # all other files are text
 _MESSAGE_PACK = msgspec.msgpack.Decoder()

@@ -25,7 +25,8 @@ _INCOMPLETE_FILE = "moving-from"
 _OWN_ENTRIES = (
     "cluster.key*", "key-server", "root-credentials.json*", "node.json", "drive-faults.json", "peer-watermarks",
     "authority.pem*", "node-key.pem*", "node.pem", "clock-jump.json", "admission", "last-backup", "last-token",
-    "last-root", "minio-variables.json", "written-by-root", "former", "former-[0-9]*", MIRROR,
+    "last-root", "past-roots", "cluster-secrets", "minio-variables.json",
+    "written-by-root", "former", "former-[0-9]*", MIRROR,
 )  # fmt: skip
 
 

@@ -22,7 +22,7 @@ async def _create(context: AdminContext, request: CreateJoinToken) -> NewJoinTok
     assert maker.expires_ms is not None
     text = server.make_token(uses=request.uses, seconds=(maker.expires_ms - now_ms) / 1000)
     if core.layout.feature_level >= THIRD_LEVEL:
-        await bind_token(core.registers, decode_token(text), maker.token, now_ms)
+        await bind_token(core, decode_token(text), maker.token)
     return NewJoinToken(text)
 
 

@@ -20,6 +20,7 @@ from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.node.join import member_queries, succession
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery
+from cluster.node.join.secret_history import SecretHistory
 from cluster.register.keys import object_row
 from cluster.topology.changes.members import add_node, add_successor, change_node
 from cluster.topology.planner import assignment
@@ -103,7 +104,12 @@ class ReplacingWorld(MovingWorld):
             secret.make_member_query(query, self.rng),
         )
         reply = await member_queries.answer_member_query(
-            message, secret, seed, ask, lambda: [Authority(b"ca", b"key")]
+            message,
+            secret,
+            seed,
+            ask,
+            lambda: [Authority(b"ca", b"key")],
+            SecretHistory(secret.id, {SECRET.id: 0}).is_revoked,
         )
         return secret.read_member_reply(message, reply)
 

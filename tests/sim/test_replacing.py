@@ -16,7 +16,7 @@ from cluster.node.stop_gate import StopGate
 from cluster.topology.changes import members
 from cluster.topology.changes.revocation import revoke_nodes
 from tests.sim.moving import STILL
-from tests.sim.replacing import SECRET, UNMOUNTED, ReplacingWorld
+from tests.sim.replacing import UNMOUNTED, ReplacingWorld
 from tests.sim.seeds import find_violation
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.cluster import CLUSTER
@@ -95,9 +95,7 @@ async def start_a_copy_without_its_state(world):
 async def return_after_a_revocation(world):
     world.processes[3].die()
     core = world.processes[1].core
-    await core.agreement.propose(
-        core.registers, partial(revoke_nodes, nodes=[3], down=set(), cluster_secret=SECRET.id)
-    )
+    await core.agreement.propose(core.registers, partial(revoke_nodes, nodes=[3], down=set()))
     if await world.query(MemberQuery("pod2")) is not None:
         raise ViolationError("I40: the secret of a revoked node is accepted")
     query, renewed = (
@@ -120,7 +118,7 @@ MUTANTS = {
     "a running member is replaced": (start_a_namesake, succession.choose_predecessor, "not in running", "not in ()"),
     "a copy gets the state": (start_a_copy_without_its_state, succession.describe_usurpation, "in running", "in ()"),
     "a revoked secret is accepted": (
-        return_after_a_revocation, member_queries.answer_member_query, "layout.revoked_secrets", "()",
+        return_after_a_revocation, member_queries.answer_member_query, "if is_revoked(layout):", "if False:",
     ),
     "a revoked node gets the state": (
         return_after_a_revocation, succession.describe_usurpation, "node not in layout.members", "False",

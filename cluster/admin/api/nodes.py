@@ -88,7 +88,8 @@ class NodeRevocation(AdminResponse, frozen=True):
 
     names: list[str]
     holds_data: bool  # the store has less redundancy until that data is rebuilt
-    has_cluster_secret: bool  # the cluster secret is revoked, too
+    has_cluster_secret: bool  # the node that was asked has one; those of all members are revoked
+    warnings: tuple[str, ...] = ()  # about members whose cluster secrets may stay valid
 
 
 class PlanNodeRevocation(AdminRequest[NodeRevocation], frozen=True):

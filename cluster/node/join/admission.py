@@ -16,6 +16,7 @@ from cluster.drive_lifecycle.start_plan import AssignedNames
 from cluster.layout.document import Layout
 from cluster.layout.encoding import decode_layout
 from cluster.node.join.cluster_secret import ClusterSecret
+from cluster.node.join.secret_history import begin_secret_history
 from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import TokenUse
 from cluster.state.directory import ADMISSION_FILE, StateDirectory
@@ -71,6 +72,7 @@ def forget_admission(state: StateDirectory) -> None:
 
 def keep_admission(state: StateDirectory, admission: Admission) -> Admission:
     """Stores the Admission in the state directory, and returns it."""
+    begin_secret_history(state)
     write_private(state.path / ADMISSION_FILE, msgspec.msgpack.encode(admission))
     return admission
 

@@ -26,6 +26,7 @@ from cluster.node.join.address import peer_address
 from cluster.node.join.client import AGAIN_SECONDS, JoiningWaits
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
 from cluster.node.join.peer_identity import read_authority
+from cluster.node.join.secret_history import begin_secret_history
 from cluster.node.join.succession import check_mounted, choose_predecessor
 from cluster.node.preparation import write_node_record
 from cluster.state.authority_files import write_next_authority
@@ -169,6 +170,7 @@ class LostVolumes:
     def _store_authorities(self, plan: Plan, reply: MemberReply) -> None:
         # With the node's key but without its record, the directory would look like that of an unfinished first start.
         write_node_record(plan, self._state)
+        begin_secret_history(self._state)
         current, *following = (Authority(*pair) for pair in reply.authorities)
         for authority in following:
             write_next_authority(self._state.path, authority)

@@ -32,6 +32,7 @@ from cluster.node.join.peer_identity import (
     recover_identity,
 )
 from cluster.node.join.renewal import renew_certificate
+from cluster.node.join.secret_history import SecretHistory, write_secret_history
 from cluster.node.join.server import ClusterSecrets, JoiningNode, JoinServer
 from cluster.node.join.token_uses import check_maker, use_token
 from cluster.node.recovery_advice import LAST_RESORT
@@ -78,11 +79,13 @@ class ClusterMember:
         state: StateDirectory,
         core: Core,
         secret: ClusterSecret | None,
+        history: SecretHistory,
     ) -> None:
         self.transport, self.identity = port
         self.join_server: JoinServer | None = None  # None until `open` is called
         self._config, self._state, self._secret = config, state, secret
         self._core, self._runtime = core, core.runtime
+        self._history = history
         self._opened = trio.Event()
         self._replaced = trio.Event()  # set and replaced by `replace_identity`
 
@@ -90,6 +93,11 @@ class ClusterMember:
     def cluster_secret_id(self) -> bytes:
         """The id of the cluster secret with which this node was started, or b""."""
         return b"" if self._secret is None else self._secret.id
+
+    @property
+    def is_secret_revoked(self) -> bool:
+        """Whether this node was started with a cluster secret that a revocation has ended."""
+        return self._history.is_revoked(self._core.layout)
 
     def open(self, master_key: bytes, *, is_wrapped: bool = False) -> None:
         """Enables the join server with this master key. Called after startup, and whenever the key is replaced."""
@@ -106,7 +114,7 @@ class ClusterMember:
                 self._admit,
                 lambda: self._core.layout.token_salt,
                 shared=self._secret,
-                is_revoked=lambda secret: secret.id in self._core.layout.revoked_secrets,
+                is_revoked=lambda: self.is_secret_revoked,
             )
             self._opened.set()
         self.join_server.secrets = secrets
@@ -143,7 +151,12 @@ class ClusterMember:
         if self._secret is not None and message.startswith(MEMBER_QUERY_PREFIX):
             await channel.send(
                 await answer_member_query(
-                    message, self._secret, self._core, self.transport.ask, self._list_authorities
+                    message,
+                    self._secret,
+                    self._core,
+                    self.transport.ask,
+                    self._list_authorities,
+                    self._history.is_revoked,
                 )
             )
         elif self.join_server is not None:
@@ -157,7 +170,7 @@ class ClusterMember:
         """Adds a node to the layout. Raises TokenError or ClusterError."""
         core, entry = self._core, joining.entry
         known = {(node.node, node.fingerprint) for node in core.layout.nodes}
-        if (entry.node, entry.fingerprint) in known:
+        if (entry.node, entry.fingerprint) in known and entry.node not in core.layout.excluded:
             # A repeated request: the reply was lost, or the cluster has only just been formed.
             return core.layout
         if lost := core.describe_lost_quorum(SYSTEM):
@@ -169,7 +182,7 @@ class ClusterMember:
                 "cancel it: see `storectl cluster rotate`"
             )
         await check_maker(core, joining.token)
-        await use_token(core.registers, joining.token, entry.fingerprint, self._runtime.wall_ms())
+        await use_token(core, joining.token, entry.fingerprint)
 
         def add(layout: Layout) -> Layout:
             assert self.join_server is not None
@@ -186,11 +199,13 @@ class ClusterMember:
         return layout
 
     async def keep_entry(self, recorded: trio.Event, plan: Plan) -> None:
-        """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""
+        """Updates this node's name, address, key, machine and revoked secrets in the layout, until cancelled."""
         await self._opened.wait()
+        await self._note_secret()
         await keep_own_entry(
             self._core,
             recorded,
+            list_revoked=self._history.list_revoked,
             name=self._config.node_name,
             address=self._core.addresses.own,
             machine=self._config.machine,
@@ -199,6 +214,14 @@ class ClusterMember:
             fingerprint=key_fingerprint(self.identity.credentials.certificate),
             authority=fingerprint(self.identity.authority.certificate),
         )
+
+    async def _note_secret(self) -> None:
+        """Needs a current layout, because a new secret would otherwise seem older than a revocation."""
+        history = self._history.with_current(self._core.layout)
+        if history != self._history:
+            noted = history.noted or {}
+            await self._runtime.offload(partial(write_secret_history, self._state, noted))
+            self._history = history
 
     async def _measure_mounts(self, plan: Plan) -> MountDepths:
         """Measures the directories that hold their drives. The others keep the depths that they had with them."""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.base.supervision import run_together
+from cluster.layout.document import Layout
 from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.node.core import Core
@@ -36,6 +37,7 @@ async def answer_member_query(
     core: Core,
     ask: AskNode,
     list_authorities: Callable[[], Sequence[Authority]],
+    is_revoked: Callable[[Layout], bool],
 ) -> bytes:
     """Returns the encrypted MemberReply, or b"" for a wrong or revoked secret. `list_authorities` may block."""
     query = secret.read_member_query(message_untrusted)
@@ -43,7 +45,7 @@ async def answer_member_query(
         return b""
     running = await _find_running(query, core, ask)
     layout = core.layout
-    if secret.id in layout.revoked_secrets:
+    if is_revoked(layout):
         return b""
     refusal = "" if query.node is None else describe_usurpation(layout, running, query.node)
     reply = MemberReply(

@@ -1,12 +1,14 @@
 """Keeps a node's entry in the layout equal to the version and the settings that the node was started with."""
 
-from functools import partial
+from collections.abc import Callable
+from operator import attrgetter
 
 import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
 from cluster.drive_lifecycle.mount_depths import MountDepths
+from cluster.layout.document import Layout
 from cluster.layout.levels import FOURTH_LEVEL, SECOND_LEVEL, SUPPORTED_LEVEL
 from cluster.node.core import Core
 from cluster.topology.changes.members import change_node
@@ -14,21 +16,32 @@ from storectl import __version__
 
 _FIRST_RETRY_SECONDS, _POLL_SECONDS = 0.2, 5.0
 _RECORD_SECONDS = 3.0
+_ListRevoked = Callable[[Layout], tuple[bytes, ...]]
+_KEEP_REVOKED: _ListRevoked = attrgetter("revoked_secrets")
 
 
 async def keep_own_entry(
-    core: Core, recorded: trio.Event, *, zone: str | None, mounts: MountDepths, **fields: object
+    core: Core,
+    recorded: trio.Event,
+    *,
+    zone: str | None,
+    mounts: MountDepths,
+    list_revoked: _ListRevoked = _KEEP_REVOKED,
+    **fields: object,
 ) -> None:
     """Changes the layout whenever this node's NodeEntry differs from these fields or its version, until cancelled.
 
-    Sets `recorded` when the entry is first up to date. A `zone` of None leaves the zone as it is.
+    Sets `recorded` when the entry is first up to date. A `zone` of None leaves the zone as it is. `list_revoked`
+    returns the value that Layout.revoked_secrets must have.
     """
     fields |= {"version": __version__, "supported_level": SUPPORTED_LEVEL}
     placement = {} if zone is None else {"zone": zone}
     pause = _FIRST_RETRY_SECONDS
     while True:
         if await _update(
-            core, fields | _level_2_fields(core, **placement) | _level_4_fields(core, mounts)
+            core,
+            fields | _level_2_fields(core, **placement) | _level_4_fields(core, mounts),
+            list_revoked,
         ):
             recorded.set()
             pause = _POLL_SECONDS
@@ -39,7 +52,7 @@ async def keep_own_entry(
 async def record_maintenance(core: Core) -> None:
     """Writes into the layout at once whether this node is in maintenance, because it may be stopped next."""
     with trio.move_on_after(_RECORD_SECONDS):
-        await _update(core, _level_2_fields(core))
+        await _update(core, _level_2_fields(core), _KEEP_REVOKED)
 
 
 def _level_2_fields(core: Core, **fields: object) -> dict[str, object]:
@@ -60,13 +73,20 @@ def _level_4_fields(core: Core, mounts: MountDepths) -> dict[str, object]:
     return fields
 
 
-async def _update(core: Core, fields: dict[str, object]) -> bool:
-    """Returns whether the entry is up to date afterwards."""
-    if any(now.node == core.me and replace(now, **fields) != now for now in core.layout.nodes):
+async def _update(core: Core, fields: dict[str, object], list_revoked: _ListRevoked) -> bool:
+    """Returns whether the entry and the revoked secrets are up to date afterwards."""
+
+    def change(layout: Layout) -> Layout:
+        changed = change_node(layout, core.me, **fields)
+        return replace(changed, revoked_secrets=list_revoked(layout))
+
+    layout = core.layout
+    entry = next((entry for entry in layout.nodes if entry.node == core.me), None)
+    if entry is None:
+        return True
+    if replace(entry, **fields) != entry or list_revoked(layout) != layout.revoked_secrets:
         try:
-            await core.agreement.propose(
-                core.registers, partial(change_node, node=core.me, **fields)
-            )
+            await core.agreement.propose(core.registers, change)
         except ClusterError:  # without a quorum, the next poll tries again
             return False
     return True

@@ -98,7 +98,7 @@ class JoinServer:
         token_salt: Callable[[], bytes] = bytes,
         *,
         shared: ClusterSecret | None = None,
-        is_revoked: Callable[[ClusterSecret], bool] = lambda _: False,
+        is_revoked: Callable[[], bool] = lambda: False,
         forming: bytes = b"",
     ) -> None:
         """Creates the server.
@@ -143,7 +143,7 @@ class JoinServer:
         return encode_join_message(reply)
 
     def _answer_query(self, query_untrusted: bytes) -> bytes:
-        if self._shared is None or self._is_revoked(self._shared):
+        if self._shared is None or self._is_revoked():
             return b""
         state = SeedState(
             stage="forming" if self._forming else "member",

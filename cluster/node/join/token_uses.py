@@ -15,8 +15,9 @@ _USES = msgspec.msgpack.Decoder(tuple[TokenUse, ...])
 _MAX_MAKER_BYTES = 128 * 1024  # of all tokens together; one usually has 200
 
 
-async def bind_token(registers: RegisterClient, token: Token, maker: str, now_ms: int) -> None:
+async def bind_token(core: Coordinator, token: Token, maker: str) -> None:
     """Makes a new token end with the session whose token is `maker`. Raises ConfigError or UnavailableError."""
+    now_ms = _read_trusted_time(core)
 
     def with_token(uses: tuple[TokenUse, ...]) -> tuple[TokenUse, ...]:
         kept = [use for use in uses if use.expires_ms > now_ms]
@@ -26,7 +27,7 @@ async def bind_token(registers: RegisterClient, token: Token, maker: str, now_ms
             )
         return merge_uses(kept, [TokenUse(token.token_id, token.expires_ms, (), maker)])
 
-    await _document(registers).update(with_token)
+    await _document(core.registers).update(with_token)
 
 
 async def check_maker(core: Coordinator, token: Token) -> None:
@@ -40,14 +41,23 @@ async def check_maker(core: Coordinator, token: Token) -> None:
                 )
 
 
-async def use_token(registers: RegisterClient, token: Token, key: bytes, now_ms: int) -> None:
+async def use_token(core: Coordinator, token: Token, key: bytes) -> None:
     """Records that the node with this key has used the token. Idempotent. Raises TokenError or UnavailableError."""
-    await _document(registers).update(lambda uses: use_for(token, key, uses, now_ms))
+    now_ms = _read_trusted_time(core)
+    await _document(core.registers).update(lambda uses: use_for(token, key, uses, now_ms))
 
 
 async def add_uses(registers: RegisterClient, more: Sequence[TokenUse]) -> None:
     """Adds the nodes that joined before the cluster was formed. Raises UnavailableError."""
     await _document(registers).update(lambda uses: merge_uses(uses, more))
+
+
+def _read_trusted_time(core: Coordinator) -> int:
+    """Returns the wall time up to which expired tokens may be forgotten, which is 0 while the clock is in doubt.
+
+    A token that is forgotten too early would regain its uses, and outlive its maker, once the clock is corrected.
+    """
+    return 0 if core.clock_doubt() else core.runtime.wall_ms()
 
 
 def _document(registers: RegisterClient) -> Document[tuple[TokenUse, ...]]:

@@ -72,6 +72,8 @@ def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
             yield f"node {old_names[node]} {' and '.join(_describe_node(before[node], entry))}"
     revoked = set(new.revoked) - set(old.revoked)
     yield from (f"node {names[node]} was revoked" for node in after if node in revoked)
+    if new.revoked_secrets != old.revoked_secrets and not revoked:
+        yield "a cluster secret was revoked"
     yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
     if new.feature_level != old.feature_level:
         yield "an upgrade was finished"

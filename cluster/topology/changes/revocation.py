@@ -39,6 +39,12 @@ def revoke_nodes(
     """
     require_level(layout.feature_level, THIRD_LEVEL, "revoking a node")
     revoked = [node for node in layout.members if node in nodes]
+    if not revoked and set(nodes).intersection(layout.given_up_nodes):
+        raise WrongStepError(
+            "a forced recovery has excluded that node already, which revokes no secret. If it was stolen, restart "
+            "all nodes with a new cluster secret if they have one, and run `storectl key rotate --root` and "
+            "`storectl cluster rotate master-key authority --backup FILE`"
+        )
     if not revoked:
         raise WrongStepError("the cluster refuses that node already: there is nothing to do")
     leaving = drives_on(layout, revoked)

@@ -64,6 +64,13 @@ def test_a_stolen_node_is_locked_out_at_once_under_load_and_rebuilt_later(tmp_pa
         load.check(new)
 
 
+def restart_with(node, cluster_secret):
+    node.kill()
+    node.settings = {**node.settings, "STORECTL_CLUSTER_SECRET": cluster_secret}
+    node.start(wait=False)
+    block_until(lambda: is_ready(node))
+
+
 def test_a_stolen_node_cannot_join_again_with_the_cluster_secret(tmp_path):
     place = Place(settings={**NO_RESERVE, "STORECTL_CLUSTER_SECRET": secrets.token_hex(32)})
     ports = [free_port() for _ in range(4)]
@@ -77,13 +84,18 @@ def test_a_stolen_node_cannot_join_again_with_the_cluster_secret(tmp_path):
             node.start(wait=False)
         block_until(lambda: all(map(is_ready, (stolen, one, two))))
         name = id_of(stolen)
+        restart_with(one, secrets.token_hex(32))
         stolen.kill()
         block_until(lambda: sum(row["is_up"] for row in one.status()["nodes"]) == 2)
-        run(one, "node", "revoke", name, "--yes")
+        run(one, "node", "revoke", name, "--yes", "--force")
         block_until(lambda: warns(two, "admits no new node"))
         thief.start(wait=False)
         thief.wait_logged("has revoked it")
         assert len(one.status()["nodes"]) == 3
+        renewed = secrets.token_hex(32)
+        restart_with(two, renewed)
+        restart_with(thief, renewed)
+        assert len(one.status()["nodes"]) == 4
     finally:
         for node in nodes:
             if node.process is not None:

@@ -10,7 +10,8 @@ from cluster.admin.api.nodes import CreateJoinToken
 from cluster.admin.service import AdminContext
 from cluster.membership.addresses import AddressBook
 from cluster.node.join.key_copies import KEY_COPY_FILE
-from cluster.node.join.tokens import decode_token
+from cluster.node.join.token_uses import use_token
+from cluster.node.join.tokens import TokenError, decode_token
 from cluster.state.backup import create_authority
 from cluster.state.directory import AUTHORITY_FILE, CERTIFICATE_KEY_FILE, StateDirectory
 from cluster.topology.changes.members import remove_node
@@ -94,3 +95,17 @@ async def test_a_join_token_is_revoked_with_any_credential_that_it_derives_from(
             await fails_to_start(
                 "made the token was revoked", start(tmp_path, "thief", first, token)
             )
+
+
+@in_time
+async def test_a_clock_that_was_ahead_does_not_renew_a_used_token(tmp_path):
+    async with start(tmp_path, "first") as first:
+        core, server = first.core, first.member.join_server
+        used = decode_token(server.make_token(uses=1, seconds=600))
+        await use_token(core, used, b"first key")
+        core.runtime.ahead_ms = 24 * 3600 * 1000
+        await until(core.clock_doubt)
+        await use_token(core, decode_token(server.make_token(uses=1, seconds=600)), b"second key")
+        core.runtime.ahead_ms = 0
+        with pytest.raises(TokenError, match="used up"):
+            await use_token(core, used, b"third key")

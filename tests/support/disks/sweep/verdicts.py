@@ -157,6 +157,7 @@ NOT_SWEPT = {
     ),
     "Most exist only in some stores. All have a copy in `state-mirror` like the files in the table.": (
         "key-server", "clock-jump.json", "last-backup", "last-root", "last-token", "minio-variables.json",
+        "past-roots", "cluster-secrets",
     ),
 }  # fmt: skip
 
