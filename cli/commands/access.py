@@ -227,6 +227,11 @@ def key_list(*, state: Path | None, as_json: bool) -> None:
 @key.command("rotate")
 @click.argument("access_key", required=False)
 @click.option("--root", is_flag=True, help="Rotate the root key pair instead of a user's key.")
+@click.option(
+    "--configured",
+    is_flag=True,
+    help="With --root, use the pair that the node was started with instead of a random one.",
+)
 @_SECRET_FILE
 @STATE
 @JSON
@@ -234,6 +239,7 @@ def key_rotate(
     *,
     access_key: str | None,
     root: bool,
+    configured: bool,
     secret_file: IO[str] | None,
     state: Path | None,
     as_json: bool,
@@ -244,19 +250,26 @@ def key_rotate(
     """
     if root == (access_key is not None):
         fail("name an access key, or give --root", exits.USAGE)
+    if configured and not root:
+        fail("--configured needs --root", exits.USAGE)
     if not root:
         secret = read_secret(secret_file)
         rotated = call_node(state, api.RotateAccessKey(access_key or "", secret))
         _show_key(rotated, is_given=bool(secret), as_json=as_json)
         return
     if secret_file is not None:
-        fail("a new root key pair is always random: leave out --secret-file", exits.USAGE)
+        fail("a new root key pair is random or --configured: leave out --secret-file", exits.USAGE)
+    if configured:
+        pair = call_node(state, api.RotateRootKey(configured=True))
+        text = f"the configured root key pair, with the access key {pair.access_key}, is in force"
+        show({"access_key": pair.access_key}, lambda _: paragraph(text), as_json=as_json)
+        return
     pair = call_node(state, api.RotateRootKey())
     show(pair, output.print_key_pair, as_json=as_json)
     if pair.was_given:
         warn(
-            "this node was started with STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY: "
-            "update or unset these variables, or its next start will be refused"
+            "this node was started with a root key pair in STORECTL_ROOT_* or MINIO_ROOT_* variables: update or "
+            "unset them, or its next start will ignore them or be refused"
         )
 
 

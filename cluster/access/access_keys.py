@@ -26,8 +26,9 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.register.mutations import HeadIs
-from cluster.state.secrets import KeyPair, draw_key_pair, unseal
+from cluster.state.secrets import KeyPair, draw_key_pair, identify_sealed, unseal
 
+_ROOT_RACED = "the root key pair is being changed concurrently: try again"
 _MAX_TRIES = 8
 
 
@@ -141,15 +142,26 @@ class AccessKeys:
 
     # -- the root key pair
 
-    async def rotate_root(self) -> KeyPair:
-        """Replaces the root key pair with a random one. The old pair stops working like a removed key."""
+    async def rotate_root(self, *, replaces: bytes | None = None) -> KeyPair:
+        """Replaces the root key pair with a random one, as `write_root` does. The old pair ends like a removed key."""
         pair = draw_key_pair(self._editor.runtime.rng)
-        await self.write_root(self._editor.vault.seal(pair, self._editor.runtime.rng))
+        sealed = self._editor.vault.seal(pair, self._editor.runtime.rng)
+        await self.write_root(sealed, replaces=replaces)
         return pair
 
-    async def write_root(self, sealed: bytes) -> None:
-        """Stores an encrypted root key pair, overwriting any concurrent change."""
-        await self._change_root(lambda _: sealed)
+    async def write_root(self, sealed: bytes, *, replaces: bytes | None = None) -> None:
+        """Stores an encrypted root key pair.
+
+        `replaces` is the encrypted pair that the caller has read. If it is given, and another pair has taken its place
+        since then, this raises UnavailableError.
+        """
+
+        def change(stored: bytes) -> bytes:
+            if replaces is not None and identify_sealed(stored) != identify_sealed(replaces):
+                raise UnavailableError(_ROOT_RACED)
+            return sealed
+
+        await self._change_root(change)
 
     async def rewrap_root(self) -> None:
         """Encrypts the root key pair with the current master key, if the previous one has encrypted it."""
@@ -180,4 +192,4 @@ class AccessKeys:
                 raise
             await editor.announce(ROOT)
             return
-        raise UnavailableError("the root key pair is being changed concurrently: try again")
+        raise UnavailableError(_ROOT_RACED)

@@ -21,16 +21,27 @@ from cluster.access.root_history import RootHistory
 from cluster.access.rotation import RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
+from cluster.layout.levels import FOURTH_LEVEL, require_level
 from cluster.metadata.register_client import RegisterClient
 from cluster.state.directory import CREDENTIALS_FILE, KEY_BYTES, StateDirectory
 from cluster.state.durable_files import is_disk_error
 from cluster.state.key_shares import KeyShares
 from cluster.state.late_writes import write_eventually
-from cluster.state.secrets import ALLOW_WELL_KNOWN, KeyPair, MasterKeys, Vault, draw_key_pair, seal
+from cluster.state.secrets import (
+    ALLOW_WELL_KNOWN,
+    KeyPair,
+    MasterKeys,
+    Vault,
+    draw_key_pair,
+    is_rewrapped,
+    read_access_key,
+    seal,
+)
 
 ROOT_IGNORED = (
-    "the root key pair with which this node was started is not in force: it may have been revoked, or a user has its "
-    "access key. Restart the node with the cluster's pair, after which it adopts a new one"
+    "the root key pair with which this node was started is not in force, because it may be a former one or a mistake. "
+    "If it is, restart the node with the cluster's pair. If it is a new one, put it in force by running "
+    "`storectl key rotate --root --configured` on this node"
 )
 
 
@@ -68,9 +79,9 @@ class ClusterKeys:
     _shares: KeyShares | None = None  # shares of the master key on this node's drives
     # Returns a secret that all members share. It may block.
     _members_secret: Callable[[], bytes | None] = lambda: None
-    # Whether `given` replaces a different pair, if the node has no peers that could be given another.
+    # Whether `given` replaces a different pair if it is new, and the node has no peers that could be given another.
     _adopts_given: bool = attrs.field(default=False, kw_only=True)
-    # Whether it does so in any store, provided that it is not outdated. The node then also starts with an outdated one.
+    # Whether a new pair does so in any store, provided that the configuration of this node has changed.
     _follows_changes: bool = attrs.field(default=False, kw_only=True)
     _allows_well_known: bool = attrs.field(default=False, kw_only=True)
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
@@ -96,7 +107,7 @@ class ClusterKeys:
     def is_given_ignored(self) -> bool:
         """Whether this node adopts changed root key pairs, and was given another than the cluster's."""
         return (
-            self._follows_changes
+            (self._follows_changes or self._adopts_given)
             and None not in {self.given, self._saved}
             and self.given != self._saved
         )
@@ -130,13 +141,10 @@ class ClusterKeys:
         else:
             keys = await self.master_key.load(record, known[0])
             pair = keys.unseal(known[0])
-        if self.given is not None and self.given != pair:
-            pair = await self._reconcile(self.given, pair, keys.current, has_peers=has_peers)
-        if self._follows_changes and self.given == pair:
-            await self._history.note_given(pair, keys.current)
+            if self.given is not None and self.given != pair:
+                pair = await self._reconcile(self.given, known[0], keys, has_peers=has_peers)
         if self._follows_changes and self.given in {None, pair}:
-            with suppress(ClusterError):  # another node or the next start will retry
-                await self._history.note_agreement()
+            await self._history.note_given(self.given, keys.current)
         self._check_well_known(pair)
         self._vault.hold(keys)
         await self._save(pair)
@@ -146,31 +154,90 @@ class ClusterKeys:
                 await self.master_key.escrow_unless_present(record)
 
     async def _reconcile(
-        self, given: KeyPair, current: KeyPair, key: bytes, *, has_peers: bool
+        self, given: KeyPair, stored: bytes, keys: MasterKeys, *, has_peers: bool
     ) -> KeyPair:
-        """Returns the one of two different pairs that is in force afterwards. `key` is the master key."""
-        if has_peers or not self._adopts_given:
-            if not self._follows_changes:
-                raise ConfigError(
-                    "the root key pair that was given is not this cluster's (was it rotated?): leave "
-                    "STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY out, or give the right ones"
-                )
-            is_taken = await self._registers.read_document(key_name(given.access_key)) is not None
-            if is_taken or not await self._history.is_change(given, current, key):
-                self._runtime.emit(RootKeyPairIgnored(ROOT_IGNORED))
-                return current
-        await self._history.note_former(current)
-        await self._access.access_keys.write_root(seal(given, key, self._runtime.rng))
-        self._runtime.emit(RootKeyPairReplaced(given.access_key))
+        """Returns the pair that is in force afterwards. `stored` is the cluster's, which differs from `given`."""
+        current = keys.unseal(stored)
+        if self._adopts_given and not has_peers:
+            is_intended = True
+        elif self._follows_changes:
+            has_changed = await self._history.has_configuration_changed(given, keys.current)
+            is_intended = has_changed and self._history.is_shared
+        else:
+            raise ConfigError(
+                "the root key pair that was given is not this cluster's (was it rotated?): leave "
+                "STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY out, or give the right ones"
+            )
+        is_new = is_intended and await self._history.is_new(given, current)
+        if not is_new or await self._is_taken(given):
+            self._runtime.emit(RootKeyPairIgnored(ROOT_IGNORED))
+            return current
+        await self._adopt(given, stored, keys)
         return given
+
+    async def _adopt(self, pair: KeyPair, stored: bytes, keys: MasterKeys) -> None:
+        await self._history.note_former(keys.unseal(stored))
+        sealed = seal(pair, keys.current, self._runtime.rng)
+        await self._access.access_keys.write_root(sealed, replaces=stored)
+        self._runtime.emit(RootKeyPairReplaced(pair.access_key))
+
+    async def _is_taken(self, pair: KeyPair) -> bool:
+        return await self._registers.read_document(key_name(pair.access_key)) is not None
+
+    async def _read_root(self) -> bytes:
+        known = await self._registers.read_document(ROOT)
+        if known is None:
+            raise ConfigError("this cluster has no root key pair yet: it was never started")
+        return known[0]
 
     async def rotate_root(self) -> KeyPair:
         """Replaces the root key pair in the cluster and in the state directory. Raises the errors of Directory."""
-        if known := await self._registers.read_document(ROOT):
-            await self._history.note_former(self._vault.unseal(known[0]))
-        pair = await self._access.access_keys.rotate_root()
+        stored = await self._read_root()
+        await self._history.note_former(self._vault.unseal(stored))
+        pair = await self._access.access_keys.rotate_root(replaces=stored)
         await self._save(pair)
         return pair
+
+    async def adopt_given(self) -> KeyPair:
+        """Puts the pair with which this node was started in force, at the request of an operator. It is idempotent.
+
+        Raises:
+            ConfigError: The feature level is too low, the node was given no pair, a user has its access key, or it is
+                a former pair whose sessions would work again.
+            UnavailableError: There is no quorum.
+        """
+        given = self.given
+        if given is None:
+            raise ConfigError(
+                "this node was started without a root key pair: run the command on a node that has the new one"
+            )
+        level = self._registers.layout().feature_level
+        require_level(level, FOURTH_LEVEL, "putting a configured root key pair in force")
+        keys = self._vault.keys
+        stored = await self._read_root()
+        if keys.unseal(stored) != given:
+            await self._check_adoptable(given, stored)
+            await self._adopt(given, stored, keys)
+        if self._follows_changes:
+            await self._history.note_given(given, keys.current)
+        await self._save(given)
+        return given
+
+    async def _check_adoptable(self, pair: KeyPair, stored: bytes) -> None:
+        if await self._is_taken(pair):
+            raise ConfigError(
+                f"a user has the access key {pair.access_key}: configure another, or remove that key with "
+                "`storectl key remove`"
+            )
+        # A session names its root key pair by a hash. Only the end of its master key keeps it from working again.
+        record = await rotation_document(self._registers).read()
+        have_sessions_ended = is_rewrapped(stored) and record.rotation is None
+        if not have_sessions_ended and await self._history.is_former(pair):
+            raise ConfigError(
+                "this node was started with a former root key pair: configure the current one or a new one. Only if "
+                "that pair has not leaked and must return, end its old sessions with "
+                "`storectl cluster rotate master-key --backup FILE`, and run this command again"
+            )
 
     async def replace_key(self) -> KeyPair | None:
         """Replaces a lost master key, and returns the new root key pair. Returns None if the key is not lost.
@@ -178,18 +245,17 @@ class ClusterKeys:
         The secrets of access keys remain encrypted with the lost key until `AccessKeys.rotate` replaces them. Raises
         ConfigError if the node was restored from an outdated backup, because a newer one has the key.
         """
-        known = await self._registers.read_document(ROOT)
-        if known is None:
-            raise ConfigError("this cluster has no root key pair yet: it was never started")
+        stored = await self._read_root()
         record = await rotation_document(self._registers).read()
         try:
-            await self.master_key.load(record, known[0])
+            await self.master_key.load(record, stored)
         except RetiredKeyError as error:
             raise ConfigError(f"nothing was replaced, because {error}") from error
         except SealedError:
             key = self._runtime.rng.randbytes(KEY_BYTES)
-            pair = self.given or draw_key_pair(self._runtime.rng)
+            pair = await self._choose_replacement(stored)
             await self.master_key.announce_replacement(record, key)
+            await self._history.note_former(None)
             await self._access.access_keys.write_root(seal(pair, key, self._runtime.rng))
             await self.master_key.keep_new(key)
             self._vault.open(key)
@@ -197,6 +263,17 @@ class ClusterKeys:
             await self.master_key.renew_shares()
             return pair
         return None
+
+    async def _choose_replacement(self, stored: bytes) -> KeyPair:
+        """Returns the pair that replaces one that cannot be decrypted. It is `given`, unless that is outdated."""
+        given = self.given
+        if (
+            given is None
+            or given.access_key != read_access_key(stored)
+            or await self._history.is_former(given)
+        ):
+            return draw_key_pair(self._runtime.rng)
+        return given
 
     async def follow(self) -> None:
         """Updates the root key pair in the state directory whenever another node rotates it. Runs until cancelled."""

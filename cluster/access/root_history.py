@@ -16,12 +16,13 @@ from cluster.base.runtime import Runtime
 from cluster.layout.levels import FOURTH_LEVEL
 from cluster.metadata.document import Document
 from cluster.metadata.register_client import RegisterClient
-from cluster.state.directory import LAST_ROOT_FILE, StateDirectory
+from cluster.state.directory import LAST_ROOT_FILE, PAST_ROOTS_FILE, StateDirectory
 from cluster.state.mirror import read_mirrored, write_mirrored
 from cluster.state.secrets import KeyPair
 
 _KEPT = 1024  # former pairs
-_AGREED = b""  # an entry among them; see note_agreement
+_GAP = bytes(16)  # in the place of the hashes of unknown pairs
+_NOT_GIVEN = b"none"  # in the place of the pair that a node was given
 _HASHES = msgspec.msgpack.Decoder(tuple[bytes, ...])
 
 
@@ -29,49 +30,77 @@ _HASHES = msgspec.msgpack.Decoder(tuple[bytes, ...])
 class RootHistory:
     """The cluster's former root key pairs, and the last valid one that this node was given.
 
-    The coroutines raise the errors of Document.
+    Below feature level 4, the former pairs are noted only in the state directory, which suffices for a single node.
+    The coroutines raise the errors of Document, and OSError.
     """
 
     _state: StateDirectory
     _registers: RegisterClient
     _runtime: Runtime
 
-    async def is_change(self, given: KeyPair, current: KeyPair, master_key: bytes) -> bool:
-        """Returns whether the operator has set `given` to replace `current`. If that is unknown, it returns False."""
-        last = await self._runtime.offload(self._read_last)
-        if last == _authenticate(current, master_key):
-            return True  # also the way back to a former pair
-        if last == _authenticate(given, master_key) or not self._is_kept:
+    @property
+    def is_shared(self) -> bool:
+        """Whether the feature level lets all nodes share the history."""
+        return self._registers.layout().feature_level >= FOURTH_LEVEL
+
+    async def is_new(self, pair: KeyPair, current: KeyPair) -> bool:
+        """Returns whether the history is complete, and shows that the cluster has never had `pair`."""
+        former = await self._read_former()
+        if _GAP in former or len(former) >= _KEPT or self._may_hide_rotations(current):
             return False
-        former = await self._former.read()
-        return _AGREED in former and await self._hash(given) not in former
+        return await self._hash(pair) not in former
 
-    async def note_agreement(self) -> None:
-        """Records that a node's configuration does not contradict the cluster.
+    async def is_former(self, pair: KeyPair) -> bool:
+        """Returns whether the history has this pair. It may lack pairs, so a pair can be neither new nor former."""
+        return await self._hash(pair) in await self._read_former()
 
-        Until then, it may hold a pair that was revoked before the history began.
-        """
-        if self._is_kept:
-            await self._former.update(
-                lambda former: former if _AGREED in former else (*former, _AGREED)
-            )
+    async def note_former(self, pair: KeyPair | None) -> None:
+        """Records a pair that is about to be replaced. None stands for one that cannot be decrypted."""
+        entries = await self._runtime.offload(self._read_local)
+        if pair is not None:
+            entries.append(await self._hash(pair))
+        if pair is None or self._may_hide_rotations(pair):
+            entries.append(_GAP)
 
-    async def note_given(self, pair: KeyPair, master_key: bytes) -> None:
-        """Records that this node was given the cluster's pair. A full or failing disk does not prevent a start."""
-        code, offload = _authenticate(pair, master_key), self._runtime.offload
+        def extend(former: tuple[bytes, ...]) -> tuple[bytes, ...]:
+            added = [entry for entry in entries if entry not in former]
+            return (*former, *added)[-_KEPT:]
+
+        if self.is_shared:
+            await self._former.update(extend)
+        else:
+            text = "".join(f"{entry.hex()}\n" for entry in entries[-_KEPT:])
+            path = self._state.path / PAST_ROOTS_FILE
+            await self._runtime.offload(partial(write_mirrored, path, text.encode()))
+
+    async def has_configuration_changed(self, given: KeyPair, master_key: bytes) -> bool:
+        """Returns whether this node has run with another configuration, which agreed with the cluster at that time."""
+        last = await self._runtime.offload(self._read_last)
+        return last not in {b"", _authenticate(given, master_key)}
+
+    async def note_given(self, pair: KeyPair | None, master_key: bytes) -> None:
+        """Records that this node was given the cluster's pair, or none. A failing disk does not prevent a start."""
+        code = _NOT_GIVEN if pair is None else _authenticate(pair, master_key)
+        offload = self._runtime.offload
         if await offload(self._read_last) != code:
             with suppress(OSError):
                 await offload(partial(write_mirrored, self._state.path / LAST_ROOT_FILE, code))
 
-    async def note_former(self, pair: KeyPair) -> None:
-        """Records a pair that is about to be replaced."""
-        if self._is_kept:
-            hashed = await self._hash(pair)
-            await self._former.update(lambda former: (*former, hashed)[-_KEPT:])
+    async def _read_former(self) -> list[bytes]:
+        return [*await self._runtime.offload(self._read_local), *await self._former.read()]
 
-    @property
-    def _is_kept(self) -> bool:
-        return self._registers.layout().feature_level >= FOURTH_LEVEL
+    def _read_local(self) -> list[bytes]:
+        try:
+            lines = read_mirrored(self._state.path / PAST_ROOTS_FILE).decode().split()
+            return [bytes.fromhex(line) for line in lines]
+        except FileNotFoundError:
+            return []
+        except (OSError, ValueError):
+            return [_GAP]
+
+    def _may_hide_rotations(self, pair: KeyPair) -> bool:
+        """Returns whether `pair` may be the result of rotations by a version that kept no history."""
+        return self._registers.layout().formed_level < FOURTH_LEVEL and pair.looks_drawn
 
     @property
     def _former(self) -> Document[tuple[bytes, ...]]:

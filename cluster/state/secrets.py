@@ -47,6 +47,11 @@ class KeyPair:
         return self.secret_key.lower() in _WELL_KNOWN
 
     @property
+    def looks_drawn(self) -> bool:
+        """Whether the access key has the form of those from `draw_key_pair`."""
+        return re.fullmatch(f"SK[{_ALPHABET}]{{18}}", self.access_key) is not None
+
+    @property
     def is_guessable(self) -> bool:
         """Whether the secret is well-known, is a common example, or equals the access key, which is not secret."""
         is_example = _PUBLISHED.fullmatch(re.sub("[-_@!]", "", self.secret_key.lower()))
@@ -170,6 +175,18 @@ def identify_sealed(document: bytes) -> bytes:
     with suppress(ValueError, KeyError, TypeError):
         return bytes.fromhex(json.loads(document)["first"])
     return hashlib.sha256(document).digest()[:16]
+
+
+def is_rewrapped(document: bytes) -> bool:
+    """Returns whether the master key was rotated after the call of `seal` that made this document."""
+    return identify_sealed(document) != hashlib.sha256(document).digest()[:16]
+
+
+def read_access_key(document: bytes) -> str:
+    """Returns the access key in a document from `seal`, which is not encrypted, or "" if the document is malformed."""
+    with suppress(ValueError, KeyError, TypeError):
+        return str(json.loads(document)["access_key"])
+    return ""
 
 
 def seal_key(key: bytes, wrapping_key: bytes, rng: Random) -> bytes:

@@ -114,7 +114,7 @@ class NewKeyPair(AdminResponse, frozen=True):
 class NewRootKeyPair(NewKeyPair, frozen=True):
     """The new root key pair."""
 
-    was_given: bool  # the node was started with the old pair in its environment
+    was_given: bool  # the node was started with another pair in its environment
     is_in_file: bool = True  # false if a key server protects the store
 
 
@@ -163,10 +163,11 @@ class RotateAccessKey(AdminRequest[NewKeyPair], frozen=True):
 
 
 class RotateRootKey(AdminRequest[NewRootKeyPair], frozen=True):
-    """Replaces the root key pair."""
+    """Replaces the root key pair with a random one, or if `configured` with the one that the node was started with."""
 
     route = "POST /key/rotate-root"
     audience = "root"
+    configured: bool | UnsetType = UNSET
 
 
 class RemoveAccessKey(AdminRequest[None], frozen=True):

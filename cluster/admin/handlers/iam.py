@@ -127,13 +127,15 @@ async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> ap
     return api.NewKeyPair(pair.access_key, pair.secret_key)
 
 
-async def _rotate_root_key(context: AdminContext, _: api.RotateRootKey) -> api.NewRootKeyPair:
+async def _rotate_root_key(context: AdminContext, request: api.RotateRootKey) -> api.NewRootKeyPair:
     keyring = context.node.keyring
-    pair = await keyring.rotate_root()
+    if request.configured is True:
+        pair = await keyring.adopt_given()
+    else:
+        pair = await keyring.rotate_root()
     is_in_file = not keyring.master_key.is_wrapped(context.node.core.vault.key)
-    return api.NewRootKeyPair(
-        pair.access_key, pair.secret_key, keyring.given is not None, is_in_file
-    )
+    is_given_outdated = keyring.given not in {None, pair}
+    return api.NewRootKeyPair(pair.access_key, pair.secret_key, is_given_outdated, is_in_file)
 
 
 async def _remove_key(context: AdminContext, request: api.RemoveAccessKey) -> None:

@@ -2,18 +2,23 @@
 
 import json
 import tempfile
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.access.keyring import ClusterKeys
 from cluster.base.errors import ConfigError, SealedError, UnavailableError
+from cluster.layout.levels import FOURTH_LEVEL, THIRD_LEVEL
 from cluster.state.directory import CREDENTIALS_FILE, KEY_FILE, StateDirectory
 from cluster.state.secrets import KeyPair
 from tests.support.access.world import over_drives, refuse_drives, restore_drives
 
 GIVEN = KeyPair(access_key="AKGIVEN", secret_key="given-secret")
+SECOND = KeyPair(access_key="AKGIVEN", secret_key="second-secret")
+THIRD = KeyPair(access_key="AKGIVEN", secret_key="third-secret")
 
 
 def with_keyrings(test):
@@ -23,10 +28,21 @@ def with_keyrings(test):
     async def run(world, make):
         with tempfile.TemporaryDirectory() as root:
 
-            def keyring(name, given=None, secret=None, **options):
+            def keyring(
+                name,
+                given=None,
+                secret=None,
+                formed_level=FOURTH_LEVEL,
+                level=FOURTH_LEVEL,
+                **options,
+            ):
                 node, directory = make(), StateDirectory(Path(root) / name)
                 directory.path.mkdir(exist_ok=True)
                 node.vault._keys = None
+                layout = replace(
+                    node.registers.layout(), formed_level=formed_level, feature_level=level
+                )
+                node.registers.layout = lambda: layout
                 return ClusterKeys(
                     directory, given, node.registers, node.vault, node.credentials, node.directory, node.runtime,
                     members_secret=lambda: secret, **options,
@@ -141,21 +157,98 @@ async def test_without_a_quorum_no_key_is_replaced(world, keyring):
     await locked.open()
 
 
-@with_keyrings
-async def test_a_root_pair_that_was_revoked_without_a_history_is_not_adopted(world, keyring):
-    async def start(name, given):
-        node = keyring(name, given, follows_changes=True)
-        share_key(old, node)
-        await node.open()
-        return file_of(node)
+async def start(keyring, name, given, **options):
+    """Starts a node that has the cluster secret, and returns its keyring."""
+    node = keyring(name, given, follows_changes=True, **options)
+    first = keyring("a")
+    if first.directory.has_key and not node.directory.has_key:
+        share_key(first, node)
+    await node.open()
+    return node
 
-    old = keyring("old", GIVEN)
-    await old.open()
-    rotated = await old._access.access_keys.rotate_root()  # as version 1.2 did
-    assert await start("a", GIVEN) == rotated
-    assert await start("a", rotated) == rotated
-    changed = KeyPair(access_key="AKGIVEN", secret_key="another-one")
-    assert await start("empty", changed) == changed
+
+@with_keyrings
+async def test_only_a_node_whose_configuration_has_changed_adopts_a_pair_and_only_a_new_one(
+    world, keyring
+):
+    for name in "a", "b":
+        await start(keyring, name, GIVEN)
+    for name, given, in_force in [
+        ("newcomer", THIRD, GIVEN),
+        ("newcomer", THIRD, GIVEN),
+        ("a", SECOND, SECOND),
+        ("b", GIVEN, SECOND),
+        ("a", GIVEN, SECOND),
+        ("b", THIRD, THIRD),
+    ]:
+        node = await start(keyring, name, given)
+        assert file_of(node) == in_force
+        assert node.is_given_ignored == (given != in_force)
+
+
+@with_keyrings
+async def test_a_single_node_does_not_undo_a_rotation(world, keyring):
+    node = keyring("a", GIVEN, adopts_given=True)
+    await node.open()
+    rotated = await node.rotate_root()
+    for given, in_force in (GIVEN, rotated), (SECOND, SECOND), (GIVEN, SECOND):
+        await keyring("a", given, adopts_given=True).open()
+        assert file_of(node) == in_force
+
+
+@with_keyrings
+async def test_after_a_rotation_without_a_history_only_an_operator_adopts_a_pair(world, keyring):
+    restart = partial(start, keyring, "a", formed_level=THIRD_LEVEL)
+    node = await restart(GIVEN)
+    rotated = await node._access.access_keys.rotate_root()  # as version 1.2 did
+    for given in rotated, GIVEN, SECOND:
+        node = await restart(given)
+        assert file_of(node) == rotated
+    assert await node.adopt_given() == await node.adopt_given() == SECOND
+    assert file_of(await restart(GIVEN)) == SECOND
+
+
+@with_keyrings
+async def test_an_older_store_that_was_never_rotated_adopts_a_new_pair(world, keyring):
+    for given, in_force in (GIVEN, GIVEN), (SECOND, SECOND), (GIVEN, SECOND):
+        assert file_of(await start(keyring, "a", given, formed_level=THIRD_LEVEL)) == in_force
+
+
+@with_keyrings
+async def test_before_the_upgrade_is_finished_only_a_single_node_adopts_a_pair(world, keyring):
+    older = {"formed_level": THIRD_LEVEL, "level": THIRD_LEVEL}
+    await start(keyring, "a", GIVEN, **older)
+    assert file_of(await start(keyring, "a", SECOND, **older)) == GIVEN
+    for given, level in (SECOND, THIRD_LEVEL), (GIVEN, THIRD_LEVEL), (GIVEN, FOURTH_LEVEL):
+        node = keyring("a", given, adopts_given=True, formed_level=THIRD_LEVEL, level=level)
+        await node.open()
+        assert file_of(node) == SECOND
+
+
+@with_keyrings
+async def test_a_history_that_has_overflowed_proves_nothing(world, keyring):
+    node = await start(keyring, "a", GIVEN)
+    await node._history._former.update(lambda _: tuple(n.to_bytes(16) for n in range(1024)))
+    assert file_of(await start(keyring, "a", SECOND)) == GIVEN
+
+
+@with_keyrings
+async def test_a_change_does_not_overwrite_a_pair_that_the_history_lacks(world, keyring):
+    node = await start(keyring, "a", GIVEN)
+    stored = await node._read_root()
+    await node.rotate_root()
+    with pytest.raises(UnavailableError, match="concurrently"):
+        await node._access.access_keys.rotate_root(replaces=stored)
+
+
+@with_keyrings
+async def test_the_replacement_of_a_lost_master_key_revives_no_pair(world, keyring):
+    await start(keyring, "a", GIVEN)
+    node = await start(keyring, "a", SECOND)
+    node.directory.key_path.unlink()
+    drawn = await keyring("a", GIVEN).replace_key()
+    assert drawn != GIVEN
+    assert file_of(await start(keyring, "a", SECOND)) == drawn
 
 
 @with_keyrings

@@ -217,11 +217,12 @@ def test_a_changed_root_key_pair_is_adopted_and_an_outdated_one_is_not(nodes):
                 lambda other=other: [pair for pair in (old, new) if is_valid(other, pair)] == valid
             )
 
-    restart(third, new, "state", valid=[new])
-    restart(second, old, valid=[new])
+    restart(third, new, "state", valid=[old])
+    wait_warned(third, "key rotate --root --configured")
+    restart(second, new, valid=[new])
+    restart(first, old, valid=[new])
     restart(first, old, "state", valid=[new])
-    wait_warned(first, "is not in force")
-    restart(third, old, valid=[old])
-    restart(third, new, valid=[new])
+    restart(second, old, valid=[new])
+    wait_warned(second, "is not in force")
     assert first.storectl("key", "rotate", "--root").returncode == 0
     restart(second, new, valid=[])

@@ -88,6 +88,31 @@ def test_the_variables_provide_buckets_and_a_webhook_and_a_restart_undoes_nothin
         assert "DeclarationRefused" not in node.output()
 
 
+@pytest.mark.long
+def test_a_former_root_password_returns_only_by_command_and_without_its_sessions(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setenv("STORECTL_PASSPHRASE", "a long passphrase")
+    data = tmp_path / "data"
+    line = ("server", str(data), *ANY_PORTS)
+    with running_in(data, line, ROOT) as node:
+        created = node.storectl("token", "create", "reader", "--allow=admin:ListUsers", "--json")
+        bearer = {"authorization": f"Bearer {json.loads(created.stdout)['token']}"}
+        assert httpx2.get(f"{node.admin_url}/api/v1/users", headers=bearer).status_code == 200
+    with running_in(data, line, ROOT | {"MINIO_ROOT_PASSWORD": "another-password"}):
+        pass
+    with running_in(data, line, ROOT) as node, connect(node) as s3:
+        adopt = "key", "rotate", "--root", "--configured"
+        assert "former root key pair" in " ".join(node.storectl(*adopt).stderr.split())
+        assert s3.ask("GET", "/")[0] == 403
+        rotate = "cluster", "rotate", "master-key", f"--backup={tmp_path}/backup", "--yes"
+        for command in rotate, adopt:
+            done = node.storectl(*command)
+            assert done.returncode == 0, done.stderr
+        block_until(lambda: s3.ask("GET", "/")[0] == 200)
+        assert httpx2.get(f"{node.admin_url}/api/v1/users", headers=bearer).status_code == 401
+
+
 def webhook(name, url, token=""):
     values = {"ENABLE": "on", "ENDPOINT": url, "AUTH_TOKEN": token}
     return {f"MINIO_NOTIFY_WEBHOOK_{key}_{name}": value for key, value in values.items()}
