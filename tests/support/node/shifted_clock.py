@@ -10,6 +10,10 @@ class ShiftedRuntime(ThreadRuntime):
     """The machine, with a wall clock that is wrong."""
 
     ahead_ms: int = 0
+    jumped_ms: int = 0  # unlike `ahead_ms`, it does not move the steady clock
 
     def wall_ms(self):
-        return super().wall_ms() + self.ahead_ms
+        return super().wall_ms() + self.ahead_ms + self.jumped_ms
+
+    def steady_ms(self):
+        return self.wall_ms() - self.jumped_ms

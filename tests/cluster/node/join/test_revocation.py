@@ -103,9 +103,9 @@ async def test_a_clock_that_was_ahead_does_not_renew_a_used_token(tmp_path):
         core, server = first.core, first.member.join_server
         used = decode_token(server.make_token(uses=1, seconds=600))
         await use_token(core, used, b"first key")
-        core.runtime.ahead_ms = 24 * 3600 * 1000
+        core.runtime.jumped_ms = 24 * 3600 * 1000
         await until(core.clock_doubt)
         await use_token(core, decode_token(server.make_token(uses=1, seconds=600)), b"second key")
-        core.runtime.ahead_ms = 0
+        core.runtime.jumped_ms = 0
         with pytest.raises(TokenError, match="used up"):
             await use_token(core, used, b"third key")
