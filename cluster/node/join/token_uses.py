@@ -53,11 +53,11 @@ async def add_uses(registers: RegisterClient, more: Sequence[TokenUse]) -> None:
 
 
 def _read_trusted_time(core: Coordinator) -> int:
-    """Returns the wall time up to which expired tokens may be forgotten, which is 0 while the clock is in doubt.
+    """Returns the wall time up to which expired tokens may be forgotten, or 0 if the clock cannot tell.
 
     A token that is forgotten too early would regain its uses, and outlive its maker, once the clock is corrected.
     """
-    return 0 if core.clock_doubt() else core.runtime.wall_ms()
+    return core.clock_verdict().earliest_ms(core.runtime.wall_ms()) or 0
 
 
 def _document(registers: RegisterClient) -> Document[tuple[TokenUse, ...]]:

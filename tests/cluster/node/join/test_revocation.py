@@ -104,7 +104,7 @@ async def test_a_clock_that_was_ahead_does_not_renew_a_used_token(tmp_path):
         used = decode_token(server.make_token(uses=1, seconds=600))
         await use_token(core, used, b"first key")
         core.runtime.jumped_ms = 24 * 3600 * 1000
-        await until(core.clock_doubt)
+        await until(lambda: core.clock_verdict().doubt)
         await use_token(core, decode_token(server.make_token(uses=1, seconds=600)), b"second key")
         core.runtime.jumped_ms = 0
         with pytest.raises(TokenError, match="used up"):
