@@ -142,6 +142,10 @@ class PreconditionError(ClusterError):
         self.absent = absent
 
 
+class GapKeptError(PreconditionError):
+    """An import may not take the place of a gap. The message is a sentence that a client may see."""
+
+
 class QuotaExceededError(ClusterError):
     """A bucket or an account would hold more than its quota allows. Deletes still work."""
 

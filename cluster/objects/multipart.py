@@ -156,6 +156,7 @@ async def complete_upload(
         expect=(UploadOpen(upload_id=upload), *expect, *limit),
         bodies=bodies,
         announce=context.announce(bucket, key, cause),
+        fill_gap=summary.fill_gap,
     )
     try:
         done = await context.quotas.commit(

@@ -16,6 +16,7 @@ from cluster.register.records import KeyState, Move, Version
 from cluster.register.spill import (
     find_by_foreign_id,
     find_by_order,
+    may_change,
     spill_late_version,
     spill_when_long,
 )
@@ -36,6 +37,7 @@ class Insertion(msgspec.Struct, frozen=True, kw_only=True):
         revives: It is inserted even if the record remembers its deletion.
         searched: The value of `Spilled.changed` at which the spill registers were found not to have the version.
         joins: The spill register whose versions must be spilled again together with this one, if any.
+        gap: The gap whose place it takes, as the caller has seen it. No other version is ever replaced.
     """
 
     order: bytes
@@ -44,6 +46,7 @@ class Insertion(msgspec.Struct, frozen=True, kw_only=True):
     revives: bool = False
     searched: Ballot = BALLOT_ZERO
     joins: RowKey = RowKey(b"")
+    gap: Version | None = None
 
 
 class NoteDeletion(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,11 +58,11 @@ class NoteDeletion(msgspec.Struct, frozen=True, kw_only=True):
 def may_insert(insertion: Insertion, base: KeyState) -> bool:
     """Returns whether `base` proves that the key lacks the version, and can take it now.
 
-    It takes the place of a gap that is the current version in one step, so that no older version shows in between.
+    It takes the place of its gap in one step, and only while that is unchanged, so that no lock is lost in between.
     """
     if (present := find_inserted(insertion, base)) is not None:
-        return present is base.head and present.is_gap and present.order == insertion.order
-    if was_deleted(insertion, base):
+        return present == insertion.gap and may_change(present.version_ballot, base)
+    if was_deleted(insertion, base) or (insertion.gap is not None and not insertion.joins):
         return False
     spilled = base.spilled
     if spilled is None:

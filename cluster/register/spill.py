@@ -83,9 +83,10 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
         case MoveVersions():
             if spilled is None or spilled.changed != mutation.since:
                 return None
-            versions = [
-                v for v in (*base.versions, *mutation.brings) if v.order not in mutation.drops
-            ]
+            # A late version that has the order key of a spilled gap takes its place.
+            own = {version.order for version in base.versions}
+            brought = [v for v in mutation.brings if not (v.is_gap and v.order in own)]
+            versions = [v for v in (*base.versions, *brought) if v.order not in mutation.drops]
             versions.sort(key=lambda v: v.order, reverse=True)
             after = mutation.spilled and replace(mutation.spilled, changed=ballot)
             moved = replace(base, versions=tuple(versions), spilled=after)

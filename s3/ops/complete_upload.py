@@ -38,6 +38,7 @@ from s3.objects.metadata import (
     encode,
     encryption_headers,
 )
+from s3.ops.gaps import gap_filler
 from s3.ops.multipart import upload_id, upload_meta
 from s3.ops.new_objects import CREATES, check_importable, with_default_retention
 from s3.ops.objects import MAX_PARTS, expiry_headers
@@ -152,7 +153,12 @@ async def complete_multipart_upload(
             )
         etag = imported_etag or _multipart_etag([part_etag(cipher, part) for part in parts])
         etag = codec.for_store(request.key, etag)
-        return BodySummary(etag=etag, attributes=encode(meta), imported=imported)
+        return BodySummary(
+            etag=etag,
+            attributes=encode(meta),
+            imported=imported,
+            fill_gap=gap_filler(request, origin),
+        )
 
     def choose() -> list[PartChoice]:
         return [

@@ -45,6 +45,7 @@ from s3.objects.metadata import (
     with_checksum,
 )
 from s3.objects.restores import restore_headers
+from s3.ops.gaps import gap_filler
 from s3.ops.new_objects import (
     check_importable,
     in_bucket,
@@ -112,7 +113,10 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         verified = body.verify(size)
         stored = with_checksum(meta, verified.checksum)
         return BodySummary(
-            etag=etag or verified.md5.hex(), attributes=encode(stored), imported=imported
+            etag=etag or verified.md5.hex(),
+            attributes=encode(stored),
+            imported=imported,
+            fill_gap=gap_filler(request, origin),
         )
 
     bucket = await find_bucket(request)

@@ -8,6 +8,7 @@ from cluster.base.errors import (
     CorruptRowError,
     DeleteMarkerError,
     ExistsError,
+    GapKeptError,
     NotEmptyError,
     NotFoundError,
     NotImportedError,
@@ -68,10 +69,8 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
             return _delete_marker_error(error, about)
         case NotFoundError(kind=kind, name=name):
             return _not_found(kind, name, about)
-        case PreconditionError(absent=True):
-            return S3Error("NoSuchKey", Key=about.key)
         case PreconditionError():
-            return S3Error("PreconditionFailed", Condition=about.condition)
+            return _precondition_error(error, about)
         case ExistsError() | NotEmptyError():
             code = "BucketAlreadyOwnedByYou" if isinstance(error, ExistsError) else "BucketNotEmpty"
             return S3Error(code, BucketName=about.bucket)
@@ -91,6 +90,14 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
             return S3Error("InternalError", _describe_damage(error))
         case _:
             return S3Error("InternalError")
+
+
+def _precondition_error(error: PreconditionError, about: Subject) -> S3Error:
+    if isinstance(error, GapKeptError):
+        return S3Error("AccessDenied", str(error))
+    if error.absent:
+        return S3Error("NoSuchKey", Key=about.key)
+    return S3Error("PreconditionFailed", Condition=about.condition)
 
 
 def _describe_damage(error: CorruptError) -> str:

@@ -35,7 +35,7 @@ MUTANTS = {
     "foreign-ids-move-the-clock": (
         imported.commit_version, "    def revise_insertion",
         (
-            "    registers.clock.advance_past(BALLOT_ZERO.unpack(insertion.order or bytes(16)))\n"
+            "    registers.clock.advance_past(BALLOT_ZERO.unpack(wanted.order or bytes(16)))\n"
             "\n    def revise_insertion"
         ), "clock",
     ),

@@ -41,7 +41,10 @@ class VolumeVersion(ListedVersion, frozen=True, kw_only=True):
 
 
 class UnreadableVersion(ListedVersion, frozen=True, kw_only=True):
-    """A version whose data cannot be read. Without an id, it stands for all versions of a key."""
+    """A version whose data cannot be read. Without an id, it stands for all versions of a key.
+
+    Its ETag is the one that MinIO has stored, which for an encrypted version says nothing about the data.
+    """
 
     reason: str
     attributes: VersionAttributes | None = None
@@ -53,13 +56,19 @@ def describe_gap_version(
     """Returns what is known of a version for which `describe_stored` has failed. `size` is that of its stored data."""
     attributes, actual = None, metadata.get(f"{_INTERNAL}actual-size", b"")
     shown = {name: value for name, value in metadata.items() if not name.startswith(_INTERNAL)}
-    with suppress(gaps.GapError):
-        empty = describe_stored(version_id, mtime_ns, shown, PlainData(Path(), "", ()))
-        attributes = empty.content.attributes
+    of_lock = {
+        name: value for name, value in shown.items() if name.startswith("x-amz-object-lock-")
+    }
+    # The lock must be kept even if other metadata is malformed.
+    for kept in of_lock, shown:
+        with suppress(gaps.GapError):
+            empty = describe_stored(version_id, mtime_ns, kept, PlainData(Path(), "", ()))
+            attributes = empty.content.attributes
     return UnreadableVersion(
         version_id=version_id,
         mtime_ms=mtime_ns // 10**6,
         size=int(actual) if actual.isdigit() and len(actual) < 16 else size,
+        etag=metadata.get("etag", b"").decode("latin-1"),
         reason=reason,
         attributes=attributes,
     )

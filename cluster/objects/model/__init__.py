@@ -17,6 +17,7 @@ from cluster.objects.model.reads import NULL_VERSION, Object, Reader
 from cluster.objects.model.writes import (
     BodySummary,
     Digest,
+    FillGap,
     Imported,
     PartChoice,
     PutRequest,
@@ -71,6 +72,7 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "ETagIn",
     "ETagNotIn",
     "Entry",
+    "FillGap",
     "HeadIs",
     "HeadIsNot",
     "Imported",

@@ -18,7 +18,7 @@ from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import refusal_error
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.model import BodySummary, Bucket, Imported, PutRequest, Source
+from cluster.objects.model import BodySummary, Bucket, PutRequest, Source
 from cluster.objects.quotas.usage import Usage, version_usage
 from cluster.objects.spill.registers import start_move
 from cluster.objects.write.dedup import DeduplicatedBody, share_part
@@ -88,7 +88,7 @@ class _Received(msgspec.Struct, frozen=True):
     """A body that is ready to be committed."""
 
     version: Version
-    imported: Imported | None  # what the version keeps from another store
+    summary: BodySummary
     bodies: dict[BodyId, bytes]  # its inline data
     layout: Layout  # under which its shards were placed
 
@@ -136,7 +136,7 @@ class _Put:
             body=body, parts=parts, upload_id=self._upload_id,
         )  # fmt: skip
         version = imported_as(version, summary.imported)
-        return _Received(version, summary.imported, bodies, context.layout())
+        return _Received(version, summary, bodies, context.layout())
 
     async def _store(
         self, bucket: Bucket, request: PutRequest, head: bytearray
@@ -183,7 +183,7 @@ class _Put:
     async def _commit(self, received: _Received, bucket: Bucket) -> Version:
         context, key, version = self._context, self._key, received.version
         request, is_part = self._request, self._upload_id is not None
-        insertion = insertion_of(received.imported)
+        insertion = insertion_of(received.summary.imported)
         named = insertion is not None or (bucket.names_versions and not is_part)
         mutation = PutVersion(version=version, named=named, insertion=insertion)
         ref = RegisterRef(self._ref.row, self._ref.set_id, bucket.epoch)
@@ -201,6 +201,7 @@ class _Put:
                     early=early,
                     revise=revise if version.parts else None,
                     announce=None if is_part else context.announce(bucket, key, request.cause),
+                    fill_gap=received.summary.fill_gap,
                 )
                 return watch.note(done)
 

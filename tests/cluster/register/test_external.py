@@ -35,10 +35,13 @@ def test_the_mutations_apply_once_and_in_time(mutation, base, ballot, expected):
     assert apply_mutation(mutation, base, ballot) == expected
 
 
-def test_an_insertion_takes_the_place_of_a_gap_but_of_no_other_version():
-    put = PutVersion(version=MOVED, insertion=Insertion(order=EXTERNAL.order, is_null=True))
-    assert check_not_moved(put, KeyState((EXTERNAL,))) is not None
-    base = KeyState((replace(EXTERNAL, external=External(gap="It is compressed.")),))
-    assert check_not_moved(put, base) is None
-    (filled,) = apply_mutation(put, base, NOW).versions
+def test_an_insertion_takes_the_place_only_of_the_gap_that_its_caller_has_seen():
+    gap = replace(EXTERNAL, external=External(gap="It is compressed."))
+    insertion = Insertion(order=gap.order, is_null=True)
+    assert check_not_moved(PutVersion(version=MOVED, insertion=insertion), KeyState((gap,)))
+    put = PutVersion(version=MOVED, insertion=replace(insertion, gap=gap))
+    for versions in (), (EXTERNAL,), (replace(gap, attributes=b"a legal hold"),):
+        assert check_not_moved(put, KeyState(versions)) is not None
+    assert check_not_moved(put, KeyState((gap,))) is None
+    (filled,) = apply_mutation(put, KeyState((gap,)), NOW).versions
     assert (filled.version_id, filled.order, filled.body) == (None, EXTERNAL.order, BODY)
