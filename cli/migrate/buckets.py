@@ -1,14 +1,17 @@
 """Migrates whole buckets: lists both sides in step, and hands each key to a pool of tasks."""
 
 from collections.abc import Sequence
+from functools import partial
 
 import attrs
 import trio
 
+from cli.migrate.catch_up import CatchUp
 from cli.migrate.context import BucketMigration, Migration
-from cli.migrate.keys import migrate_key
+from cli.migrate.keys import ONLY_ON_NODE, migrate_key
+from cli.migrate.plan import plan_catch_up
 from cli.migrate.report import Finding
-from cli.migrate.settings import copy_settings, prepare_bucket
+from cli.migrate.settings import copy_settings, examine_bucket, prepare_bucket
 from cli.migrate.source import MigrationSource, SourceListing
 from cluster.base.supervision import run_together
 from ext.remotes.listing import KeyListing, ListedKey, ListedVersion, list_key
@@ -16,6 +19,10 @@ from s3.remote import RemoteError
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
 _KEYS_AHEAD = 1000  # so that the tasks have work while the next page is listed
+_DELETED_BUCKET = (
+    "This bucket has been deleted in the target, and stays deleted. To add what MinIO has stored in it since the "
+    "import, create it, and run the command again."
+)
 
 
 async def migrate_bucket(run: Migration, name: str) -> None:
@@ -29,9 +36,12 @@ async def migrate_bucket(run: Migration, name: str) -> None:
     try:
         originals = await run.source.listing(name, report)
         first = await originals.next()  # fails for a missing bucket, before anything is created
-        await prepare_bucket(bucket)
-        await _migrate_keys(bucket, first, originals)
-        await copy_settings(attrs.evolve(run, deletes=False) if bucket.has_gaps else run, name)
+        if run.catch_up is None:
+            await prepare_bucket(bucket)
+            await _migrate_keys(bucket, first, originals)
+            await copy_settings(attrs.evolve(run, deletes=False) if bucket.has_gaps else run, name)
+        else:
+            await _catch_up(bucket, run.catch_up, first, originals)
     except RemoteError as error:
         if not error.status:
             raise
@@ -39,6 +49,40 @@ async def migrate_bucket(run: Migration, name: str) -> None:
             Finding(is_loss=True, reason=f"This bucket is incomplete. {error}", bucket=name)
         )
     run.report.counts.buckets += 1
+
+
+async def _catch_up(
+    bucket: BucketMigration, catch_up: CatchUp, first: ListedKey | None, originals: SourceListing
+) -> None:
+    """Leaves the settings of an existing bucket alone, and creates only one that the target has never had."""
+    run, name = bucket.run, bucket.name
+    is_imported = name in catch_up.volume.buckets
+    if not await examine_bucket(bucket):
+        if is_imported or catch_up.was_added(name):
+            has_new = await _has_new_versions(bucket, catch_up, first, originals)
+            bucket.report(_DELETED_BUCKET, "", is_loss=has_new)
+            return
+        if not catch_up.may_add:
+            bucket.report(ONLY_ON_NODE, "")
+            return
+        # The settings come first, because a later run cannot tell whether they were changed in the target.
+        await prepare_bucket(bucket)
+        await copy_settings(run, name)
+    if not is_imported:
+        catch_up.note_added(name)
+    await _migrate_keys(bucket, first, originals)
+
+
+async def _has_new_versions(
+    bucket: BucketMigration, catch_up: CatchUp, found: ListedKey | None, originals: SourceListing
+) -> bool:
+    period_ms = catch_up.period_ms(bucket.run.target.now())
+    while found is not None:
+        was_added = partial(catch_up.was_added, bucket.name, found.key)
+        if plan_catch_up(found.versions, [], period_ms, was_added).new:
+            return True
+        found = await originals.next()
+    return False
 
 
 async def _migrate_keys(

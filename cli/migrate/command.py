@@ -121,6 +121,8 @@ def migrate_command(
     BUCKET, their users, keys, groups, policies and quotas are carried over, too, which needs --state, --endpoint or
     --profile for TARGET.
 
+    If TARGET has imported SOURCE in place, the command only fills gaps, and adds what MinIO has stored since.
+
     Run the command again to resume it, or to catch up with SOURCE. It ends with a report, and exits with status 1 if
     something was not carried over.
     """
@@ -151,9 +153,12 @@ def migrate_command(
     secret = _secret(secret_file, "--secret-file", "STORECTL_SECRET_KEY")
     server = run.open_server(target, access_key, secret, trust)
     minio = run.open_export(iam_export, state) if iam_export else None
+    migration = Migration(source=store, target=server, report=report, **options)
+    if imported := run.find_import(store, server, buckets):
+        drives = [] if volume is None else volume.drives
+        run.run_catch_up(migration, imported, drives, buckets, minio, as_json=as_json)
     if volume is not None and minio is None and not buckets:
         minio = run.open_identities(volume, report, state)
-    migration = Migration(source=store, target=server, report=report, **options)
     run.run_migration(migration, buckets, minio, as_json=as_json)
 
 

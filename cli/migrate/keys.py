@@ -1,10 +1,15 @@
 """Brings the versions of one key in the target up to date with the source."""
 
 from collections.abc import Sequence
+from functools import partial
 
+from msgspec.structs import replace
+
+from cli.migrate.catch_up import CatchUp
 from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
-from cli.migrate.plan import UNREADABLE_ETAG, may_keep_order, plan_key, portable_id
+from cli.migrate.plan import UNREADABLE_ETAG, may_keep_order, plan_catch_up, plan_key, portable_id
+from cluster.base.clock import Ballot
 from cluster.objects.model import NULL
 from ext.remotes.attributes import attribute_updates, read_attributes
 from ext.remotes.listing import ListedVersion, list_key
@@ -20,6 +25,26 @@ _OVERTAKEN = (
 _SURPLUS = (
     "Only the target has this version. It was deleted from the source after an earlier run, or written to the "
     "target. --delete removes such versions."
+)
+_LEFT_OUT = (
+    "This version is left out, because it has been deleted or replaced in the target, or is not dated between the "
+    "import and now. If you need it, download it from MinIO and upload it."
+)
+_CHANGED_IN_BOTH = (
+    "Clients have written this key in both stores, and the bucket has no versioning, so the target's object stays. To "
+    "take MinIO's, delete the target's, and run the command again."
+)
+_NO_VERSIONING = (
+    "Only MinIO has versioning in this bucket, so this old version or delete marker is left out. To add it, enable "
+    "versioning in the target, and run the command again."
+)
+_STRICTER_LOCK = (
+    "This version has a legal hold or a longer retention only in MinIO. Unless that was lifted in the target on "
+    "purpose, set it there."
+)
+ONLY_ON_NODE = (
+    "MinIO has stored this since the import. To add it, run the command on the machine or in the container of the "
+    "node, where it can note what it has added."
 )
 _NO_KMS_KEY = ". Create it with `storectl encryption-key create NAME`, and run the command again."
 
@@ -43,7 +68,10 @@ async def migrate_key(
             copies = await list_key(run.target, bucket.name, key)
         is_first = False
         try:
-            await _reconcile(bucket, key, originals, copies)
+            if run.catch_up is None:
+                await _reconcile(bucket, key, originals, copies)
+            else:
+                await _catch_up(bucket, run.catch_up, key, originals, copies)
         except RemoteError as error:
             if error.status not in {404, 412} or error.code == "NoSuchBucket":
                 raise
@@ -86,6 +114,100 @@ async def _reconcile(
     for copy in () if keeps_surplus else plan.surplus:
         if copy is not replaced:
             bucket.report(_SURPLUS, key, copy, is_loss=False)
+
+
+async def _catch_up(
+    bucket: BucketMigration,
+    catch_up: CatchUp,
+    key: str,
+    originals: Sequence[ListedVersion],
+    copies: Sequence[ListedVersion],
+) -> None:
+    """Fills the gaps of a key, and adds its new versions. It changes nothing that clients have written."""
+    run = bucket.run
+    period_ms = catch_up.period_ms(run.target.now())
+    plan = plan_catch_up(
+        originals, copies, period_ms, partial(catch_up.was_added, bucket.name, key)
+    )
+    for original, copy in plan.present:
+        if original.mtime_ms in period_ms:
+            catch_up.note_added(bucket.name, key, original)
+        await _compare_locks(bucket, key, original, copy)
+        await _record(bucket, key, original, copy.version_id)
+        run.report.counts.present_versions += 1
+    for original in plan.left_out:
+        bucket.report(_LEFT_OUT, key, original, is_loss=False)
+    current = copies[-1] if copies else None
+    fillings = set(plan.fillings)
+    missing = fillings.union(plan.new)
+    for position, original in enumerate(originals):
+        if original not in missing:
+            continue
+        try:
+            if original in fillings:
+                kept_id = portable_id(original, is_suspended=False) if bucket.is_versioned else ""
+                await _copy(bucket, key, original, current, kept_id)
+                catch_up.note_added(bucket.name, key, original)
+            elif not bucket.is_versioned and (original.is_marker or original is not originals[-1]):
+                bucket.report(_NO_VERSIONING, key, original)
+            else:
+                await _add_new(bucket, catch_up, key, original, position, current)
+        except RemoteError as error:
+            if not (refusal := run.source.refusal(error)):
+                raise
+            bucket.report(refusal, key, original)
+
+
+async def _add_new(
+    bucket: BucketMigration,
+    catch_up: CatchUp,
+    key: str,
+    original: ListedVersion,
+    position: int,
+    current: ListedVersion | None,
+) -> None:
+    """Adds a version that the target has never had, unless that would destroy what a client has written.
+
+    Where there are versions, it is inserted by its time, so that later writes and deletions stay on top.
+    """
+    if not catch_up.may_add:
+        bucket.report(ONLY_ON_NODE, key, original)
+        return
+    is_from_minio = (
+        current is None
+        or current.second <= catch_up.volume.imported_ms // 1000
+        or catch_up.was_added(bucket.name, key, current)
+    )
+    version_id = portable_id(original, is_suspended=False)
+    replaces_null = (
+        bucket.is_suspended
+        and current is not None
+        and current.version_id == version_id == NULL
+        and not original.is_marker
+    )
+    if bucket.is_versioned and not (replaces_null and is_from_minio):
+        order = Ballot(original.mtime_ms, 1, position).pack().hex()
+        keeps_id = version_id == NULL or (version_id and bucket.takes_ids)
+        await _copy(bucket, key, original, current, f"{version_id}:{order}" if keeps_id else order)
+    elif current is not None and not is_from_minio:
+        bucket.report(_CHANGED_IN_BOTH, key, original, is_loss=current.second <= original.second)
+        return
+    else:
+        await _copy(bucket, key, original, current)
+        catch_up.note_added(bucket.name, key, replace(original, version_id=NULL))
+    catch_up.note_added(bucket.name, key, original)
+
+
+async def _compare_locks(
+    bucket: BucketMigration, key: str, original: ListedVersion, copy: ListedVersion
+) -> None:
+    if bucket.run.is_quick or original.is_marker or not bucket.has_lock:
+        return
+    stored = bucket.run.source.original(bucket.name, key, original)
+    wanted = (await stored.attributes(await stored.head(), has_lock=True)).lock
+    found = (await read_attributes(bucket.run.target, bucket.name, key, copy)).lock
+    if wanted.hold > found.hold or wanted.until_ms > found.until_ms:
+        bucket.report(_STRICTER_LOCK, key, original, is_loss=False)
 
 
 async def _copy_missing(

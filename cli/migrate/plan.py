@@ -7,7 +7,7 @@ listings show what is left to do.
 import re
 import uuid
 from collections import defaultdict, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -33,6 +33,54 @@ class KeyPlan(msgspec.Struct, frozen=True, kw_only=True):
     missing: Sequence[ListedVersion]
     overtaken: Sequence[ListedVersion]
     surplus: Sequence[ListedVersion]
+
+
+class CatchUpPlan(msgspec.Struct, kw_only=True):
+    """What a catch-up does with the source's versions of one key. All lists begin with the oldest.
+
+    Attributes:
+        present: Those that the target has, each with its copy.
+        fillings: Those for which it has a gap.
+        new: Those that it has never had.
+        left_out: Those that it lacks, but may have had.
+    """
+
+    present: list[tuple[ListedVersion, ListedVersion]] = []
+    fillings: list[ListedVersion] = []
+    new: list[ListedVersion] = []
+    left_out: list[ListedVersion] = []
+
+
+def plan_catch_up(
+    source: Sequence[ListedVersion],
+    target: Sequence[ListedVersion],
+    period_ms: range,
+    was_added: Callable[[ListedVersion], bool],
+) -> CatchUpPlan:
+    """Compares two lists of versions, oldest first, in linear time. Only a version from `period_ms` can be new."""
+    gaps = {(copy.version_id, copy.second) for copy in target if copy.etag == UNREADABLE_ETAG}
+    # A gap without a time stands for all versions of a key whose metadata could not be read.
+    has_had_none = any(second == 0 for _, second in gaps)
+    named = {version.version_id for version in source} - {NULL, ""}
+    by_id = {copy.version_id: copy for copy in target if copy.version_id in named}
+    by_shape = defaultdict[tuple[int, int, bool], deque[ListedVersion]](deque)
+    for copy in target:
+        if copy.version_id not in named:
+            by_shape[copy.second, copy.size, copy.is_marker].append(copy)
+    plan = CatchUpPlan()
+    for version in source:
+        alike = by_shape[version.second, version.size, version.is_marker]
+        if (version.version_id or NULL, version.second) in gaps:
+            plan.fillings.append(version)
+        elif version.version_id in by_id:
+            plan.present.append((version, by_id[version.version_id]))
+        elif alike and (alike[0].etag == version.etag or not version.keeps_etag):
+            plan.present.append((version, alike.popleft()))
+        elif (has_had_none or version.mtime_ms in period_ms) and not was_added(version):
+            plan.new.append(version)
+        else:
+            plan.left_out.append(version)
+    return plan
 
 
 def plan_key(

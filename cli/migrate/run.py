@@ -8,17 +8,19 @@ from pathlib import Path
 from typing import NoReturn
 
 import attrs
+import msgspec
 import trio
 
 from cli import exits
 from cli.client import call_node, describe_silence
 from cli.exits import fail
 from cli.migrate.buckets import migrate_bucket
+from cli.migrate.catch_up import IMPORT_QUERY, ImportedVolume, open_catch_up
 from cli.migrate.context import Migration
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
-from cli.migrate.report import MigrationReport
+from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.server import ServerSource
 from cli.migrate.settings import report_unlike_minio
 from cli.migrate.source import MigrationSource
@@ -29,9 +31,16 @@ from cli.output.console import paragraph, print_json
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
 from cluster.state.config import expand_directories
-from s3.remote import RemoteError, RemoteS3
+from cluster.state.directory import HIDDEN_HOME
+from s3.ops.gaps import FILL_GAP
+from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
 _RESUME = "Run the same command again to continue."
+_ONLY_ADDS = (
+    "The target has imported this MinIO in place, so only gaps are filled, and what MinIO has stored since is added. "
+    "If you have changed users, keys, policies, quotas, the settings of existing buckets, or the tags and locks of "
+    "existing versions in MinIO since then, repeat that in the target."
+)
 
 
 @attrs.frozen
@@ -75,6 +84,77 @@ def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Pa
         except OSError as error:
             fail(f"{path} has no certificate in PEM format: {error}", exits.CONFIG)
     return RemoteS3(url, access_key, secret, time.time, tls=tls)  # noqa: TID251 - the real clock enters here
+
+
+def find_import(
+    source: MigrationSource, target: RemoteS3, buckets: Sequence[str]
+) -> ImportedVolume | None:
+    """Returns the import if the target has imported the source in place. Ends the command if that stays unknown."""
+    try:
+        imported = trio.run(_find_import, source, target, buckets)
+    except RemoteError as error:
+        fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
+    if imported is not None and not imported.home:
+        fail(
+            f"TARGET has imported this MinIO in place, so its access key needs {FILL_GAP}: use that of the root user",
+            exits.FORBIDDEN,
+        )
+    return imported
+
+
+async def _find_import(
+    source: MigrationSource, target: RemoteS3, buckets: Sequence[str]
+) -> ImportedVolume | None:
+    async with aclosing(source), aclosing(target):
+        try:
+            headers, body = await target.call(RemoteRequest("GET", query={IMPORT_QUERY: ""}))
+        except RemoteError as error:
+            if error.is_transient:
+                raise
+            return None
+        if headers.get("content-type") != "application/json":  # other nodes list their buckets
+            return None
+        imported = msgspec.json.decode(body, type=ImportedVolume)
+        if not await source.is_minio(buckets):
+            return None
+        # In doubt it is the same MinIO, because only an ordinary migration can undo something.
+        known_ids = {imported.deployment_id, await source.deployment_id()} - {""}
+        return imported if len(known_ids) < 2 else None
+
+
+def run_catch_up(
+    run: Migration,
+    imported: ImportedVolume,
+    drives: Sequence[Path],
+    buckets: Sequence[str],
+    minio: MinioImport | None,
+    *,
+    as_json: bool,
+) -> NoReturn:
+    """Like `run_migration`, for a target that has imported the source. `drives` are those of the source, if any."""
+    if run.deletes:
+        fail(
+            "TARGET has imported this MinIO in place, so --delete would remove all that clients have written since",
+            exits.USAGE,
+        )
+    if minio is not None and not imported.accepted_gaps:
+        fail(
+            "TARGET has imported the identities of this MinIO, so --iam-export would bring back what has been removed "
+            "since. Run the command without it, and repeat MinIO's changes with `mc admin`",
+            exits.USAGE,
+        )
+    run.report.add(Finding(is_loss=False, reason=_ONLY_ADDS, subject="identities and settings"))
+    # Outside the container of the node, the volume has another path.
+    homes = [Path(imported.home), *(drive / HIDDEN_HOME for drive in drives[:1])]
+    home = next((home for home in homes if home.is_dir()), None)
+    try:
+        with open_catch_up(imported, home, is_dry_run=run.is_dry_run) as catch_up:
+            run_migration(attrs.evolve(run, catch_up=catch_up), buckets, minio, as_json=as_json)
+    except* OSError as errors:
+        fail(
+            f"what is added cannot be noted in {home}: {errors.exceptions[0]}. {_RESUME}",
+            exits.FAILED,
+        )
 
 
 def run_migration(
@@ -130,7 +210,7 @@ async def migrate_store(
         except RemoteError as error:
             return str(error), exits.CONFIG if error.status else exits.UNREACHABLE
         run = attrs.evolve(run, is_from_minio=is_from_minio)
-        if is_from_minio:
+        if is_from_minio and run.catch_up is None:
             report_unlike_minio(run)
         if minio is not None:  # first, because the policies of buckets may name users
             try:
@@ -147,7 +227,8 @@ async def migrate_store(
             except RemoteError as error:
                 interruption = f"{str(error).rstrip('.')}. {_RESUME}", exits.UNREACHABLE
             nursery.cancel_scope.cancel()
-        if minio is not None and interruption is None:  # last, as a bucket may exceed its quota
+        # The quotas come last, as a bucket may exceed its own.
+        if minio is not None and interruption is None and run.catch_up is None:
             await import_quotas(run, names, minio.state)
     return interruption
 

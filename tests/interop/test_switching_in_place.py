@@ -1,11 +1,13 @@
 """`storectl server` replaces a real MinIO on its volumes, and the switch can be undone."""
 
 import json
+import os
 import random
 import re
 import subprocess
 import time
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime
 
 import pytest
 
@@ -13,9 +15,9 @@ from storectl.__main__ import STORECTL_COMMAND
 from tests.interop.sample_volumes import WITHOUT_KMS, call_admin, fill_store
 from tests.support.e2e.client import Client
 from tests.support.identity.slapd import PEOPLE, READER, READER_PASSWORD, running_slapd
-from tests.support.migrate.stores import connect, migrate, put_parts
+from tests.support.migrate.stores import connect, migrate, migration, put_parts, run_to_end
 from tests.support.migrate.volumes import as_source, contents, drives_in
-from tests.support.minio.importing import ImportingServer
+from tests.support.minio.importing import ImportingServer, advised_variable
 from tests.support.minio.server import PROGRAM, running_minio
 from tests.support.notifications.receivers import Receiver
 from tests.support.waiting import block_until
@@ -157,6 +159,127 @@ def test_a_migration_puts_versions_into_the_places_of_their_gaps(tmp_path):
             migrate(minio, server)
         server.remove_minio("--yes").check_returncode()
         assert (contents(s3), version_ids(s3)) == expected
+
+
+def test_a_gap_keeps_its_lock_and_its_file_stays_for_a_forged_copy(tmp_path):
+    server = ImportingServer([tmp_path / "data"])
+    compression = {"MINIO_COMPRESSION_ENABLE": "on"}
+    until = datetime(2099, 1, 1, tzinfo=UTC)
+    with minio_on(tmp_path, **compression) as (minio, s3):
+        add_writer(minio, tmp_path)
+        s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
+        lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": until}
+        for key in "deleted.txt", "forged.txt", "held.txt":
+            extra = {} if key == "deleted.txt" else lock
+            s3.put_object(Bucket="vault", Key=key, Body=bytes(9000), **extra)
+        put_parts(s3, "vault", "parts.txt", [5 << 20, 9000])
+        deleted, forged, held, _ = s3.list_object_versions(Bucket="vault")["Versions"]
+    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="4"), closing(connect(server)) as s3:
+        headers = {
+            "x-amz-storectl-version": forged["VersionId"],
+            "x-amz-storectl-last-modified": forged["LastModified"].isoformat(),
+        }
+        everything = {"Effect": "Allow", "Principal": "*", "Action": "s3:*"}
+        policy = {"Statement": [everything | {"Resource": "arn:aws:s3:::vault/*"}]}
+        s3.put_bucket_policy(Bucket="vault", Policy=json.dumps(policy))
+        for method in "PUT", "DELETE":
+            assert server.ask(method, "/vault/forged.txt", b"", "", headers, key="writer")[0] == 403
+        writer = ImportingServer(server.drives, "writer", "writer-secret", server.endpoint)
+        assert "needs admin:" in run_to_end(migration(as_source(server.drives), writer)).stderr
+        headers["x-amz-storectl-etag"] = forged["ETag"].strip('"')
+        assert server.ask("PUT", "/vault/forged.txt", b"f" * 9000, "", headers)[0] == 200
+        assert (
+            s3.head_object(Bucket="vault", Key="forged.txt")["ObjectLockRetainUntilDate"] == until
+        )
+
+        s3.delete_object(Bucket="vault", Key="deleted.txt", VersionId=deleted["VersionId"])
+        s3.put_object_legal_hold(Bucket="vault", Key="held.txt", LegalHold={"Status": "ON"})
+        with minio_on(tmp_path, **compression) as (minio, _):
+            migrate(minio, server)
+        filled = s3.get_object(Bucket="vault", Key="held.txt", VersionId=held["VersionId"])
+        assert (filled["Body"].read(), filled["ObjectLockLegalHoldStatus"]) == (bytes(9000), "ON")
+        assert server.ask("GET", "/vault/deleted.txt")[0] == 404
+        refusal = server.remove_minio("--yes", "--accept-missing=2")
+        assert "the copy of 1 version cannot be verified" in refusal.stderr
+        assert "Equal in both: 2 versions" in refusal.stdout
+
+
+def add_writer(minio, home):
+    host = minio.endpoint.replace("://", f"://{minio.access_key}:{minio.secret_key}@")
+    admin = [PROGRAM.parents[2] / "interop/bin/mc", "admin"]
+    environment = {"MC_HOST_old": host, "HOME": str(home), "PATH": os.environ["PATH"]}
+    for command in "user add old writer writer-secret", "policy attach old readwrite --user writer":
+        subprocess.run([*admin, *command.split()], env=environment, check=True)
+
+
+def test_the_return_from_minio_adds_its_new_versions_once_and_undoes_nothing(tmp_path):
+    server = ImportingServer([tmp_path / "data"])
+    with minio_on(tmp_path) as (minio, s3):
+        fill_store(minio, s3)
+        for name in "gone", "work", "history", "paused":
+            s3.create_bucket(Bucket=name)
+        for name, status in ("history", "Enabled"), ("paused", "Suspended"):
+            s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": status})
+        for key in "both", "deleted", "theirs":
+            s3.put_object(Bucket="work", Key=key, Body=b"old")
+        s3.put_object(Bucket="paused", Key="key", Body=b"old")
+        purged = s3.put_object(Bucket="history", Key="key", Body=b"old")["VersionId"]
+    with server.serving("MinioImported"), closing(connect(server)) as s3:
+        s3.delete_bucket(Bucket="gone")
+        s3.delete_object(Bucket="work", Key="deleted")
+        s3.delete_object(Bucket="history", Key="key", VersionId=purged)
+        s3.put_object(Bucket="work", Key="both", Body=b"storectl")
+        s3.put_bucket_tagging(
+            Bucket="plain", Tagging={"TagSet": [{"Key": "on", "Value": "storectl"}]}
+        )
+        s3.put_bucket_versioning(
+            Bucket="versioned", VersioningConfiguration={"Status": "Suspended"}
+        )
+        server.storectl("user", "remove", "bob").check_returncode()
+        expected, access = contents(s3), access_of_all(server)
+    with minio_on(tmp_path) as (_, s3):
+        s3.create_bucket(Bucket="fresh")
+        for path in "fresh/key", "gone/key", "paused/key", "work/both", "work/new", "work/theirs":
+            bucket, key = path.split("/")
+            s3.put_object(Bucket=bucket, Key=key, Body=b"minio")
+        added = s3.put_object(Bucket="history", Key="key", Body=b"minio")["VersionId"]
+
+    source = as_source(server.drives)
+    with server.serving(**advised_variable(server.refusal())), closing(connect(server)) as s3:
+        s3.put_object(Bucket="history", Key="key", Body=b"later")
+        assert run_to_end(migration(source, server, "--delete")).returncode == 2
+        migrate(source, server, "--dry-run", status=1)
+        report = migrate(source, server, status=1)
+        losses = [group["examples"] for group in report["findings"] if group["is_loss"]]
+        assert sorted((lost["bucket"], lost.get("key")) for (lost,) in losses) == [
+            ("gone", None),
+            ("work", "both"),
+        ]
+        for path in "/fresh/key", "/paused/key", "/work/new", "/work/theirs":
+            assert server.ask("GET", path) == (200, b"minio")
+        assert server.ask("GET", "/work/both") == (200, b"storectl")
+        assert server.ask("GET", "/history/key") == (200, b"later")
+        assert server.ask("GET", "/history/key", b"", f"versionId={added}") == (200, b"minio")
+        assert server.ask("GET", "/history/key", b"", f"versionId={purged}")[0] == 404
+        found = contents(s3)
+        untouched = expected.keys() - {"history", "paused", "work"}
+        assert {name: found[name] for name in untouched} == {
+            name: expected[name] for name in untouched
+        }
+        assert access_of_all(server) == access
+        for path in "/fresh/key", "/fresh", "/work/new", "/work/both":
+            server.ask("DELETE", path)
+        s3.delete_object(Bucket="history", Key="key", VersionId=added)
+    with minio_on(tmp_path) as (_, s3):
+        s3.put_object(Bucket="work", Key="theirs", Body=b"second day")
+    with server.serving(**advised_variable(server.refusal()), STORECTL_NODE_WORKERS="2"):
+        server.ask("PUT", "/gone")
+        assert migrate(source, server)["counts"]["copied_versions"] == 3
+        assert server.ask("GET", "/work/theirs") == (200, b"second day")
+        for path in "/gone/key", "/work/both":
+            assert server.ask("GET", path) == (200, b"minio")
+        for path in "/fresh", "/work/new", "/work/deleted":
+            assert server.ask("GET", path)[0] == 404
 
 
 def version_ids(s3):

@@ -5,6 +5,7 @@ gate        gives a key its record when a request first touches it, through `key
 sweep       does so for all other keys
 reading     serves the data of these records from MinIO's files
 removal/    moves that data to the drives, and removes the files
+description tells `storectl migrate` what was imported, and when
 background  runs the sweep and the removal, whose progress `state` stores
 service     connects all this to a node
 """

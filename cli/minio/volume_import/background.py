@@ -14,7 +14,8 @@ from cli.minio.volume_import.changes import count_external
 from cli.minio.volume_import.removal import unlinking
 from cli.minio.volume_import.removal.api import MinioImportStatus, RemovalSurvey
 from cli.minio.volume_import.removal.move import copy_data, move_data
-from cli.minio.volume_import.removal.survey import survey_removal
+from cli.minio.volume_import.removal.space import MoveSpace
+from cli.minio.volume_import.removal.survey import describe_refusal, survey_removal
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
 from cli.minio.volume_import.sweep import sweep_keys
@@ -39,6 +40,7 @@ class BackgroundImport:
         self._run = run
         self._has_ended = self._is_surveying = False
         self._survey: RemovalSurvey | None = None
+        self._space: MoveSpace | None = None  # of that survey
         self._surveyed_activity = self._activity = run.state.activity
         self._left: Sequence[FindingGroup] = ()
         self._is_due = trio.Event()
@@ -85,6 +87,11 @@ class BackgroundImport:
         await trio.to_thread.run_sync(require_unused, run.originals.paths, activity)
         if self._is_surveying or survey is None or survey.begun_ms != begun_ms or survey.failure:
             raise ConfigError("that survey is out of date, so nothing was removed: try again")
+        assert self._space is not None
+        # Clients may have taken space while the operator was being asked.
+        refusal = await run.originals.run(partial(describe_refusal, self._space))
+        if refusal and run.state.phase < ImportPhase.MOVING:
+            raise ConfigError(refusal)
         await run.save(
             phase=ImportPhase.MOVING,
             activity=activity,
@@ -187,8 +194,8 @@ class BackgroundImport:
         self._survey = survey = RemovalSurvey(run.node.core.runtime.wall_ms())
         self._surveyed_activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
         try:
-            await survey_removal(run, survey, self._surveyed_activity)
-        except ClusterError as error:
+            self._space = await survey_removal(run, survey, self._surveyed_activity)
+        except (ClusterError, OSError) as error:
             survey.failure = str(error) or type(error).__name__
         self._is_surveying = False
 

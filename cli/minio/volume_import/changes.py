@@ -38,8 +38,10 @@ async def find_changes(run: ImportRun) -> VolumeChanges | None:
     while run.record is None and (batch := await originals.take(walk)):
         for found in batch:
             whole = extend_fingerprint(whole, found)
-            swept = whole if found.history and state.has_swept(found.bucket, found.key) else swept
-            newest_ms = max([newest_ms, *(version.mtime_ms for version in found.history)])
+            if found.history and state.has_swept(found.bucket, found.key):
+                swept = whole
+            else:
+                newest_ms = max([newest_ms, *(version.mtime_ms for version in found.history)])
     # Ahead of the sweep, requests have imported keys that the stored fingerprint does not cover.
     is_changed = swept != state.fingerprint or newest_ms > state.checked_ms
     if not is_changed and state.phase is ImportPhase.SWEEPING:

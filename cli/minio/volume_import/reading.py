@@ -77,7 +77,7 @@ class OriginalData:
         return OriginalReader(self._originals, self._context, data, range(original.size), None)
 
 
-class _RunningETag:
+class RunningETag:
     """The MD5s of the parts within the first `size` bytes."""
 
     def __init__(self, part_sizes: Sequence[int]) -> None:
@@ -85,14 +85,22 @@ class _RunningETag:
         self._ends = deque(accumulate(part_sizes))
         self._part, self._digests = hashlib.md5(usedforsecurity=False), bytearray()
 
-    def update(self, block: bytes) -> None:
-        """Adds the next block, which lies within one part."""
-        self._part.update(block)
-        self.size += len(block)
-        while self._ends and self._ends[0] == self.size:
-            self._ends.popleft()
+    def update(self, block: bytes | memoryview) -> None:
+        """Adds the next bytes."""
+        rest = memoryview(block)
+        while self._ends and self._ends[0] <= self.size + len(rest):
+            count = self._ends.popleft() - self.size
+            self._part.update(rest[:count])
             self._digests += self._part.digest()
             self._part = hashlib.md5(usedforsecurity=False)
+            self.size += count
+            rest = rest[count:]
+        self._part.update(rest)
+        self.size += len(rest)
+
+    def confirms(self, etag: str) -> bool:
+        """Returns whether all parts have been added, and yield this ETag for a PUT or for an upload."""
+        return not self._ends and not self.contradicts(etag)
 
     def contradicts(self, etag: str) -> bool:
         """Returns whether all parts have been added, and yield this ETag neither for a PUT nor for an upload."""
@@ -117,7 +125,7 @@ class OriginalReader:
         etag: str | None,
     ) -> None:
         self._originals, self._pool, self._nursery = originals, context.buffers, context.nursery
-        self._data, self._etag, self._running = data, etag, _RunningETag(data.part_sizes)
+        self._data, self._etag, self._running = data, etag, RunningETag(data.part_sizes)
         self._at, self._stop, self._size = span.start, span.stop, sum(data.part_sizes)
         self._given: list[memoryview] = []
         self._unsent: list[memoryview] = []

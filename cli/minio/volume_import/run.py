@@ -18,6 +18,7 @@ from cli.minio.volume_import.state import ImportState, WalkPosition, import_docu
 from cluster.base.errors import NotFoundError
 from cluster.base.supervision import Emit
 from cluster.drives.shared_space import divide_shared_space
+from cluster.engine.local.free_space import FreeSpace
 from cluster.node.running import Node
 from cluster.objects.model import Bucket
 from cluster.topology.changes.positions import next_epoch
@@ -31,6 +32,7 @@ class ImportRun:
     """The node, the volumes and the progress. The methods raise ClusterError.
 
     Attributes:
+        space_policy: It knows the reserves of the drives.
         state: Its counts and its position may be ahead of the stored ones, but its phase is not.
         record: Only a store that this version has not imported has it, and keeps `state` in memory.
         problem: Why the last attempt has failed, until the next one makes progress.
@@ -39,6 +41,7 @@ class ImportRun:
     node: Node
     originals: Originals
     emit: Emit
+    space_policy: FreeSpace
     state: ImportState = attrs.field(factory=ImportState)
     record: ImportRecord | None = None
     problem: str = ""

@@ -8,6 +8,7 @@ import trio
 
 from cli.minio.volume_import.activity import are_given_up, require_stopped
 from cli.minio.volume_import.background import BackgroundImport
+from cli.minio.volume_import.description import describing_operation
 from cli.minio.volume_import.gate import connect_store
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.removal import api
@@ -20,6 +21,7 @@ from cli.serve.launch import Planner
 from cluster.admin.service import AdminContext, AdminOperation, AdminService
 from cluster.base.errors import UnavailableError
 from cluster.base.supervision import keep_all_running
+from cluster.engine.local.free_space import FreeSpace
 from cluster.node.coordinator import Coordinator
 from cluster.node.running import RETRY_SECONDS
 from cluster.state.config import Config
@@ -27,6 +29,8 @@ from ext.api import Extension
 from ext.site import S3PortSite
 from s3.delegation import DelegatedS3
 from s3.protocol.messages import Handler
+
+_STARTING = "the node is still starting: wait until it is ready"
 
 
 class MinioVolumeImport:
@@ -38,7 +42,9 @@ class MinioVolumeImport:
         self._root_user, self._planners = root_user, planners
         self._originals = Originals(volumes, may_be_lost=are_given_up())
         self._background: BackgroundImport | None = None
+        self._core: Coordinator | None = None
         self.extension = Extension(
+            s3_operations=[describing_operation(self._originals, self._require_core)],
             process_task=self._connect_process,
             admin_operations=[
                 AdminOperation(api.GetMinioImport, self._get_status),
@@ -49,6 +55,7 @@ class MinioVolumeImport:
 
     def connect(self, core: Coordinator) -> None:
         """See VolumeImport."""
+        self._core = core
         connect_store(core.store.context, self._originals)
 
     def hold(self, service: Handler, domains: Sequence[str], is_open: trio.Event) -> Handler:
@@ -67,7 +74,10 @@ class MinioVolumeImport:
         node, originals = service.node, self._originals
         while node.waits is not None:  # noqa: ASYNC110 - the node itself retries at this interval
             await trio.sleep(RETRY_SECONDS)
-        run = ImportRun(node, originals, service.emit)
+        space_policy = FreeSpace(
+            min_free_bytes=config.min_free_mib << 20, min_free_ratio=config.min_free_ratio
+        )
+        run = ImportRun(node, originals, service.emit, space_policy)
         preparation = Preparation(
             service=service, s3=s3, root_user=self._root_user, planners=self._planners,
             accepted_gaps=config.import_accepted_gaps,
@@ -100,7 +110,12 @@ class MinioVolumeImport:
     async def _remove(self, _context: AdminContext, request: api.RemoveMinioFiles) -> None:
         await self._require_background().begin_removal(request.survey)
 
+    def _require_core(self) -> Coordinator:
+        if self._core is None:
+            raise UnavailableError(_STARTING)
+        return self._core
+
     def _require_background(self) -> BackgroundImport:
         if self._background is None:
-            raise UnavailableError("the node is still starting: wait until it is ready")
+            raise UnavailableError(_STARTING)
         return self._background

@@ -40,7 +40,7 @@ class ImportState(msgspec.Struct, frozen=True, kw_only=True):
         accepted_gaps: The settings and identities that were left out with the operator's consent.
         fingerprint: That of MinIO's identities and settings, and of the keys that the sweep has passed.
         activity: What `read_activity` returned when the fingerprint was last known to be right.
-        checked_ms: The wall time then.
+        checked_ms: The wall time at which the import began. MinIO has stored the later versions since.
         has_ignored_changes: The operator has accepted that MinIO has changed its data since the import began.
         is_copied: No record refers to MinIO's files.
         surveyed_ms: The wall time of the survey whose missing versions the operator has given up.

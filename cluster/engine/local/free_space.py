@@ -76,8 +76,8 @@ class FreeSpace:
             total, free, spare = total or UNLIMITED, 0, 0
             journal = NO_JOURNAL
         self._journal = journal
-        self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
-        available = max(0, free + journal.stored - self._reserve(total)) if total else UNLIMITED
+        self._free_inodes, self._inode_reserve = inodes[1], self.inode_reserve_of(inodes[0])
+        available = max(0, free + journal.stored - self.reserve_of(total)) if total else UNLIMITED
         self.usage = DriveUsage(
             total=total,
             free=free,
@@ -123,7 +123,7 @@ class FreeSpace:
         if self.usage is None or not self.usage.total:
             return True
         free = self._free_for_data + (self._spare_bytes if in_index else 0)
-        kept = self._reserve(self.usage.total)
+        kept = self.reserve_of(self.usage.total)
         if for_repair:
             kept //= 4
         else:
@@ -139,7 +139,7 @@ class FreeSpace:
         if self.usage is None or not self.usage.total or self._journal == NO_JOURNAL:
             return False
         free = self.usage.free - self._journal.wanted - self._reserved_bytes - size
-        reserve = self._reserve(self.usage.total)
+        reserve = self.reserve_of(self.usage.total)
         if not self._journal.stored:
             return free < reserve * 7 // 8
         return free + (self._spare_bytes if in_index else 0) < reserve * 3 // 4
@@ -173,7 +173,7 @@ class FreeSpace:
             return False
         free = self._free_beside_journal + (self._spare_bytes if in_index else 0)
         free -= max(self._reserved_bytes, self._unmeasured_bytes)
-        return free - size < self._reserve(self.usage.total) * 5 // 4
+        return free - size < self.reserve_of(self.usage.total) * 5 // 4
 
     def reserve_log(self, size: int) -> bool:
         """Reserves space in the write-ahead log for an admitted shard, and returns False if it is not available.
@@ -184,7 +184,7 @@ class FreeSpace:
             log, free = self._log_bytes + size, self._free_for_data
             # The reservations of stages that were opened before the last measurement have been cleared.
             growth = max(self._reserved_bytes, log) - self._spare_bytes
-            if log > free or log + growth > free - self._reserve(self.usage.total) // 2:
+            if log > free or log + growth > free - self.reserve_of(self.usage.total) // 2:
                 return False
         self.logged_bytes += size
         return True
@@ -205,7 +205,7 @@ class FreeSpace:
         if self.usage is None or (state is not DriveState.ACTIVE and state not in FULL):
             return state
         free = self._free_for_data + self._spare_bytes
-        reserve = self._reserve(self.usage.total)
+        reserve = self.reserve_of(self.usage.total)
         if free < reserve // 2 or (free < reserve and state is DriveState.OUT_OF_SPACE):
             return DriveState.OUT_OF_SPACE
         if _is_below(free, reserve, was_full=state in FULL):
@@ -227,9 +227,14 @@ class FreeSpace:
             return True
         if self._free_inodes < 2 * self._inode_reserve:
             return True
-        return self._free_beside_journal + self._spare_bytes < 2 * self._reserve(self.usage.total)
+        return self._free_beside_journal + self._spare_bytes < 2 * self.reserve_of(self.usage.total)
 
-    def _reserve(self, total: int) -> int:
+    def inode_reserve_of(self, total: int) -> int:
+        """Returns how many inodes stay free in a file system that has `total`."""
+        return min(_RESERVED_INODES, total // 10)
+
+    def reserve_of(self, total: int) -> int:
+        """Returns how many bytes stay free in a file system of `total` bytes."""
         wanted = max(self._min_free_bytes, int(total * self._min_free_ratio))
         return min(wanted, total // 10)
 

@@ -116,6 +116,8 @@ def test_nothing_is_imported_into_a_store_that_has_had_clients(tmp_path):
         server.ask("PUT", "/plain")
     with server.serving(**advised_variable(server.refusal())):
         assert server.ask("GET", "/plain/parts")[0] == 404
+        migrate(as_source(server.drives), server, "plain")
+        assert server.ask("GET", "/plain/parts")[0] == 200
 
 
 @pytest.mark.long
@@ -132,8 +134,11 @@ def test_a_copy_that_version_1_2_has_made_is_kept_only_if_it_is_complete(tmp_pat
     with server.serving():
         assert server.ask("GET", "/plain/SHA1")[0] == (404 if is_complete else 200)
         if is_complete:
+            migrate(as_source(server.drives), server)
+            assert server.ask("GET", "/plain/SHA1")[0] == 404
             flip_byte(next(tmp_path.glob("data/plain/described/*/part.1")), 1000)
-            assert "its original cannot" in server.remove_minio("--dry-run").stdout
+            # The copy is verified by its ETag instead.
+            assert "Missing in the store: 1 version" in server.remove_minio("--dry-run").stdout
             files = (tmp_path / "data/.storectl/storectl-drive").rglob("*")
             (shard,) = (file for file in files if file.stat().st_size >> 16 == 80)  # of 5 MiB
             shard.write_bytes(bytes(shard.stat().st_size))
@@ -205,13 +210,20 @@ def test_a_link_in_the_place_of_the_report_is_not_followed(tmp_path):
 def test_restrictions_in_the_stored_configuration_are_gaps(tmp_path):
     server = server_on_plain_files(tmp_path)
     stored = {
-        "api": {"_": [{"key": "root_access", "value": "off"}]},
+        "api": {
+            "_": [
+                {"key": "root_access", "value": "off"},
+                {"key": "cors_allow_origin", "value": "https://own.example"},
+            ]
+        },
         "policy_plugin": {"_": [{"key": "url", "value": "http://opa"}]},
     }
     (tmp_path / "data/.minio.sys/config").mkdir()
     (tmp_path / "data/.minio.sys/config/config.json").write_text(json.dumps(stored))
     os.utime(tmp_path / "data/.minio.sys", (0, 0))
-    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="2"):
+    assert advised_variable(server.refusal()) == {"STORECTL_IMPORT_ACCEPTED_GAPS": "3"}
+    origins = {"MINIO_API_CORS_ALLOW_ORIGIN": "https://own.example"}
+    with server.serving(STORECTL_IMPORT_ACCEPTED_GAPS="2", **origins):
         block_until(lambda: "gaps=2" in server.log.read_text())
 
 

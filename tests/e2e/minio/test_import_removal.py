@@ -5,6 +5,7 @@ import os
 import random
 import re
 import shutil
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
@@ -25,7 +26,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 @pytest.mark.mounts
-def test_a_full_volume_is_moved_except_for_what_is_larger_than_its_free_space(tmp_path):
+def test_a_full_volume_is_moved_unless_a_version_is_larger_than_its_free_space(tmp_path):
     with mounted(tmp_path / "data", 256):
         server, data = server_on_plain_files(tmp_path), random.randbytes(4 << 20)
         (tmp_path / "data/files/large").write_bytes(data * 8)
@@ -33,13 +34,46 @@ def test_a_full_volume_is_moved_except_for_what_is_larger_than_its_free_space(tm
             (tmp_path / f"data/files/{number}").write_bytes(data)
         assert shutil.disk_usage(tmp_path / "data").free < 25 << 20
         with server.serving(STORECTL_DRIVE_MIN_FREE_MIB="8"):
-            assert "no space for a second copy" in server.remove_minio("--yes").stdout
-            assert [path.name for path in tmp_path.glob("data/files/*")] == ["large"]
+            before = server.minio_files()
+            for option in "--dry-run", "--yes":
+                refusal = server.remove_minio(option)
+                assert (refusal.returncode, "the move needs" in refusal.stderr) == (3, True)
+            assert server.minio_files() == before
             assert server.ask("PUT", "/files/new", data)[0] == 200
             assert server.ask("GET", "/files/large") == (200, data * 8)
             server.ask("DELETE", "/files/large")
             server.remove_minio("--yes", "--accept-missing=1").check_returncode()
             assert all(server.ask("GET", f"/files/{number}")[1] == data for number in range(49))
+
+
+@pytest.mark.mounts
+def test_files_with_other_links_free_no_space_and_deleted_objects_make_up_for_them(tmp_path):
+    with mounted(tmp_path / "data", 128):
+        server = server_on_plain_files(tmp_path)
+        (tmp_path / "data/files/z-spare").write_bytes(bytes(60 << 20))
+        (tmp_path / "data/.backup").mkdir()
+        for number in range(30):
+            (path := tmp_path / f"data/files/{number}").write_bytes(bytes(1 << 20))
+            os.link(path, tmp_path / f"data/.backup/{number}")
+        with server.serving(STORECTL_DRIVE_MIN_FREE_MIB="8"):
+            server.ask("DELETE", "/files/z-spare")
+            os.link(tmp_path / "data/files/z-spare", spare := tmp_path / "data/.backup/spare")
+            assert "the move needs" in server.remove_minio("--yes", "--accept-missing=1").stderr
+            spare.unlink()
+            server.remove_minio("--yes", "--accept-missing=1").check_returncode()
+            assert server.ask("PUT", "/files/new", bytes(1 << 20))[0] == 200
+
+
+@pytest.mark.mounts
+def test_a_move_without_enough_inodes_is_refused(tmp_path):
+    with mounted(tmp_path / "data", 256):
+        server = server_on_plain_files(tmp_path)
+        (tmp_path / "data/files/parts").write_bytes(bytes(1000 * 20_000))
+        sidecar = {"meta": {"etag": "0" * 32 + "-1000"}, "parts": [{"size": 20_000}] * 1000}
+        (tmp_path / "data/.minio.sys/buckets/files/parts/fs.json").write_text(json.dumps(sidecar))
+        subprocess.run(["mount", "-o", "remount,nr_inodes=1000", tmp_path / "data"], check=True)
+        with server.serving():
+            assert "more inodes" in server.remove_minio("--yes").stderr
 
 
 def test_a_download_of_many_parts_outlasts_the_move_of_its_data(tmp_path):

@@ -16,13 +16,15 @@ class RemovalSurvey(msgspec.Struct):
         begun_ms: The wall time at its start, which identifies it.
         external: Those that will be moved.
         equal: Those that the store has already.
-        missing: Those that it does not have. They include `gaps` and `stranded`.
+        missing: Those that it does not have. They include `gaps`, `stranded` and `unverified`.
         gaps: Those that the import could not read.
         stranded: Those that have a record, but whose files are gone.
+        unverified: Those whose copy can be compared neither with its original nor with its ETag.
         damaged: Those whose copy in the store is damaged, or differs.
         accepted_gaps: See ImportState.
         is_changed: MinIO has changed its data since the import began.
         failure: Why the survey could not be completed.
+        refusal: What space the move lacks, if it has not begun.
     """
 
     begun_ms: int
@@ -38,6 +40,8 @@ class RemovalSurvey(msgspec.Struct):
     is_changed: bool = False
     findings: list[FindingGroup] = []
     failure: str = ""
+    unverified: int = 0
+    refusal: str = ""
 
 
 class MinioImportStatus(AdminResponse, frozen=True):

@@ -16,7 +16,7 @@ from cli.target import find_state_within, refuse_remote
     "--accept-loss",
     "accepts_loss",
     is_flag=True,
-    help="Also remove what was never imported: gaps, and what MinIO has written since.",
+    help="Also remove what was never imported or verified: gaps, and what MinIO has written since.",
 )
 @click.option(
     "--accept-missing",
@@ -26,7 +26,9 @@ from cli.target import find_state_within, refuse_remote
     metavar="N",
     help="With --yes, also remove up to N versions that the store does not have.",
 )
-@click.option("--dry-run", "is_dry_run", is_flag=True, help="Only count and verify.")
+@click.option(
+    "--dry-run", "is_dry_run", is_flag=True, help="Only count, verify, and check the space."
+)
 @YES
 @LOCAL_STATE
 def node_remove_minio_files(
@@ -35,8 +37,9 @@ def node_remove_minio_files(
     """Move the data from MinIO's files into the store, and remove these files.
 
     DIR are the directories of `storectl server`, which must be running. The versions that the store does not have are
-    counted first, and are removed only with your consent. From then on there is no way back to MinIO. The node copies,
-    verifies and removes one key after the other, and goes on if this command is interrupted.
+    counted first, and are removed only with your consent. The command refuses if the volumes lack the space or the
+    inodes for the move. From then on there is no way back to MinIO. The node copies, verifies and
+    removes one key after the other, and goes on if this command is interrupted.
     """
     from cli.minio.volume_import.removal.dialogue import remove_minio_files  # noqa: PLC0415 - the help need not wait for it
     from cluster.state.config import expand_range  # noqa: PLC0415 - as above

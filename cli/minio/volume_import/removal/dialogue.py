@@ -100,15 +100,18 @@ def _judge(survey: api.RemovalSurvey, *, accepts_loss: bool) -> None:
         f"Missing in the store: {plural(survey.missing, 'version')}."
     )
     _print_groups(survey.findings)
+    if survey.refusal:
+        raise ConfigError(survey.refusal)
     if survey.damaged:
         raise ConfigError(
             "some copies are damaged or differ, so nothing was removed. Download those that can be read, since the "
-            "original may be the damaged one. Then delete them from the store, and run `storectl migrate`"
+            "original may be the damaged one. Then delete them from the store, and upload the right data"
         )
     problems = {
         f"the import had {plural(survey.accepted_gaps, 'gap')} at its start": survey.accepted_gaps,
         f"{plural(survey.gaps, 'version')} could not be imported": survey.gaps,
         f"the data of {plural(survey.stranded, 'version')} is gone": survey.stranded,
+        f"the copy of {plural(survey.unverified, 'version')} cannot be verified": survey.unverified,
         "MinIO's data has changed since the import": survey.is_changed,
     }
     if any(problems.values()) and not accepts_loss:

@@ -4,6 +4,7 @@ from collections import defaultdict, deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from cli.migrate.volume.data import StripedData
 from cli.migrate.volume.versions import UnreadableVersion, VolumeVersion
 from cli.minio.volume_import.records import is_original_of
 from cluster.objects.model import Version, version_text
@@ -16,11 +17,17 @@ class VersionPair(NamedTuple):
     original: ListedVersion
     stored: Version | None
 
+    @property
+    def is_external(self) -> bool:
+        """Whether the store has the version, but its data has yet to be moved."""
+        return self.stored is not None and self.stored.external is not None
+
 
 def pair_versions(history: Sequence[ListedVersion], stored: Sequence[Version]) -> list[VersionPair]:
     """Pairs two lists of versions, oldest first. A gap in the store counts as no version.
 
-    Version 1.2 and migrations to it did not keep the ids, so their copies are recognized by their times.
+    Version 1.2 and migrations to it did not keep the ids, so their copies are recognized by their times. A client
+    can choose all that is compared here, so the data of a copy must still be verified.
     """
     by_id = {version_text(version.version_id): version for version in stored if not version.is_gap}
     pairs = []
@@ -41,6 +48,12 @@ def pair_versions(history: Sequence[ListedVersion], stored: Sequence[Version]) -
                 candidates.remove(copy)
                 pairs[at] = VersionPair(original, copy)
     return pairs
+
+
+def directory_of(original: ListedVersion) -> str:
+    """Returns the name of the directory with the data of a version, or "". Several versions of a key may share it."""
+    data = original.content.data if isinstance(original, VolumeVersion) else None
+    return data.layout.directory if isinstance(data, StripedData) else ""
 
 
 def _is_copy(original: ListedVersion, version: Version) -> bool:

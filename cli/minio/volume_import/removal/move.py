@@ -12,13 +12,13 @@ import trio
 
 from cli.migrate.report import Finding, MigrationReport
 from cli.migrate.volume.base import VolumeKey
-from cli.migrate.volume.data import StripedData
 from cli.migrate.volume.file_mode import FileVolume
-from cli.migrate.volume.versions import VolumeVersion
 from cli.minio.volume_import.changes import count_external
 from cli.minio.volume_import.originals import position_behind
 from cli.minio.volume_import.reading import MINIO_BLOCK_BYTES, STRANDED
 from cli.minio.volume_import.removal import unlinking
+from cli.minio.volume_import.removal.matching import directory_of
+from cli.minio.volume_import.removal.space import KEYS_AT_ONCE
 from cli.minio.volume_import.removal.stored_key import StoredKey
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
@@ -27,7 +27,6 @@ from cluster.base.supervision import run_for_each
 from cluster.objects.model import Version
 from ext.remotes.listing import ListedVersion
 
-_KEYS_AT_ONCE = 16
 _MEASURED_SECONDS = 3.0  # after which the drives know of the space that was freed
 _NO_SPACE = (
     "There is no space for a second copy of this version. Free some, or download the version, delete it, and upload "
@@ -42,9 +41,14 @@ _UNSURVEYED = (
 async def copy_data(run: ImportRun) -> None:
     """Copies all data but removes nothing, and enters the phase RESTING. Raises ClusterError."""
     mover = _Mover(run)
+    _, free_at_start = await run.measure_space()
     async for batch in run.walk(run.state.position):
+        _, free = await run.measure_space()
+        # Small versions take more than their size, and clients need space, too.
+        if free < free_at_start // 4:
+            break
         try:
-            await run_for_each(batch, mover.copy_key, _KEYS_AT_ONCE)
+            await run_for_each(batch, mover.copy_key, KEYS_AT_ONCE)
         except StorageFullError:
             break
         await run.advance(position=position_behind(batch, run.state.position))
@@ -55,16 +59,21 @@ async def copy_data(run: ImportRun) -> None:
 
 async def move_data(run: ImportRun) -> MigrationReport:
     """Enters the phase CLEARING, or else reports what is left. Raises ClusterError, and OSError if a file stays."""
+    # The survey has counted on this space from the start.
+    mover = _Mover(run)
+    async for batch in run.walk():
+        await run_for_each(batch, mover.clear_key, KEYS_AT_ONCE)
+    mover = _Mover(run, has_moved=mover.has_moved)
     while True:
-        mover = _Mover(run)
         async for batch in run.walk():
-            await run_for_each(batch, mover.move_key, _KEYS_AT_ONCE)
+            await run_for_each(batch, mover.move_key, KEYS_AT_ONCE)
         await mover.move_stranded()
         if mover.left.is_complete:
             break
         if not mover.has_moved:
             return mover.left
         await trio.sleep(_MEASURED_SECONDS)
+        mover = _Mover(run)
     # No record may be left behind, whatever the walk has missed.
     if (
         not run.state.is_copied
@@ -92,6 +101,13 @@ class _Mover:
             if stored is not None and stored.external is not None:
                 with suppress(NotImportedError):  # it stays external, and the removal reports it
                     await self._copy(key, original, stored)
+
+    async def clear_key(self, found: VolumeKey) -> None:
+        """Removes the files of a key if none of its versions has to be copied."""
+        with suppress(ClusterError):  # the next pass reports it
+            key = await StoredKey.read(self._run, found)
+            if not any(pair.is_external for pair in key.pairs):
+                await self.move_key(found)
 
     async def move_stranded(self) -> None:
         """Moves the keys that `move_key` has put off, unless more versions are stranded than the operator accepted."""
@@ -133,20 +149,19 @@ class _Mover:
         originals, key = self._run.originals, await StoredKey.read(self._run, found)
         if key.is_stranded and not may_be_stranded:
             return STRANDED  # a drive may be missing, which would complete what is left
-        if not key.pairs or any(pair.stored is None for pair in key.pairs):
+        if not await key.has_all_versions():
             changed_ms = await originals.read(
                 partial(unlinking.find_change_ms, originals.volume, found)
             )
             if changed_ms > self._run.state.surveyed_ms:
                 return _UNSURVEYED
-        # A version that was copied onto itself shares its directory. What was deleted goes first, to make space.
-        users = Counter(_directory_of(original) for original, _ in key.pairs)
-        for original, stored in sorted(key.pairs, key=lambda pair: pair.stored is not None):
+        # A version that was copied onto itself shares its directory. What needs no copy goes first, to make space.
+        users = Counter(directory_of(original) for original, _ in key.pairs)
+        for original, stored in sorted(key.pairs, key=lambda pair: pair.is_external):
             if stored is not None and stored.external is not None:
                 await self._copy(key, original, stored)
-            elif stored is not None:
-                await key.compare(original, stored)
-            users[directory := _directory_of(original)] -= 1
+            directory = directory_of(original)
+            users[directory] -= 1
             if len(key.pairs) > 1 and directory and not users[directory]:
                 await originals.read(
                     partial(unlinking.unlink_data, originals.volume, found, directory)
@@ -164,8 +179,3 @@ class _Mover:
                     raise StorageFullError(_NO_SPACE)
                 await key.copy(original, stored)
         self.has_moved = True
-
-
-def _directory_of(original: ListedVersion) -> str:
-    data = original.content.data if isinstance(original, VolumeVersion) else None
-    return data.layout.directory if isinstance(data, StripedData) else ""

@@ -6,11 +6,13 @@ from contextlib import aclosing, suppress
 from functools import partial
 
 import attrs
+import trio
 import xxhash
 from msgspec.structs import replace
 
 from cli.migrate.volume.base import VolumeKey
 from cli.migrate.volume.versions import VolumeVersion
+from cli.minio.volume_import.reading import RunningETag
 from cli.minio.volume_import.removal.matching import VersionPair, pair_versions
 from cli.minio.volume_import.run import ImportRun
 from cluster.base.clock import Ballot
@@ -26,7 +28,7 @@ from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.healing.settings import healing_ref
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.listing import list_key_versions
-from cluster.objects.model import NULL_VERSION, BodySummary, Bucket, PutRequest, Reader
+from cluster.objects.model import NULL_VERSION, BodySummary, Bucket, Object, PutRequest, Reader
 from cluster.objects.read.source import ObjectSource, body_source
 from cluster.objects.spill.registers import change_version, locate_version
 from cluster.objects.write.moved_shards import require_in_place
@@ -74,32 +76,53 @@ class StoredKey:
         paired = sum(version is not None and version.external is not None for _, version in pairs)
         return cls(run, bucket, key, pairs, external > paired)
 
-    async def compare(self, original: ListedVersion, copy: Version) -> str:
-        """Reads a version that the drives have. Raises CorruptError if it is damaged, or differs from its original.
+    async def has_all_versions(self) -> bool:
+        """Returns whether each version on the volume is external, or has a verified copy. Raises as `verify` does."""
+        has_all = bool(self.pairs)
+        for original, stored in self.pairs:
+            if stored is None:
+                has_all = False
+            elif stored.external is None:
+                has_all &= await self.verify(original, stored)
+        return has_all
 
-        Returns why the original cannot be read, if that is so.
+    async def verify(self, original: ListedVersion, copy: Version) -> bool:
+        """Reads a version that the drives have, and returns whether it is known to have the data of its original.
+
+        If the original cannot be read, the data must yield the ETag that MinIO has recorded. The result is also False
+        if a client has just deleted the copy. Raises CorruptError if it is damaged, or differs from its original.
         """
+        if copy.delete_marker:
+            return True
+        with suppress(NotFoundError, SupersededError):
+            if isinstance(original, VolumeVersion):
+                with suppress(NotImportedError):
+                    wanted = await _digest(self._run.data.read(original))
+                    if await _digest(await (await self._find(copy)).open(0, copy.size)) != wanted:
+                        raise CorruptError("it has other data than its original")
+                    return True
+            return copy.size == original.size and await self._yields_etag(copy, original.etag)
+        return False
+
+    async def _find(self, copy: Version) -> Object:
+        """Raises NotFoundError or SupersededError if the store no longer has the version."""
         assert self._bucket is not None
-        try:
-            found = await self._run.node.store.get(
-                self._bucket, self._key, copy.version_id or NULL_VERSION
-            )
-            if found.version.version_ballot != copy.version_ballot:
-                return ""
-            digest = await _digest(await found.open(0, copy.size))
-        except (
-            NotFoundError,
-            SupersededError,
-        ):  # it is a delete marker, or a client has just deleted it
-            return ""
-        try:
-            if isinstance(original, VolumeVersion) and digest != await _digest(
-                self._run.data.read(original)
-            ):
-                raise CorruptError("it has other data than its original")
-        except NotImportedError as error:
-            return str(error)
-        return ""
+        found = await self._run.node.store.get(
+            self._bucket, self._key, copy.version_id or NULL_VERSION
+        )
+        if found.version.version_ballot != copy.version_ballot:
+            raise SupersededError
+        return found
+
+    async def _yields_etag(self, copy: Version, etag: str) -> bool:
+        found = await self._find(copy)
+        sizes = [part.size for part in await found.parts()] if copy.upload_id else [copy.size]
+        running = RunningETag(sizes)
+        async with aclosing(await found.open(0, copy.size)) as reader:
+            while buffers := await reader.next():
+                for buffer in buffers:
+                    await trio.to_thread.run_sync(running.update, buffer)
+        return running.confirms(etag)
 
     async def copy(self, original: ListedVersion, version: Version) -> None:
         """Returns once an external version has its data durably on the drives, or no longer exists.

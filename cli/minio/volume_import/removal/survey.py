@@ -1,5 +1,6 @@
-"""Counts what the removal of MinIO's files would move and what it would lose, and verifies the copies that exist."""
+"""Counts what the removal of MinIO's files would move, lose and need, and verifies the copies that exist."""
 
+from collections.abc import Sequence
 from functools import partial
 
 from cli.migrate.report import MigrationReport
@@ -8,7 +9,10 @@ from cli.migrate.volume.versions import UnreadableVersion
 from cli.minio.volume_import.activity import require_stopped
 from cli.minio.volume_import.changes import count_external, find_changes
 from cli.minio.volume_import.removal.api import RemovalSurvey
+from cli.minio.volume_import.removal.matching import VersionPair
+from cli.minio.volume_import.removal.space import MoveSpace
 from cli.minio.volume_import.removal.stored_key import StoredKey
+from cli.minio.volume_import.removal.unlinking import stat_files
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
 from cluster.base.errors import CorruptError, UnavailableError
@@ -16,28 +20,68 @@ from cluster.base.supervision import run_for_each
 
 _KEYS_AT_ONCE = 16
 _GONE = "The store does not have this version. It has been deleted, replaced or expired since the import."
+_UNVERIFIED = (
+    "MinIO's file cannot be read here, and the data in the store does not yield the size and the ETag that MinIO has "
+    "recorded. That is normal for an encrypted version. To compare them, start MinIO on a copy of the volume, and run "
+    "`storectl migrate --verify` with its URL."
+)
 
 
-async def survey_removal(run: ImportRun, survey: RemovalSurvey, activity: frozenset[int]) -> None:
-    """Fills a new survey. `activity` is from before its start. Raises ClusterError."""
+async def survey_removal(
+    run: ImportRun, survey: RemovalSurvey, activity: frozenset[int]
+) -> MoveSpace:
+    """Fills a new survey, and returns the space that the move needs. Raises ClusterError.
+
+    `activity` is from before its start.
+    """
     state, report, originals = run.state, MigrationReport(), run.originals
     if state.phase is not ImportPhase.MOVING:
         survey.accepted_gaps, survey.is_changed = state.accepted_gaps, state.has_ignored_changes
         if not (survey.is_changed or activity <= state.activity):
             survey.is_changed = await find_changes(run) is not None
+    statuses = await run.node.core.drive_statuses()
+    layout = run.node.layout
+    space = await originals.run(partial(MoveSpace, statuses, layout.k, layout.m, run.space_policy))
+    pairs: dict[tuple[str, str], Sequence[VersionPair]] = {}
+
+    async def survey_key(found: VolumeKey) -> None:
+        pairs[found.bucket, found.key] = await _survey_key(run, survey, report, found)
+
+    def count_space(batch: Sequence[VolumeKey]) -> None:
+        for found in batch:
+            files = stat_files(originals.volume, found)
+            space.add_key(found.key, pairs.get((found.bucket, found.key), ()), files)
+
     walk = originals.walk_all()
     while batch := await originals.take(walk):
-        await run_for_each(batch, partial(_survey_key, run, survey, report), _KEYS_AT_ONCE)
+        await run_for_each(batch, survey_key, _KEYS_AT_ONCE)
+        await originals.run(partial(count_space, [found for found in batch if found.history]))
+        pairs.clear()
     if not state.is_copied and await count_external(run, MigrationReport()) > survey.external:
         survey.stranded = await count_external(run, report, only_stranded=True)
         survey.missing += survey.stranded
     await originals.run(partial(require_stopped, originals.paths, activity))
     survey.findings = list(report.groups.values())
+    if state.phase is not ImportPhase.MOVING:
+        survey.refusal = await originals.run(partial(describe_refusal, space))
+    return space
+
+
+def describe_refusal(space: MoveSpace) -> str:
+    """Returns why the move must not begin now, with the way out, or "". It blocks. Raises OSError."""
+    shortage = space.describe_shortage()
+    if not shortage:
+        return ""
+    return (
+        f"the move needs {shortage}. Nothing was removed, and MinIO can still be started. Free that much or enlarge "
+        "the volume, or delete objects through S3, whose files the move removes first. A large version needs space for "
+        "a second copy, so it may be enough to download and delete the largest, and to upload it after the move"
+    )
 
 
 async def _survey_key(
     run: ImportRun, survey: RemovalSurvey, report: MigrationReport, found: VolumeKey
-) -> None:
+) -> Sequence[VersionPair]:
     key = await StoredKey.read(run, found)
     # The findings about unreadable versions are replaced by those about the ones that the store still lacks.
     reasons = {
@@ -59,13 +103,16 @@ async def _survey_key(
             survey.external_bytes += stored.size
         elif not stored.delete_marker:
             try:
-                if decay := await key.compare(original, stored):
-                    note = f"The copy can be read, but its original cannot. {decay}"
-                    found.report(note, original.version_id, is_loss=False)
-                survey.equal += 1
-                survey.equal_bytes += stored.size
+                if await key.verify(original, stored):
+                    survey.equal += 1
+                    survey.equal_bytes += stored.size
+                else:
+                    survey.unverified += 1
+                    survey.missing += 1
+                    found.report(_UNVERIFIED, original.version_id)
             except (CorruptError, UnavailableError) as error:
                 survey.damaged += 1
                 found.report(f"The copy cannot be verified: {error}.", original.version_id)
     for finding in found.findings:
         report.add(finding)
+    return key.pairs

@@ -7,6 +7,7 @@ import errno
 import os
 import re
 import shutil
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -32,6 +33,27 @@ def find_change_ms(volume: Volume, found: VolumeKey) -> int:
         with _if_there(), open_below(drive, parents) as parent:
             changed_ns = max(changed_ns, os.lstat(name, dir_fd=parent).st_ctime_ns)
     return changed_ns // 10**6
+
+
+def stat_files(volume: Volume, found: VolumeKey) -> dict[str, list[os.stat_result]]:
+    """Returns the status of what `unlink_key` would remove on all drives, by data directory. Raises OSError.
+
+    The metadata and the key's own directory are listed under "". Directories that other keys may share are left out.
+    """
+    *parents, name = _locate(volume, found)
+    files = defaultdict[str, list[os.stat_result]](list)
+    for drive in volume.drives:
+        with _if_there(), open_below(drive, parents) as parent:
+            files[""].append(os.lstat(name, dir_fd=parent))
+            if isinstance(volume, FileVolume):
+                continue
+            names = _list_names(parent)
+            directories = [name for name in names if _DATA_DIRECTORY.fullmatch(name)]
+            if len(names) == len(directories) + 1:
+                files[""].append(os.fstat(parent))
+            for directory in directories:
+                files[directory] += _stat_parts(drive, [*parents, directory])
+    return files
 
 
 def unlink_data(volume: Volume, found: VolumeKey, directory: str) -> None:
@@ -97,6 +119,23 @@ def remove_discarded(paths: Sequence[Path]) -> None:
 def _locate(volume: Volume, found: VolumeKey) -> list[str]:
     path = found.key if isinstance(volume, FileVolume) else f"{path_of_key(found.key)}/xl.meta"
     return [found.bucket, *path.split("/")]
+
+
+def _list_names(directory: int) -> list[str]:
+    with os.scandir(directory) as entries:
+        return [entry.name for entry in entries]
+
+
+def _stat_parts(drive: Path, names: Sequence[str]) -> list[os.stat_result]:
+    files = []
+    with _if_there(), open_below(drive, names) as directory:
+        entries = _list_names(directory)
+        files += [
+            os.lstat(name, dir_fd=directory) for name in entries if _PART_FILE.fullmatch(name)
+        ]
+        if len(files) == len(entries):
+            files.append(os.fstat(directory))
+    return files
 
 
 def _unlink_parts(drive: Path, names: Sequence[str]) -> None:

@@ -63,7 +63,7 @@ def _hold_clients(run: ImportRun, step: str) -> None:
 
 
 async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: str) -> None:
-    originals, now_ms = run.originals, run.node.core.runtime.wall_ms()
+    originals = run.originals
     try:
         await originals.run(lambda: originals.volume)
     except UnavailableError as error:
@@ -73,12 +73,9 @@ async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: 
     if changes is None:
         await run.save(activity=activity)
     elif changes.consent == ignored:
-        await run.save(
-            activity=activity,
-            fingerprint=changes.fingerprint,
-            checked_ms=now_ms,
-            has_ignored_changes=True,
-        )
+        # Files that the store has never imported stay without a fingerprint, so that all of them can be migrated.
+        fingerprint = changes.fingerprint if run.state.fingerprint else ""
+        await run.save(activity=activity, fingerprint=fingerprint, has_ignored_changes=True)
     else:
         raise ConfigError(_describe_changes(run, changes.consent))
 
@@ -91,10 +88,12 @@ def _describe_changes(run: ImportRun, consent: str) -> str:
         if state.is_copied
         else " Versions that MinIO has deleted or replaced cannot be read then."
     )
+    addition = "the objects that MinIO has stored since" if state.fingerprint else "what it lacks"
+    source = shlex.quote(",".join(map(str, paths)))
     homes = shlex.join(str(path / HIDDEN_HOME) for path in paths)
     return (
         f"MinIO's data in {paths[0]} {what}. To serve this store as it is, set "
-        f"STORECTL_IMPORT_IGNORED_CHANGES={consent}; `storectl migrate` can then add what it lacks.{loss} To import "
-        f"MinIO's data anew, without anything that clients have written to storectl, rename {homes} (and the state "
-        f"directory, if you have put it elsewhere) to {HIDDEN_HOME}.old"
+        f"STORECTL_IMPORT_IGNORED_CHANGES={consent}; `storectl migrate {source} URL`, with the URL of this node, then "
+        f"adds {addition}.{loss} To import MinIO's data anew, without anything that clients have written to storectl, "
+        f"rename {homes} (and the state directory, if you have put it elsewhere) to {HIDDEN_HOME}.old"
     )

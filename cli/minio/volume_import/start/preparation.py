@@ -100,6 +100,9 @@ class Preparation:
                 "are unchanged, so it can be started again. To start without what is missing, set "
                 f"STORECTL_IMPORT_ACCEPTED_GAPS={gaps}"
             )
+        # A listing shows whole seconds, by which a later migration tells MinIO's versions from those of our clients.
+        next_second_ms = (checked_ms // 1000 + 1) * 1000
+        await trio.sleep(min(max(next_second_ms - node.core.runtime.wall_ms(), 0), 1000) / 1000)
         await run.save(
             phase=ImportPhase.SWEEPING,
             buckets={bucket.name: bucket.bucket_id for bucket in await node.store.list_buckets()},

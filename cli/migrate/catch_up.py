@@ -1,0 +1,105 @@
+"""What a migration must know if its target has imported the source in place (ADR 117).
+
+Both stores then have a history of their own, and whatever the target lacks may have been deleted there. Such a
+migration, a *catch-up*, therefore only fills gaps, and adds each version that MinIO has stored since the import once.
+"""
+
+import hashlib
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+import attrs
+import msgspec
+
+from cluster.objects.model import NULL
+from ext.remotes.listing import ListedVersion
+
+IMPORT_QUERY = "storectl-import"  # the sub-resource of the service that returns an ImportedVolume
+ADDED_FILE = "added-from-minio"
+_DIGEST_BYTES = 16
+_SKEW_MS = 5000  # between MinIO and this command
+
+
+class ImportedVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """The import that a node has made in place. A caller who is no administrator learns only `deployment_id`.
+
+    Attributes:
+        deployment_id: That of MinIO, or "" if it is unknown.
+        imported_ms: The wall time of the import.
+        buckets: The names of the buckets that were imported, also of those that have been deleted since.
+        accepted_gaps: How many identities and settings the import has left out.
+        home: The directory of the store in the first volume, as the node sees it.
+    """
+
+    deployment_id: str
+    imported_ms: int = 0
+    buckets: frozenset[str] = frozenset()
+    accepted_gaps: int = 0
+    home: str = ""
+
+
+@attrs.define
+class CatchUp:
+    """The import, and what earlier catch-ups have added, which is not added again if a client has deleted it.
+
+    It takes about 100 bytes of memory for each such version. Unless it `may_add`, it has found no place for that list,
+    and only fills gaps.
+    """
+
+    volume: ImportedVolume
+    may_add: bool
+    _added: set[bytes] = attrs.field(factory=set)
+    _file: BinaryIO | None = None
+
+    def period_ms(self, now: float) -> range:
+        """Returns the times of the versions that MinIO has stored since the import. `now` is in seconds since 1970.
+
+        A time in the future is from a wrong clock, and does not show that the version is new.
+        """
+        return range(self.volume.imported_ms + 1, int(now * 1000) + _SKEW_MS)
+
+    def was_added(self, bucket: str, key: str = "", version: ListedVersion | None = None) -> bool:
+        """Returns whether a catch-up has added a version, or else the bucket."""
+        return _digest(bucket, key, version) in self._added
+
+    def note_added(self, bucket: str, key: str = "", version: ListedVersion | None = None) -> None:
+        """Records that the target has a version, or else the bucket. Raises OSError."""
+        digest = _digest(bucket, key, version)
+        if self._file is not None and digest not in self._added:
+            self._file.write(digest)
+            self._added.add(digest)
+
+
+@contextmanager
+def open_catch_up(
+    volume: ImportedVolume, home: Path | None, *, is_dry_run: bool
+) -> Iterator[CatchUp]:
+    """Reads the list of additions in `home`, and syncs it in the end. It blocks. Raises OSError."""
+    if home is None:
+        yield CatchUp(volume, may_add=False)
+        return
+    content = b""
+    with suppress(FileNotFoundError):
+        content = (home / ADDED_FILE).read_bytes()
+    length = len(content) - len(content) % _DIGEST_BYTES  # a full disk may have cut the last entry
+    added = {content[at : at + _DIGEST_BYTES] for at in range(0, length, _DIGEST_BYTES)}
+    if is_dry_run:
+        yield CatchUp(volume, may_add=True, added=added)
+        return
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW
+    with os.fdopen(os.open(home / ADDED_FILE, flags, 0o644), "ab", buffering=0) as file:
+        file.truncate(length)
+        try:
+            yield CatchUp(volume, may_add=True, added=added, file=file)
+        finally:
+            os.fsync(file.fileno())
+
+
+def _digest(bucket: str, key: str, version: ListedVersion | None) -> bytes:
+    fields: list[object] = [bucket, key]
+    if version is not None:
+        fields += [version.version_id or NULL, version.second, version.size, version.etag]
+    return hashlib.blake2b(msgspec.json.encode(fields), digest_size=_DIGEST_BYTES).digest()

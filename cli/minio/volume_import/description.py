@@ -1,0 +1,85 @@
+"""The S3 operation by which `storectl migrate` learns that its target has imported its source in place."""
+
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
+
+from cli.migrate.catch_up import IMPORT_QUERY, ImportedVolume
+from cli.minio.volume_import.originals import Originals
+from cli.minio.volume_import.record_file import lineage_of, read_import_record
+from cli.minio.volume_import.state import ImportPhase, import_document
+from cluster.base.errors import UnavailableError
+from cluster.node.coordinator import Coordinator
+from cluster.state.directory import HIDDEN_HOME
+from s3.authorization.admin_actions import may_always_administer
+from s3.errors import S3Error
+from s3.objects.imports import MAY_IMPORT
+from s3.operations import SERVICE, S3Operation
+from s3.ops.gaps import FILL_GAP
+from s3.protocol.messages import Response
+from s3.request import Context, Parsed, S3Request
+
+
+def describing_operation(
+    originals: Originals, find_core: Callable[[], Coordinator]
+) -> S3Operation[Parsed]:
+    """Returns the operation GetImportedVolume. `find_core` raises UnavailableError until the process has started."""
+
+    async def answer(context: Context, request: S3Request) -> Response:
+        imported = await _describe_import(find_core(), originals, int(context.now() * 1000))
+        if imported is None:
+            raise S3Error("InvalidRequest", "This store has not imported these volumes.")
+        if not may_always_administer(request.identity, FILL_GAP):
+            imported = ImportedVolume(deployment_id=imported.deployment_id)
+        headers = [(b"Content-Type", b"application/json")]
+        return Response(status=200, headers=headers, body=msgspec.json.encode(imported))
+
+    return S3Operation[Parsed](
+        "GetImportedVolume",
+        "GET",
+        SERVICE,
+        query=IMPORT_QUERY,
+        action=MAY_IMPORT,
+        admits=(MAY_IMPORT,),
+        run=answer,
+    )
+
+
+async def _describe_import(
+    core: Coordinator, originals: Originals, now_ms: int
+) -> ImportedVolume | None:
+    state = await import_document(core.store.context.registers).read()
+    try:
+        volume = await originals.run(lambda: originals.volume)
+    except UnavailableError:
+        if state.phase < ImportPhase.CLEARING:
+            raise
+        return None
+    # Where no time was stored, the import has created the oldest bucket.
+    created_ms = min(
+        (bucket.created_ms for bucket in await core.store.list_buckets()), default=now_ms
+    )
+    if state.phase >= ImportPhase.SWEEPING:
+        buckets = frozenset(state.buckets)
+        accepted_gaps = state.accepted_gaps
+        # Version 1.3 has advanced `checked_ms` whenever the operator accepted changes.
+        was_advanced = state.has_ignored_changes and state.checked_ms * 10**6 > max(
+            state.activity, default=0
+        )
+        imported_ms = min(created_ms, state.checked_ms) if was_advanced else state.checked_ms
+    else:  # version 1.2 has made the import, if there was one
+        read_record = partial(read_import_record, originals.paths, lineage_of(core.layout))
+        record = await originals.run(read_record)
+        if record is None or not record.fingerprint:
+            return None
+        buckets = frozenset(await originals.run(volume.bucket_names))
+        accepted_gaps = record.gaps
+        imported_ms = created_ms
+    return ImportedVolume(
+        deployment_id=volume.deployment_id,
+        imported_ms=imported_ms,
+        buckets=buckets,
+        accepted_gaps=accepted_gaps,
+        home=str(originals.paths[0] / HIDDEN_HOME),
+    )
