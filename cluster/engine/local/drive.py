@@ -15,6 +15,7 @@ from cluster.base.threads import loop_calls
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import (
     ANSWERING,
+    STAGING,
     DriveError,
     DriveState,
     DriveStatus,
@@ -275,9 +276,8 @@ class LocalDrive(IndexedDrive):
     # -- shards
 
     def _must_free_space(self, size: int) -> bool:
-        return super()._must_free_space(size) or self._space.displaces_journal(
-            size, in_index=self._is_in_index(size)
-        )
+        displaces_journal = self._space.displaces_journal(size, in_index=self._is_in_index(size))
+        return (displaces_journal and self.state in STAGING) or super()._must_free_space(size)
 
     async def _free_space_for(self, size: int) -> None:
         """Removes garbage, and then the journal if the shard needs its space, too."""
