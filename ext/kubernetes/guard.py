@@ -12,7 +12,7 @@ from cluster.base.ids import DriveId
 from cluster.base.meters import GaugeMeter
 from cluster.base.supervision import Emit
 from cluster.node.running import Node
-from ext.kubernetes.budgets import reset_empty_budgets
+from ext.kubernetes.budgets import recount_empty_budgets
 from ext.kubernetes.client import KubernetesClient, KubernetesError, open_client
 from ext.kubernetes.fence import ReadinessFence
 from ext.kubernetes.pods import (
@@ -74,7 +74,7 @@ class EvictionGuard:
             self._report(doubt)
             pods = await read_pods(client, self._stateful_set)
         self._lift_fence()
-        await reset_empty_budgets(client, self._stateful_set, pods)
+        await recount_empty_budgets(client, self._stateful_set, pods)
         if all(pod.permit == "in-turn" for pod in pods):
             self._report("")
             return

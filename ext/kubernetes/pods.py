@@ -14,7 +14,10 @@ from ext.kubernetes.client import KubernetesClient, KubernetesError
 # a pod out of all budgets, so at most one pod may have it, and only while no other has a permit.
 Permit: TypeAlias = Literal["in-turn", "alone"]
 
-_LABEL, _ANNOTATION = "storectl/evictable", "storectl/checked-version"
+CHECKED_VERSION = (
+    "storectl/checked-version"  # an annotation whose only purpose is to change its object
+)
+_LABEL = "storectl/evictable"
 _OWN_PERMIT = "/etc/storectl/pod/evictable"  # the chart mounts the label there
 
 
@@ -120,7 +123,7 @@ async def grant_permits(
         metadata = {
             "resourceVersion": pod.version,
             "labels": {_LABEL: permits.get(pod.name)},
-            "annotations": {_ANNOTATION: pod.version},  # changes the pod even if its label stays
+            "annotations": {CHECKED_VERSION: pod.version},  # even if its label stays
         }
         if not await _patch(client, pod, metadata):
             return

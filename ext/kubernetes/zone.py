@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 
 import msgspec
 import trio
@@ -36,12 +37,20 @@ async def follow_zone(core: Core, pod_name: str, label: str) -> None:
             await _record(core, await _read_zone(pod_name, label))
             core.local_warnings["zone"] = ""
         except KubernetesError as error:
-            core.local_warnings["zone"] = (
-                f"the zone of the machine is unknown: {error}. Check the ClusterRole of the chart, or set its value "
-                "zones.enabled to false"
-            )
+            core.local_warnings["zone"] = _describe_failure(core, error)
         await trio.sleep(pause)
         pause = min(2 * pause, _POLL_SECONDS)
+
+
+def _describe_failure(core: Core, error: KubernetesError) -> str:
+    """Returns a warning, or "" for a store without zones that may not read the machines, which is the default."""
+    has_zones = any(entry.zone for entry in core.layout.nodes)
+    if error.status == HTTPStatus.FORBIDDEN and not has_zones:
+        return ""
+    return (
+        f"the zone of the machine is unknown: {error}. Set the chart's value zones.clusterRole to true, or "
+        "zones.enabled to false"
+    )
 
 
 async def _read_zone(pod_name: str, label: str) -> str:

@@ -24,6 +24,7 @@ ingress:
 metrics:
   serviceMonitor: {enabled: true, tokenSecret: storectl-metrics, tlsConfig: {serverName: s3.example.com}}
 enabled: true
+networkPolicy: {enabled: true}
 fullnameOverride: objects
 podLabels: {team: storage}
 serviceAccount: {name: store, annotations: {example.com/role: store}}

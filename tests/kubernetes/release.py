@@ -17,11 +17,19 @@ from tests.support.waiting import block_until
 CHART = "deploy/helm/storectl"
 # All pods share the processors of one host.
 SMALL = r"--set 'resources.requests.cpu=10m,settings.node\.workers=1'"
+AS_TENANT = (
+    "--kube-as-user=tenant"  # who has Kubernetes' role `admin` in the namespace, and no other right
+)
+AS_CLUSTER_ADMIN = "--kube-as-user="
+WITH_ZONES = f"{AS_CLUSTER_ADMIN} --set zones.clusterRole=true"
 _LOCAL = f"--set image.repository={REPOSITORY},drives.storageClass=local,state.storageClass=local"
 
 
 class Release:
-    """Its namespace becomes the current one of kubectl and Helm. Pods are given by their numbers."""
+    """Its namespace becomes the current one of kubectl and Helm. Pods are given by their numbers.
+
+    The administrator of the namespace installs and upgrades it, unless the options name another user.
+    """
 
     def __init__(self, api: httpx2.Client) -> None:
         self._api = api
@@ -31,15 +39,17 @@ class Release:
             kubectl create namespace {self.namespace}
             kubectl label namespace {self.namespace} pod-security.kubernetes.io/enforce=restricted
             kubectl config set-context --current --namespace {self.namespace}
+            kubectl create rolebinding tenant --clusterrole admin --user tenant
             kubectl create secret generic storectl --from-literal cluster-secret={secrets.token_hex(32)} \
               --from-literal root-access-key=root --from-literal root-secret-key={self.password}
         """)
+        self.wait(lambda: attempt("kubectl auth can-i create roles --as tenant").returncode == 0)
 
     def install(self, options: str = "", chart: str | Path = CHART) -> None:
-        run(f"helm install storectl {chart} {_LOCAL} {SMALL} {options}")
+        run(f"helm install storectl {chart} {AS_TENANT} {_LOCAL} {SMALL} {options}")
 
     def upgrade(self, options: str) -> None:
-        run(f"helm upgrade storectl {CHART} --reuse-values {options}")
+        run(f"helm upgrade storectl {CHART} {AS_TENANT} --reuse-values {options}")
 
     def start(self, options: str = "", chart: str | Path = CHART) -> Bucket:
         """Installs the chart, and returns a bucket with some objects."""
@@ -94,10 +104,17 @@ class Release:
         return any(container["restartCount"] for container in containers)
 
     def delete_pod(self, pod: int, *lost_volumes: str) -> None:
-        """Deletes a pod and some of its claims, without waiting for its hook."""
+        """Deletes a pod and some of its claims, whether or not the store can spare it."""
         for volume in lost_volumes:
             run(f"kubectl delete pvc {volume}-{self.name}-{pod} --wait=false")
         run(f"kubectl delete pod {self.name}-{pod} --grace-period=1")
+
+    def read_log(self, pod: int) -> str:
+        return attempt(f"kubectl logs {self.name}-{pod}").stdout
+
+    def read_uid(self, pod: int) -> str | None:
+        found = self.pod(pod)
+        return found and found["metadata"]["uid"]
 
     def wait(self, condition: Callable[[], object]) -> None:
         block_until(condition, PATIENCE_SECONDS)
@@ -139,7 +156,7 @@ class Release:
         run(f"""
             kubectl delete statefulsets --all --cascade=orphan
             kubectl delete pods --all --grace-period=1 --wait=false
-            kubectl delete namespace {self.namespace} --wait=false
+            kubectl delete namespace {self.namespace} --wait=false --ignore-not-found
         """)
 
     def _find_address(self) -> str:

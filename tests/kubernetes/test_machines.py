@@ -1,10 +1,11 @@
 """Machines with local disks come and go while clients write."""
 
+from tests.kubernetes.release import WITH_ZONES
 from tests.support.kubernetes.programs import PATIENCE_SECONDS, run
 
 
 def test_all_machines_are_replaced_in_turn(kubernetes, release):
-    with release.start().in_use():
+    with release.start(WITH_ZONES).in_use():
         for machine in list(kubernetes.machines.zones):
             run(f"kubectl drain {machine} --delete-emptydir-data --timeout={PATIENCE_SECONDS}s")
             kubernetes.machines.replace(machine)

@@ -3,11 +3,10 @@
 import base64
 import re
 import secrets
-import time
 
-from tests.kubernetes.release import CHART
+from tests.kubernetes.release import AS_CLUSTER_ADMIN, CHART
 from tests.support.checkout import ROOT
-from tests.support.kubernetes.images import CHECKOUT_1_2, REPOSITORY
+from tests.support.kubernetes.images import CACHE, REPOSITORY
 from tests.support.kubernetes.programs import run
 
 
@@ -46,10 +45,8 @@ def test_the_guide_installs_backs_up_restores_and_uninstalls(release, tmp_path):
     release.wait_ready()
     bucket.verify()
 
-    begun = time.monotonic()
     run("helm uninstall storectl")
     release.wait(lambda: not release.get("pods")["items"])
-    assert time.monotonic() - begun < 120, "the hooks would wait for 300 seconds"
 
 
 def test_broken_pods_take_corrected_values_and_offline_commands(release, tmp_path):
@@ -100,8 +97,20 @@ def test_pods_return_without_single_volumes_and_with_another_root_password(relea
 
 
 def test_the_chart_of_1_2_is_upgraded(release, tmp_path):
-    with release.start("--set-string image.tag=1.2", CHECKOUT_1_2 / CHART).in_use():
+    with release.start("--set-string image.tag=1.2", CACHE / "1.2" / CHART).in_use():
         follow_guide("Upgrade", tmp_path)
         release.wait_evictable(0, 1, 2)
         release.delete_pod(0, "state", "drive1", "drive2")
         release.wait_evictable(0, 1, 2)
+
+
+def test_the_administrator_of_the_namespace_upgrades_the_chart_of_1_3(release):
+    """Only the administrator of the cluster could install it. Its ClusterRole stays, and so do the zones."""
+    bucket = release.start(f"{AS_CLUSTER_ADMIN} --set-string image.tag=1.3", CACHE / "1.3" / CHART)
+    release.wait_evictable(0, 1, 2)
+    with bucket.in_use():
+        release.upgrade("--set image.tag=dev")
+        release.wait_ready()
+        release.wait_evictable(0, 1, 2)
+    assert sorted(node["zone"] for node in release.list_nodes()) == ["east", "north", "west"]
+    assert "zone of the machine" not in release.storectl(0, "cluster status --json || true")

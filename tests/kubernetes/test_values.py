@@ -68,6 +68,13 @@ def test_wrong_values_are_refused(value, message):
     assert message in done.stderr
 
 
+def test_the_token_is_mounted_only_where_it_is_used():
+    mounted = "automountServiceAccountToken: true"
+    assert mounted in run(f"helm template {CHART}")
+    unused = "podDisruptionBudget.enabled=false,zones.enabled=false"
+    assert mounted not in run(f"helm template {CHART} --set {unused}")
+
+
 def test_all_values_work_together_over_https(release, tmp_path):
     make_files(tmp_path, address=GATEWAY)
     secret, release.name = secrets.token_hex(20), "objects"
@@ -149,4 +156,5 @@ def test_an_application_bundles_one_pod_on_the_claim_of_minio(kubernetes, releas
     run(
         f"helm upgrade app {tmp_path} --reuse-values --set storectl.podDisruptionBudget.enabled=false"
     )
+    release.wait_ready()
     release.wait_evictable(0)

@@ -69,13 +69,20 @@ initContainers: []
 idle: []
 
 podDisruptionBudget:
-  # Whether evictions are refused while the store cannot spare the pod. Without that, draining can lose all data.
+  # The guard: whether a pod that the store needs stays, if it is evicted or deleted. Without that, replacing machines
+  # can lose all data.
   enabled: true
 
 zones:
-  # Whether each node takes its zone from this label of its machine. That needs a ClusterRole, unless there is one pod.
+  # Whether each node takes its zone from this label of its machine, provided that it may read the machines.
   enabled: true
   label: topology.kubernetes.io/zone
+  # Whether the chart grants that right. The administrator of a namespace cannot create this ClusterRole.
+  clusterRole: false
+
+networkPolicy:
+  # Whether all ports but that of S3 are closed to other pods. It also opens S3 in a namespace that denies by default.
+  enabled: false
 
 serviceAccount:
   create: true
@@ -84,7 +91,8 @@ serviceAccount:
   annotations: {}
 
 stop:
-  # How long a pod waits for the moment at which it can stop without failing a request. After that, it stops anyway.
+  # How long a deleted pod waits until the store can spare it, if podDisruptionBudget.enabled is false. Otherwise it
+  # waits without a limit.
   waitSeconds: 300
   # How long it then continues to serve, so that proxies can take it out of their lists.
   drainSeconds: 5

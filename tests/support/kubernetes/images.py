@@ -11,9 +11,8 @@ from tests.support.waiting import block_until
 
 CACHE = (ROOT / ".cache").resolve() / "rig"
 IMAGE_STORE = CACHE / "containerd"
-CHECKOUT_1_2 = CACHE / "1.2"
-REPOSITORY = "localhost/storectl"  # with the tags dev and 1.2
-_COMMIT_1_2 = "359c1dc9"
+REPOSITORY = "localhost/storectl"  # with the tag dev, and one for each former version
+_COMMITS = {"1.2": "359c1dc9", "1.3": "352f161f"}  # each is checked out in CACHE / version
 _CONFIG = """
 version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs"]
@@ -21,10 +20,13 @@ disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"
 
 
 def prepare_images() -> None:
-    """Builds the images of this checkout and of version 1.2, and unpacks them unless they are unchanged."""
-    CHECKOUT_1_2.mkdir(parents=True, exist_ok=True)
-    run(f"git archive {_COMMIT_1_2} | tar --extract --directory {CHECKOUT_1_2}")
-    images = {"dev": build_image(), "1.2": build_image(CHECKOUT_1_2)}
+    """Builds the images of this checkout and of the former versions, and unpacks them unless they are unchanged."""
+    images = {"dev": build_image()}
+    for version, commit in _COMMITS.items():
+        checkout = CACHE / version
+        checkout.mkdir(parents=True, exist_ok=True)
+        run(f"git archive {commit} | tar --extract --directory {checkout}")
+        images[version] = build_image(checkout)
     stamp = IMAGE_STORE / "-".join(image.id for image in images.values())
     if stamp.exists():
         return

@@ -13,9 +13,14 @@ After `helm upgrade --reuse-values`, the values that version 1.2 did not have ar
 {{- if ne (toString (first .)) "false" }}true{{ end -}}
 {{- end }}
 
+{{/* Not empty if the pods that the store needs are kept on their machines. */}}
+{{- define "storectl.hasBudgets" -}}
+{{ include "storectl.isOn" (list (.Values.podDisruptionBudget).enabled) }}
+{{- end }}
+
 {{/* Not empty if the nodes decide which pods may be evicted. A single node on MinIO's claim never may. */}}
 {{- define "storectl.hasGuard" -}}
-{{- if not (.Values.persistence).existingClaim }}{{ include "storectl.isOn" (list (.Values.podDisruptionBudget).enabled) }}{{ end -}}
+{{- if not (.Values.persistence).existingClaim }}{{ include "storectl.hasBudgets" . }}{{ end -}}
 {{- end }}
 
 {{/* The label of the machines from which the nodes take their zones, if they do. */}}

@@ -1,4 +1,4 @@
-{{- if include "storectl.isOn" (list (.Values.podDisruptionBudget).enabled) }}
+{{- if include "storectl.hasBudgets" . }}
 # The nodes set the label storectl/evictable while the store can spare a pod (ADR 114). Every new pod starts here.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -8,22 +8,29 @@ metadata:
   labels: {{- include "storectl.labels" . | nindent 4 }}
   annotations: {{- (.Values.serviceAccount).annotations | default dict | toYaml | nindent 4 }}
 {{- end }}
-{{- if or (include "storectl.hasGuard" .) (include "storectl.zoneLabel" .) }}
-{{- if eq $account.name "default" }}
-{{- fail "serviceAccount.name must name an account of its own, because it gets rights to the pods of the store" }}
-{{- end }}
+{{- $hasToken := or (include "storectl.hasBudgets" .) (include "storectl.zoneLabel" .) }}
+{{- if ne $account.name "default" }}
 ---
+# Kubernetes' role `admin` must hold all these rights, or the administrator of a namespace could not grant them.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
   labels: {{- include "storectl.labels" . | nindent 4 }}
 rules:
+  # This rule outlasts the guard, because the former pods learn from the ConfigMap that it has been turned off.
+  - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}]}
+  {{- if include "storectl.hasBudgets" . }}
+  - {apiGroups: [""], resources: [namespaces], verbs: [get], resourceNames: [{{ .Release.Namespace | quote }}]}
   - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [get], resourceNames: [{{ $name }}]}
+  {{- end }}
+  {{- if include "storectl.hasGuard" . }}
   - apiGroups: [policy]
-    resources: [poddisruptionbudgets/status]
+    resources: [poddisruptionbudgets]
     verbs: [get, patch]
     resourceNames: [{{ $name }}, {{ $name }}-needed]
+  {{- end }}
+  {{- if $hasToken }}
   - apiGroups: [""]
     resources: [pods]
     verbs: [get{{ if include "storectl.hasGuard" . }}, patch{{ end }}]
@@ -31,6 +38,7 @@ rules:
       {{- range until (int .Values.replicas) }}
       - {{ $name }}-{{ . }}
       {{- end }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -39,8 +47,10 @@ metadata:
   labels: {{- include "storectl.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects: [{{ toJson $account }}]
+{{- else if $hasToken }}
+{{- fail "serviceAccount.name must name an account of its own, because it gets rights to the pods of the store" }}
 {{- end }}
-{{- if include "storectl.zoneLabel" . }}
+{{- if and (include "storectl.zoneLabel" .) (.Values.zones).clusterRole }}
 {{- $role := printf "storectl:%s:%s" .Release.Namespace $name | quote }}
 ---
 # Before Kubernetes 1.35, only the API server can tell a pod the labels of its machine.

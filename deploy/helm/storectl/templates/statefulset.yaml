@@ -59,9 +59,14 @@ spec:
     spec:
       {{- include "storectl.pod" . | nindent 6 }}
       serviceAccountName: {{ include "storectl.serviceAccount" . | quote }}
-      automountServiceAccountToken: true
-      # After the preStop hook, a stop takes at most a minute. The hook's last check may take another.
+      automountServiceAccountToken: {{ or (include "storectl.hasBudgets" .) (include "storectl.zoneLabel" .) | empty | not }}
+      {{- if include "storectl.hasBudgets" . }}
+      # Kubernetes has no unlimited grace period, so this is ten years. The pod stops when the store can spare it.
+      terminationGracePeriodSeconds: 315360000
+      {{- else }}
+      # After the wait, a stop takes at most a minute. The last check may take another.
       terminationGracePeriodSeconds: {{ add .Values.stop.waitSeconds .Values.stop.drainSeconds 120 }}
+      {{- end }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
@@ -85,7 +90,10 @@ spec:
       containers:
         - name: storectl
           {{- include "storectl.container" . | nindent 10 }}
-          command: [sh, -c, {{ .Files.Get "scripts/start.sh" | quote }}, start.sh]
+          {{- $options := dict "name" $name "namespace" .Release.Namespace "cluster_domain" .Values.clusterDomain }}
+          {{- $_ := set $options "is_https" (eq $scheme "HTTPS") }}
+          {{- $_ := set $options "drain_seconds" (int .Values.stop.drainSeconds) }}
+          command: [python3, -I, -c, {{ .Files.Get "scripts/entrypoint.py" | quote }}, {{ toJson $options | quote }}]
           args:
             {{- if $claim }}
             - server
@@ -104,6 +112,9 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: POD_IPS
+              valueFrom:
+                fieldRef: {fieldPath: status.podIPs}
             - name: SEEDS
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: seeds}
@@ -133,28 +144,24 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 1000000
+            terminationGracePeriodSeconds: 60
           livenessProbe:
             httpGet: {path: /-/live, port: s3, scheme: {{ $scheme }}}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
+            # The container of a node that hangs is restarted in its pod, which therefore stays on its machine.
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: {path: /-/ready, port: s3, scheme: {{ $scheme }}}
             periodSeconds: 3
             timeoutSeconds: 5
             failureThreshold: 2
+          # The first process of a container misses a SIGTERM that arrives before it has a handler (bit 0x4000).
           lifecycle:
             preStop:
               exec:
-                command:
-                  - sh
-                  - -c
-                  - {{ .Files.Get "scripts/stop.sh" | quote }}
-                  - stop.sh
-                  - {{ int .Values.stop.waitSeconds | quote }}
-                  - {{ int .Values.stop.drainSeconds | quote }}
-                  - {{ $name }}-admin.{{ .Release.Namespace }}
-                  - svc.{{ .Values.clusterDomain }}
+                command: [timeout, "30", sh, -c, "until grep -q '^SigCgt:.*[4-7c-f]...$' /proc/1/status; do sleep 1; done"]
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/storectl/config, readOnly: true}
