@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from tests.kubernetes.clients import Bucket
-from tests.kubernetes.release import CHART
+from tests.kubernetes.release import AS_CLUSTER_ADMIN, CHART
 from tests.support.certificates import make_files
 from tests.support.checkout import ROOT
 from tests.support.kubernetes.images import REPOSITORY
@@ -85,7 +85,8 @@ def test_all_values_work_together_over_https(release, tmp_path):
         kubectl create secret generic app --from-literal MISSPELLED={secret}
         helm template {CHART} {ALL_VALUES} | kubectl create --dry-run=server --validate=strict --filename -
     """)
-    release.install(rf"{ALL_VALUES} --set 'settings.node\.workers=2'")
+    # The role `admin` has no rights to a custom resource unless its operator adds them.
+    release.install(rf"{AS_CLUSTER_ADMIN} {ALL_VALUES} --set 'settings.node\.workers=2'")
     release.wait_ready()
     assert attempt("helm test storectl").returncode == 1
     assert "/-/declared has failed" in run("kubectl logs objects-test")
