@@ -91,7 +91,7 @@ def print_replacement_plans(plans: api.ReplacementPlans, *, may_lose_data: bool)
     if any(plan.old.state in {"missing", "hung"} for plan in plans.planned):
         paragraph(
             "If an old disk is merely unmounted or unplugged, put it back instead: it returns to service within "
-            "seconds. After this command it no longer can."
+            "seconds. After this command, that may no longer be possible."
         )
     if may_lose_data:
         paragraph("objects may be lost permanently", label="warning: ", colour="red")

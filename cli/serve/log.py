@@ -43,7 +43,7 @@ _ERRORS = frozenset({
 })  # fmt: skip
 _WARNINGS = frozenset({
     "CopyRefused", "DestinationUnavailable", "KeyNotReplicated", "NodeTakenOver", "PeerWatermarksUnusable",
-    "StateFetched", "StateSent", "VolumeReplaced", "RootKeyPairIgnored",
+    "StateFetched", "StateSent", "VolumeReplaced", "DriveTakenBack", "RootKeyPairIgnored",
     "CallMalformed", "CertificateExpires", "ClockInDoubt", "ConnectionsRefused", "DirectoryLeftOut", "ExpiryFailed",
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",

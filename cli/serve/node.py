@@ -34,9 +34,8 @@ from cli.serve.runtime import (
 from cli.serve.shared_state import SharedState
 from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
-from cluster.admin.index_renewal import IndexRenewal
-from cluster.admin.new_volumes import fill_new_volumes
 from cluster.admin.redundancy import LowRedundancy, warn_of_redundancy
+from cluster.admin.replacement_task import run_replacements
 from cluster.admin.service import AdminService
 from cluster.base.errors import ConfigError
 from cluster.base.listening import adopt_listeners, bound_port, listener_url, open_listeners
@@ -213,12 +212,11 @@ class _Running:
                 self._recorder.answer_queries(node.core)
                 connect_queries(node.core, self._extensions.values())
                 services: dict[str, Callable[[], Awaitable[None]]] = {
-                    "new volumes": functools.partial(fill_new_volumes, node, config),
+                    "replacements": functools.partial(run_replacements, node, emit),
                     "expiry": functools.partial(
                         self._expire, node, _expirer(config, node, runtime)
                     ),
                     "event loop lag": measure_loop_lag,
-                    "damaged indexes": IndexRenewal(node, emit).run,
                     "idle memory": functools.partial(
                         free_memory_when_idle,
                         node.core.drop_caches,

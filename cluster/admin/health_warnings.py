@@ -27,7 +27,7 @@ from cluster.drives.drive import ANSWERING, FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import describe_partition
 from cluster.layout.levels import FOURTH_LEVEL
-from cluster.layout.members import EXCLUDED, REMOVED
+from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import node_names
 from cluster.node.core import Core
 from cluster.node.recent_writes import WriteLag
@@ -35,6 +35,7 @@ from cluster.node.recovery_advice import list_recovery_warnings, list_stall_warn
 from cluster.node.restored_copy import find_journal_problem, has_unlisted_drive
 from cluster.node.running import Node
 from cluster.rpc.node import RemoteNode
+from cluster.topology.changes.drive_list import is_retiring
 
 
 def list_warnings(
@@ -152,8 +153,8 @@ def _warn_of_secrets(node: Node) -> Iterator[str]:
             "the cluster secret of this node admits no new node, because a revoked node may know it: join with "
             "`storectl node token`, and give all nodes a new secret at their next restart"
         )
-    has_secret = node.member is not None and node.member.cluster_secret_id
-    if has_secret and node.layout.feature_level < FOURTH_LEVEL <= node.layout.supported_level:
+    replaces_volumes = node.member is not None and node.member.replace_volumes != "never"
+    if replaces_volumes and node.layout.feature_level < FOURTH_LEVEL <= node.layout.supported_level:
         yield "a node that returns with empty volumes is not filled by itself until you run `storectl cluster upgrade`"
     if node.rotation.record.rotation is not None:
         yield "a rotation of the cluster's secrets has not ended: `storectl cluster secrets` shows what it waits for"
@@ -193,8 +194,19 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
         else:
             yield (
                 f"{peer.reason}. Check that it is running and reachable; its drives then return to service "
-                f"automatically. Only if it is permanently lost, run `storectl node retire {name}`"
+                f"automatically. {_advise_on_new_disks(core, entry)}Only if it is permanently lost, run "
+                f"`storectl node retire {name}`"
             )
+
+
+def _advise_on_new_disks(core: Core, absent: NodeEntry) -> str:
+    """Returns a sentence on how a member can be replaced at its own address, or "" if that is not possible."""
+    is_address_taken = any(
+        entry.address == absent.address and core.is_up(entry.node) for entry in core.layout.nodes
+    )
+    if not absent.mounts or is_address_taken:
+        return ""
+    return "If all its disks are new, start it once with STORECTL_NODE_REPLACE_VOLUMES=mounted. "
 
 
 def _is_refusing(peer: RemoteNode) -> bool:
@@ -216,6 +228,9 @@ def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
         is_unused = drive.drive not in placed and drive.state is DriveState.REBUILDING
         if not drive.reason or is_unused or not core.is_up(host):
             continue
+        is_replaced = is_retiring(core.layout, drive.drive) and drive.drive not in placed
+        if is_replaced and drive.state not in ANSWERING:
+            continue  # it is only kept in case it returns
         line = drive.reason if drive.path in drive.reason else f"{drive.path}: {drive.reason}"
         listed = core.layout.entries.get(drive.drive)
         if listed is not None and listed.state == "failed" and drive.drive not in placed:

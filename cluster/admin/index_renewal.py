@@ -19,7 +19,6 @@ from cluster.metadata.members import Members
 from cluster.node.running import Node
 from cluster.topology.changes.positions import find_positions
 
-_CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 86_400.0  # a disk that corrupts its data more often needs an operator
 
 
@@ -37,19 +36,16 @@ class IndexRenewal:
         self._node, self._emit = node, emit
         self._renewed: dict[str, float] = {}  # the Trio time of each directory's last renewal
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
-        while True:
-            await trio.sleep(_CHECK_SECONDS)
-            await self._node.core.background.switch.wait_running()
-            for drive in self._node.slots.find_damaged():
-                if drive not in self._node.slots.by_id:
-                    continue  # an operator has replaced it meanwhile
-                path = str(self._node.slots.by_id[drive].root)
-                if trio.current_time() > self._renewed.get(path, -math.inf) + _AGAIN_SECONDS:
-                    # If too few other drives are in service, the next check tries again.
-                    with suppress(ClusterError):
-                        await self._renew(drive, path)
+    async def step(self) -> None:
+        """Renews the damaged indexes that the other drives can rebuild now."""
+        for drive in self._node.slots.find_damaged():
+            if drive not in self._node.slots.by_id:
+                continue  # an operator has replaced it meanwhile
+            path = str(self._node.slots.by_id[drive].root)
+            if trio.current_time() > self._renewed.get(path, -math.inf) + _AGAIN_SECONDS:
+                # If too few other drives are in service, the next check tries again.
+                with suppress(ClusterError):
+                    await self._renew(drive, path)
 
     async def _renew(self, drive: DriveId, path: str) -> None:
         planned = await plan_replacement(self._node, drive.hex(), path)

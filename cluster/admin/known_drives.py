@@ -1,6 +1,7 @@
 """Collects the drives of the whole cluster, describes them, and finds the one that an operator names."""
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Literal, TypeAlias
 
 import msgspec
@@ -17,6 +18,7 @@ from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import node_names, with_node_names
 from cluster.layout.partitions import DriveRef
 from cluster.node.running import Node
+from cluster.state.directory import find_volume
 from cluster.state.locations import is_url, parse_location
 from cluster.topology.changes.positions import PositionRef
 
@@ -33,6 +35,10 @@ class KnownDrive(msgspec.Struct, frozen=True, kw_only=True):
     status: DriveStatus
     position: PositionRef | None
     role: Role
+
+    def is_at(self, location: str) -> bool:
+        """Returns whether this is the drive's path or URL, or the DIR of `node start DIR...` that holds it."""
+        return location in {self.status.path, str(find_volume(Path(self.status.path)))}
 
     @property
     def name(self) -> str:
@@ -173,7 +179,7 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
     """
     if name.startswith("/") or is_url(name):
         path = name = str(parse_location(name))
-        matches = [one for one in drives if one.status.path == path]
+        matches = [drive for drive in drives if drive.is_at(path)]
         matches = [one for one in matches if one.ref.node == me] or matches
         # An empty disk that is mounted instead of a failed one has the same path.
         matches = [one for one in matches if one.position is not None] or matches

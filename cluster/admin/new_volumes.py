@@ -1,26 +1,28 @@
-"""Replaces the drives in whose place a node with the cluster secret has found empty volumes at its start (ADR 112).
+"""Replaces the drives in whose place a node has found empty volumes at its start, if it was asked to (ADR 112).
 
-It does what `storectl drive replace` does, but only while the other drives can serve everything without the old one.
+It does what `storectl drive replace` does, but only at a path at which the node is recorded to have had a drive, and
+only while the other drives can serve everything without the old one.
 """
 
 from functools import partial
 from pathlib import Path
 
 import msgspec
-import trio
 
 from cluster.admin.replacement import plan_replacement, start_replacement
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId
-from cluster.drive_lifecycle.mount_depths import describe_unmounted, measure_depths
-from cluster.drive_lifecycle.start_plan import Slot, inspect_directories
+from cluster.drive_lifecycle.drive_list import is_empty_volume
+from cluster.drive_lifecycle.mount_depths import (
+    describe_unmounted,
+    find_unrecorded,
+    measure_depths,
+)
+from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.drives.drive import ANSWERING, DriveState
-from cluster.engine.local.format import DirectoryContent
 from cluster.node.running import Node
-from cluster.state.config import Config
+from cluster.topology.changes.drive_list import is_retiring, set_drive_state
 from cluster.topology.changes.positions import find_positions
-
-_CHECK_SECONDS = 2.0
 
 
 class VolumeReplaced(msgspec.Struct, frozen=True):
@@ -30,69 +32,99 @@ class VolumeReplaced(msgspec.Struct, frozen=True):
     former: DriveId
 
 
-async def fill_new_volumes(node: Node, config: Config) -> None:
-    """Returns when each drive that was missing at the start has returned, or has been replaced."""
-    if (
-        node.member is None
-        or not node.member.cluster_secret_id
-        or config.replace_volumes == "never"
-    ):
-        return
-    missing = {
-        slot: slot.path
+class NewVolumes:
+    """The drives that were missing at a node's start, and in whose places it may fill empty volumes."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._setting = "never" if node.member is None else node.member.replace_volumes
+        self._missing = {} if self._setting == "never" else _find_missing(node)
+
+    async def step(self) -> None:
+        """Replaces each missing drive whose directory is a new volume, or shows in the status why it does not."""
+        node = self._node
+        for old, path in list(self._missing.items()):
+            drive = node.slots.by_id.get(old)
+            problem = ""
+            if drive is None or drive.state in ANSWERING or is_retiring(node.layout, old):
+                del self._missing[old]
+            elif not node.describe_absence():
+                try:
+                    await _replace(node, old, path, checks_mount=self._setting == "mounted")
+                except ClusterError as error:
+                    problem = f"{path} is not filled yet: {error}"
+            node.core.local_warnings[str(path)] = problem
+
+
+def _find_missing(node: Node) -> dict[DriveId, Path]:
+    """Returns the configured directories of the drives that were not found at the start."""
+    return {
+        slot.member.drive: slot.path
         for slot in node.plan.slots
         if slot.state is not DriveState.ACTIVE
         and isinstance(slot.path, Path)
         and slot.path in node.plan.directories
     }
-    while missing:
-        await node.core.background.switch.wait_running()
-        for slot, path in list(missing.items()):
-            drive, problem = node.slots.by_id.get(slot.member.drive), ""
-            if drive is None or drive.state in ANSWERING:
-                del missing[slot]
-            elif not node.describe_absence():
-                try:
-                    await _replace(
-                        node, slot, path, checks_mount=config.replace_volumes == "mounted"
-                    )
-                except ClusterError as error:
-                    problem = f"{path} is not filled yet: {error}"
-            node.core.local_warnings[str(path)] = problem
-        await trio.sleep(_CHECK_SECONDS)
 
 
-async def _replace(node: Node, slot: Slot, path: Path, *, checks_mount: bool) -> None:
+async def _replace(node: Node, old: DriveId, path: Path, *, checks_mount: bool) -> None:
     """Replaces a drive if its directory is a new volume. Raises ClusterError."""
-    old, offload = slot.member.drive, node.core.runtime.offload
-    if not _was_interrupted(node, old, path):
-        (found,) = await offload(partial(inspect_directories, [path]))
-        if found.content is not DirectoryContent.EMPTY:
-            return
-        before, now = (
-            node.layout.mount_depths_of(node.core.me),
-            await offload(partial(measure_depths, [path])),
-        )
-        if checks_mount and (problem := describe_unmounted([path], before, now)):
-            raise ConfigError(problem)
-        if find_positions(node.layout, old):
-            planned = await plan_replacement(node, old.hex(), str(path), checks_mount=False)
-            if planned.tolerates < 0:
-                raise ConfigError("too few other drives are in service to rebuild its data")
-            await start_replacement(node, planned)
-        else:
-            await node.node_drives.add(path)
-    await node.node_drives.remove(
-        old
-    )  # the rebalancer rebuilds whatever the layout still has on it
+    if _was_interrupted(node, old, path):
+        await _retire(node, old)
+    elif not await node.core.runtime.offload(partial(_is_empty, path)):
+        return
+    else:
+        await _check_volume(node, old, path, checks_mount=checks_mount)
+        await _fill(node, old, path)
     node.core.runtime.emit(VolumeReplaced(str(path), old))
 
 
+def _is_empty(path: Path) -> bool:
+    (found,) = inspect_directories([path])
+    return is_empty_volume(found)
+
+
+async def _check_volume(node: Node, old: DriveId, path: Path, *, checks_mount: bool) -> None:
+    """Raises ConfigError if an empty directory may be misspelt, or may only lack its disk."""
+    recorded = node.layout.mount_depths_of(node.core.me)
+    command = f"storectl drive replace {old.hex()[:8]}"
+    if find_unrecorded([path], recorded):
+        raise ConfigError(
+            "this node has no record of a disk at that path. Check the path, and mount the disk. If it is a new one, "
+            f"run `{command}`"
+        )
+    if checks_mount:
+        depths = await node.core.runtime.offload(partial(measure_depths, [path]))
+        if problem := describe_unmounted([path], recorded, depths):
+            raise ConfigError(f"{problem}. To use the directory as it is, run `{command} --force`")
+
+
+async def _fill(node: Node, old: DriveId, path: Path) -> None:
+    if not find_positions(node.layout, old):
+        await node.node_drives.add(path)
+        await _retire(node, old)
+        return
+    planned = await plan_replacement(node, old.hex(), str(path), checks_mount=False)
+    if planned.tolerates < 0:
+        raise ConfigError("too few other drives are in service to rebuild its data")
+    await start_replacement(node, planned)
+
+
+async def _retire(node: Node, old: DriveId) -> None:
+    """Has the rebalancer rebuild whatever the layout still has on a drive, after which the node removes it."""
+    if old in node.layout.entries:
+        change = partial(set_drive_state, drives=[old], state="retiring")
+        await node.core.agreement.propose(node.registers, change)
+    else:
+        await node.node_drives.remove(old)
+
+
 def _was_interrupted(node: Node, old: DriveId, path: Path) -> bool:
-    """Returns whether a later drive was formatted at this path, and is in service there."""
+    """Returns whether a later drive was formatted at this path, is in service there, and is meant to stay."""
     drives = [slot.member.drive for slot in node.plan.slots]
     return old in drives and any(
         slot.member.path == str(slot.path) == str(path)
         and node.slots.by_id[slot.member.drive].state in ANSWERING
+        and not is_retiring(node.layout, slot.member.drive)
         for slot in node.plan.slots[drives.index(old) + 1 :]
     )

@@ -2,6 +2,7 @@
 
 A replacement is first planned, without any change, so that the operator can review it. It is then recorded in the
 layout, and so continues across restarts: the new drive copies the object metadata, begins to vote, and gets its shards.
+Until then, the old drive can usually still return (cluster.admin.replaced_drives).
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -27,6 +28,8 @@ from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
+from cluster.state.directory import find_volume
+from cluster.state.locations import only_directories
 from cluster.topology.changes.drive_list import replace_everywhere
 from cluster.topology.changes.positions import (
     PositionRef,
@@ -53,6 +56,7 @@ class Replacement(msgspec.Struct, frozen=True, kw_only=True):
     tolerates: int  # further losses of drives until the rebuild ends; -1: the set accepts no writes
     tolerates_then: int
     renews_index: bool  # the directory is that of the faulty drive, and keeps its shard files
+    keeps_old: bool  # the old drive stays in its node until the rebuild ends, in case it returns
 
 
 async def plan_replacement(
@@ -122,9 +126,14 @@ async def plan_replacement(
             "`storectl cluster recover`). If they are permanently lost, copy the objects out with `storectl salvage`, "
             "and then use --accept-data-loss"
         )
+    keeps_old = (
+        meanwhile >= 0
+        and not (renews_index or accept_data_loss or is_given_up)
+        and _can_wait_for_return(node.layout, failed.ref.drive)
+    )
     return Replacement(
         old=failed, position=at, directory=directory, unused=unused, change=change,
-        renews_index=renews_index, tolerates=meanwhile,
+        renews_index=renews_index, keeps_old=keeps_old, tolerates=meanwhile,
         tolerates_then=min(tolerates(node.layout, down - {failed.ref.drive}, set_id=one).drives for one in sets),
     )  # fmt: skip
 
@@ -133,6 +142,14 @@ def is_replaceable(layout: Layout, drive: KnownDrive) -> bool:
     """Returns whether a drive holds data, or did so until it failed and was rebuilt on the others."""
     listed = layout.entries.get(drive.ref.drive)
     return drive.position is not None or (listed is not None and listed.state == "failed")
+
+
+def _can_wait_for_return(layout: Layout, old: DriveId) -> bool:
+    """Returns whether a drive has data, and is in no change of quorums that could end only when it is gone for good."""
+    partitions = [partition for partition, _ in layout.positions_of(old)]
+    if layout.feature_level < SECOND_LEVEL or layout.system_next or layout.system_previous:
+        return False
+    return bool(partitions) and not any(partition.has_joint_quorum for partition in partitions)
 
 
 def _assign_position(
@@ -174,7 +191,9 @@ async def _choose_new(
     why = f"its node {failed.node_name} " + (
         "has no path for it" if failed.ref.node == me else "is down"
     )
-    directory = Path(new or failed.status.path)
+    configured = {find_volume(path): path for path in only_directories(node.plan.directories)}
+    named = Path(new or failed.status.path)
+    directory = configured.get(named, named)
     if new or (failed.ref.node == me and directory in node.slots.plan.directories):
         for one in candidates:
             if one.ref.node == me and one.status.path == str(directory):
@@ -232,7 +251,7 @@ async def start_replacement(node: Node, planned: Replacement) -> DriveRef:
         added = await node.node_drives.add(planned.directory, planned.old.ref.drive)
         new = DriveRef(added, node.core.me)
     await node.core.agreement.propose(node.registers, lambda now: planned.change(now, new))
-    if planned.old.status.state not in ANSWERING:
+    if planned.old.status.state not in ANSWERING and not planned.keeps_old:
         # If this fails, or the drive is on another node, it is removed when the rebuild has ended.
         with suppress(ConfigError):
             await node.node_drives.remove(planned.old.ref.drive)

@@ -29,6 +29,8 @@ from cluster.engine.local.format import (
 )
 from cluster.engine.local.former_indexes import retire_index
 from cluster.engine.local.opened_mark import mark_opened
+from cluster.state.directory import find_volume
+from cluster.state.durable_files import create_directory
 from cluster.state.locations import DriveLocation, only_directories
 
 
@@ -55,9 +57,16 @@ def check_new_directory(
         if path in plan.unnamed:
             raise ConfigError(f"{path} {NOT_NAMED}")
         return form.drive
-    if found.content is not DirectoryContent.EMPTY:
+    if not is_empty_volume(found):
         raise ConfigError(f"{path} {_describe_use(plan, found)}")
     return None
+
+
+def is_empty_volume(found: FoundDirectory) -> bool:
+    """Returns whether a directory is empty, or has yet to be created in a volume of `node start DIR...`."""
+    if found.content is DirectoryContent.ABSENT and isinstance(found.path, Path):
+        return find_volume(found.path).is_dir()
+    return found.content is DirectoryContent.EMPTY
 
 
 def _describe_use(plan: Plan, found: FoundDirectory) -> str:
@@ -112,6 +121,7 @@ def format_added_drive(
     try:
         if former is not None:
             _drop_index(path, former, damaged[former], files)
+        create_directory(path, sync=files.sync_directory)
         write_format(path, form, files)
     except OSError as error:
         raise ConfigError(f"{path} cannot be formatted: {error}") from error

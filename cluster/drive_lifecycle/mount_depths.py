@@ -1,8 +1,8 @@
 """Tells a new, empty volume from the empty directory that an unmounted disk leaves behind (I40, ADR 112).
 
-Without its disk, a directory belongs to the file system above its mount point, and so lies deeper in a file system than
-it did. That also shows through the bind mount of a container. Unlike a device number or a UUID, the depth is the same
-on a new disk and on a new machine.
+Without its disk, a directory belongs to the file system above its mount point, and so lies at another depth in a file
+system than it did. That also shows through the bind mount of a container. A Btrfs subvolume counts as a file system.
+Unlike a device number or a UUID, the depth is the same on a new disk and on a new machine.
 """
 
 import os
@@ -12,6 +12,7 @@ from pathlib import Path, PurePath
 from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.mount_table import Mount, find_mount, read_mounts
 from cluster.layout.members import MountDepth
+from cluster.state.locations import DriveLocation
 
 MountDepths = Mapping[str, MountDepth]  # by the configured path of a drive
 
@@ -33,7 +34,8 @@ def find_depth(mounts: Sequence[Mount], resolved: PurePath) -> MountDepth | None
     if mount is None:
         return None
     below_point = len(resolved.parts) - len(mount.point.parts)
-    return MountDepth(below_point, below_point + len(mount.root.parts) - 1)
+    root_depth = len(mount.root.parts) - len(mount.subvolume.parts)
+    return MountDepth(below_point, below_point + root_depth)
 
 
 def select_depths(depths: MountDepths, paths: Iterable[Path]) -> dict[str, MountDepth]:
@@ -41,24 +43,18 @@ def select_depths(depths: MountDepths, paths: Iterable[Path]) -> dict[str, Mount
     return {name: depths[name] for name in map(_name, paths) if name in depths}
 
 
-def describe_unmounted(paths: Iterable[Path], before: MountDepths, now: MountDepths) -> str:
-    """Returns why one of these empty directories may only lack its disk, and the way out, or "". Pure.
+def find_unrecorded(locations: Iterable[DriveLocation], before: MountDepths) -> list[DriveLocation]:
+    """Returns the locations at which the node is not known to have had a drive. A URL is never recorded. Pure."""
+    return [location for location in locations if _name(location) not in before]
 
-    A directory of which `before` knows nothing must be a mount point.
-    """
+
+def describe_unmounted(paths: Iterable[Path], before: MountDepths, now: MountDepths) -> str:
+    """Returns why one of these empty directories may only lack its disk, or "" if all are mounted as before. Pure."""
     for path in map(_name, paths):
-        old, new = before.get(path), now.get(path)
-        if new is None or (_is_deeper(new, old) if old is not None else new.below_mount_point):
-            return (
-                f"{path} holds no drive, and its disk does not seem to be mounted: mount it, or an empty one. To use "
-                "the directory as it is, start the node with the setting node.replace_volumes=empty"
-            )
+        if path not in before or now.get(path) != before[path]:
+            return f"{path} holds no drive, and its disk does not seem to be mounted: mount it, or an empty one"
     return ""
 
 
-def _is_deeper(new: MountDepth, old: MountDepth) -> bool:
-    return new.below_mount_point > old.below_mount_point or new.below_root > old.below_root
-
-
-def _name(path: Path) -> str:
-    return os.fsencode(path).decode(errors="backslashreplace")  # MessagePack needs UTF-8
+def _name(location: DriveLocation) -> str:
+    return os.fsencode(str(location)).decode(errors="backslashreplace")  # MessagePack needs UTF-8

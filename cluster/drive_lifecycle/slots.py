@@ -142,7 +142,7 @@ class DriveSlots:
 
     def count_directories(self) -> int:
         """Returns the number of the drives that are directories, whether or not they are in service."""
-        return len(only_directories(slot.path for slot in self.plan.slots))
+        return len(only_directories({slot.path for slot in self.plan.slots}))
 
     def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
         """See SlotOwner."""

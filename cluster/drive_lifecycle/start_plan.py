@@ -36,6 +36,7 @@ from cluster.state.locations import DriveLocation, parse_location
 Owner: TypeAlias = tuple[ClusterId, NodeId]
 NO_ANSWER = "does not answer (its disk may hang)"
 NOT_NAMED = "was not named: add it to --drives or, if this node is a copy, add a copy of it"
+_HAS_LEFT = "holds a drive that has left this node"
 
 
 class Slot(msgspec.Struct, frozen=True, kw_only=True):
@@ -225,7 +226,8 @@ def _explain_other_nodes(founds: Sequence[FoundDirectory], owner: Owner | None) 
     )
     return (
         f"{problem}: {listed}. Start each node with its own drives, state directory and ports; they may run on one "
-        "machine. `storectl cluster restore FILE --state DIR` makes a state directory from the backup, and --seed "
+        "machine. A node that has rejoined keeps its earlier state directory in the subdirectory `former`. "
+        "`storectl cluster restore FILE --state DIR` makes a state directory from the backup, and --seed "
         "tells a node the new address of another. To copy the objects out instead, use `storectl salvage`."
     )
 
@@ -272,7 +274,7 @@ def _reject_former_drive(found: FoundDirectory, members: Sequence[NodeDrive]) ->
     return FoundDirectory(
         path=found.path,
         content=DirectoryContent.FOREIGN,
-        detail="holds a drive that has left this node",
+        detail=_HAS_LEFT,
     )
 
 
@@ -287,18 +289,23 @@ def _assign_directories(
     founds: Sequence[FoundDirectory],
     known_paths: Mapping[DriveId, DriveLocation],
 ) -> list[FoundDirectory]:
-    """Assigns each drive the directory with its id, or else the one at its last known path, or else any spare one."""
+    """Assigns each drive the directory with its id, or else the one at its last known path, or else any spare one.
+
+    A drive that is being replaced can share its last known path with its replacement.
+    """
     by_path = {found.path: found for found in founds}
     assigned: dict[DriveId, FoundDirectory] = {}
     for found in founds:
         if found.format is not None:
             assigned.setdefault(found.format.drive, found)
     left = {found.path for found in founds} - {found.path for found in assigned.values()}
+    uses = Counter(known_paths[member.drive] for member in members)
     for member in members:
         known_path = known_paths[member.drive]
-        if member.drive not in assigned and known_path in left:
+        is_shared = uses[known_path] > 1 and known_path in by_path
+        if member.drive not in assigned and (known_path in left or is_shared):
             assigned[member.drive] = by_path[known_path]
-            left.remove(known_path)
+            left.discard(known_path)
     spare = [found for found in founds if found.path in left]
     for member in members:
         if member.drive not in assigned:
@@ -375,7 +382,11 @@ def _make_slot(
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE)
     if forming and found.content in {DirectoryContent.EMPTY, DirectoryContent.ABSENT}:
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
-    return unusable(*_explain_absence(found))
+    state, reason = _explain_absence(found)
+    is_vacant = found.content in {DirectoryContent.EMPTY, DirectoryContent.ABSENT}
+    if is_vacant and isinstance(found.path, Path) and str(found.path) != member.path:
+        reason += f", or correct its path, which was {member.path} at first"
+    return unusable(state, reason)
 
 
 def _explain_absence(found: FoundDirectory) -> tuple[DriveState, str]:
@@ -392,6 +403,11 @@ def _explain_absence(found: FoundDirectory) -> tuple[DriveState, str]:
         return DriveState.WRONG, f"{found.path} {found.detail}"
     if found.has_io_error:
         return DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again"
+    if found.detail == _HAS_LEFT:
+        return DriveState.WRONG, (
+            f"{found.path} {_HAS_LEFT}: if that disk is mounted over its replacement, unmount it. If the replacement "
+            "is lost, empty the directory, and run `storectl drive replace`"
+        )
     if found.content in {DirectoryContent.FOREIGN, DirectoryContent.DAMAGED}:
         reason = f"{found.path} {found.detail}: put the drive back"
         return DriveState.WRONG, reason
@@ -413,6 +429,8 @@ def find_drive(slot: Slot, plan: Plan) -> Slot:
     ]
     copies = _find_copies(founds, {slot.member.drive: slot.path}) | dict(plan.copies)
     founds = [_reject_copy(found, copies) for found in founds]
+    members = [slot.member, *(other.member for other in plan.slots)]
+    founds = [_reject_former_drive(found, members) for found in founds]
     here = [f for f in founds if f.format is not None and f.format.drive == slot.member.drive]
     at = next((found for found in (*here, *founds) if here or found.path == slot.path), None)
     return slot if at is None else _make_slot(slot.member, at, founds, forming=False)

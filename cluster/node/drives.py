@@ -16,7 +16,7 @@ from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_ops import FileOps
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.preparation import write_node_record
-from cluster.state.directory import StateDirectory
+from cluster.state.directory import StateDirectory, find_volume
 from cluster.state.key_shares import remove_shares
 from cluster.state.locations import only_directories
 from cluster.topology.agreement import LayoutAgreement
@@ -51,15 +51,17 @@ class NodeDrives:
 
     async def check_mount(self, path: Path) -> None:
         """Raises ConfigError if all other drives are mount points but this one is not, as its disk may be missing."""
-        others = only_directories(s.path for s in self._slots.plan.slots if s.path != path)
+        volume = find_volume(path)
+        drives = only_directories(slot.path for slot in self._slots.plan.slots)
+        volumes = {volume, *map(find_volume, drives)}
 
         def looks_unmounted() -> bool:
-            mounts = call_for_directories(Path.is_mount, [path, *others])
-            return mounts.pop(path, None) is False and bool(mounts) and all(mounts.values())
+            mounts = call_for_directories(Path.is_mount, volumes)
+            return mounts.pop(volume, None) is False and bool(mounts) and all(mounts.values())
 
         if await self._runtime.offload(looks_unmounted):
             raise ConfigError(
-                f"{path} is not a mount point, unlike the other drives of this node: mount the new disk there first, "
+                f"{volume} is not a mount point, unlike the other drives of this node: mount the new disk there first, "
                 "or pass --force to use the directory as it is"
             )
 
@@ -69,7 +71,8 @@ class NodeDrives:
             one.directory.external for one in self._slots.drives if isinstance(one, LocalDrive)
         )
         disks = {one.disk for one in indexes if one is not None}
-        if disks and await self._runtime.offload(partial(self._slots.files.disk_id, path)) in disks:
+        find_disk = partial(self._slots.files.disk_id, find_volume(path))
+        if disks and await self._runtime.offload(find_disk) in disks:
             raise ConfigError(
                 f"{path} is on a disk with the indexes of other drives, so they would all fail together: choose "
                 "another disk, or pass --force"
@@ -79,7 +82,7 @@ class NodeDrives:
         """Returns the size in bytes of the file system on which the directory exists or will be created."""
 
         def measure() -> int:
-            there = path if path.exists() else path.parent
+            there = path if path.exists() else find_volume(path)
             return FileOps().free_bytes(there)[0]
 
         return await self._runtime.offload(measure)

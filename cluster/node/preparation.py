@@ -207,7 +207,7 @@ def _check_may_form(
         remedy = (
             "If all disks of this node were replaced, let it rejoin: run `storectl node token` on another node, and "
             "start this one with that new token (--token-file) and the other node's address (--seed), without "
-            "--bootstrap. A node that has the cluster secret needs only an empty state directory"
+            "--bootstrap"
         )
     elif bootstrap:
         remedy = (

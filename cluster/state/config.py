@@ -119,9 +119,9 @@ class Config:
     )
     replace_volumes: Literal["mounted", "empty", "never"] = _setting(
         "node.replace_volumes",
-        "mounted",
-        "Which empty directories a node with the cluster secret fills in the place of lost drives: those that are "
-        "`mounted` as the drives were, all that are `empty`, or none (`never`).",
+        "never",
+        "Which empty directories a node with the cluster secret fills by itself, at the paths of its lost drives: "
+        "those that are `mounted` as the drives were, all that are `empty`, or none (`never`).",
     )
     run_as_owner: bool = _setting(
         "node.run_as_owner",

@@ -286,6 +286,14 @@ class StateDirectory(msgspec.Struct, frozen=True):
         )  # the next store may be at a lower level
 
 
+def find_volume(drive: Path) -> Path:
+    """Returns the directory that the operator has provided for a drive: DIR of `node start DIR`, or the drive. Pure."""
+    if drive.name != DEFAULT_DRIVE:
+        return drive
+    home = drive.parent
+    return home.parent if home.name == HIDDEN_HOME else home
+
+
 def derive_members_secret(authority_key: bytes) -> bytes:
     """Derives the key that all members share from the private key (PEM) of the cluster's certificate authority."""
     return hmac.digest(authority_key, b"master key", "sha256")

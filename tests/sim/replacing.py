@@ -10,7 +10,7 @@ from pathlib import Path
 
 import trio
 
-from cluster.base.errors import ClusterError
+from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import NodeId
 from cluster.drive_lifecycle.mount_depths import find_depth
 from cluster.engine.local.mount_table import parse_mounts
@@ -87,7 +87,8 @@ class ReplacingWorld(MovingWorld):
     async def prepare_pods(self):
         await self.prepare(has_two_sets=False)
         for node in self.nodes:
-            await self.describe(node, name=f"pod{node}", mounts=tuple(measure(MOUNTED).items()))
+            mounts = tuple(measure(MOUNTED).items())
+            await self.describe(node, name=f"pod{node}", address=f"n{node}", mounts=mounts)
 
     # -- a node that starts
 
@@ -117,15 +118,21 @@ class ReplacingWorld(MovingWorld):
         """Lets a node with empty volumes join, and returns its id. Raises ConfigError if it refuses to start."""
         node = NodeId(max(self.processes) + 1)
         entry = NodeEntry(node, address, name=name, zone=zone, supported_level=SUPPORTED_LEVEL)
+        empty = succession.EmptyNode(
+            name=name,
+            address=address,
+            locations=[DRIVE],
+            depths=measure(mountinfo),
+            replace_volumes="mounted",
+        )
         while node not in self.newest_layout.members:
             reply = await self.query(MemberQuery(name))
-            old = succession.choose_predecessor(
-                decode_layout(reply.layout), reply.running, name, address
-            )
+            old = succession.find_predecessor(decode_layout(reply.layout), reply.running, empty)
             if old is None:
                 await self.change("join", partial(add_node, node=entry))
+            elif refusal := succession.describe_refusal(old, empty):
+                raise ConfigError(refusal)
             else:
-                succession.check_mounted(old, [DRIVE], measure(mountinfo))
                 await self.change(
                     "succeed", partial(add_successor, node=entry, predecessor=old.node)
                 )

@@ -9,13 +9,15 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle import mount_depths
 from cluster.erasure.profile import Profile
-from cluster.healing.rebalance import absences
+from cluster.healing.rebalance import absences, layout_changes
+from cluster.healing.repair import completion
 from cluster.node.join import member_queries, succession
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery
 from cluster.node.stop_gate import StopGate
-from cluster.topology.changes import members
+from cluster.topology.changes import members, positions
 from cluster.topology.changes.revocation import revoke_nodes
 from tests.sim.moving import STILL
+from tests.sim.quiet_moves import refused
 from tests.sim.replacing import UNMOUNTED, ReplacingWorld
 from tests.sim.seeds import find_violation
 from tests.support.sim.checkers import ViolationError
@@ -59,7 +61,7 @@ async def replace_in_turn(world):
 async def lose_the_successor_too(world):
     world.take_machine(1)
     world.take_machine(await world.start_empty("pod1", "n1"))
-    await expect_members(world, 2, 3, await world.start_empty("pod1", "elsewhere"))
+    await expect_members(world, 2, 3, await world.start_empty("pod1", "n1"))
 
 
 async def start_without_the_disk(world):
@@ -69,19 +71,50 @@ async def start_without_the_disk(world):
     await expect_members(world, 1, 2, 3)
 
 
+async def start_a_namesake_during_a_reboot(world):
+    await world.evict(1)
+    world.processes[1].die()
+    with suppress(ConfigError):
+        await world.start_empty("pod1", "elsewhere")
+    await expect_members(world, 1, 2, 3)
+
+
 async def start_a_namesake(world):
-    namesake = await world.start_empty("pod2", "elsewhere")
+    try:
+        namesake = await world.start_empty("pod2", "elsewhere")
+    except ConfigError as error:
+        raise ViolationError(f"I40: a running member counts as absent: {error}") from error
     world.processes[2].die()
     await expect_members(world, 1, 2, 3, namesake)
 
 
 async def return_before_the_successor_is_ready(world):
     world.processes[2].die()
-    successor = await world.start_empty("pod2", "elsewhere", drives=0)
+    successor = await world.start_empty("pod2", "n2", drives=0)
     world.start(2)
     await world.settle()
     world.add_drive(successor)
     await expect_members(world, 1, 2, 3, successor)
+
+
+async def return_in_the_place_of_the_successor(world, *, held_step):
+    """The new drives have their positions, and `held_step` of their rebuild has not been taken."""
+    world.processes[2].die()
+    with refused(*held_step):
+        successor = await world.start_empty("pod2", "n2")
+        await trio.sleep(15)
+        assert successor in {ref.node for ref in world.newest_layout.holders}
+        world.take_machine(successor)
+    world.start(2)
+    await world.change("reverse", partial(members.reverse_succession, node=2))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(
+            world.collect
+        )  # the old drive deletes its rows before it copies them again
+        await trio.sleep(20)
+        await expect_members(world, 1, 2, 3)
+        nursery.cancel_scope.cancel()
+    assert not world.unfinished()
 
 
 async def start_a_copy_without_its_state(world):
@@ -113,9 +146,16 @@ MUTANTS = {
     "the gate relies on readiness": (replace_in_turn, StopGate.find_shortfall, "if not shortfall:", "if True:"),
     "a successor inherits nothing": (lose_the_successor_too, members.add_successor, ", entry.successor}", "}"),
     "any mount point is a disk": (
-        start_without_the_disk, mount_depths._is_deeper, "new.below_root > old.below_root", "False",
+        start_without_the_disk, mount_depths.find_depth, "below_point + root_depth", "below_point",
     ),
-    "a running member is replaced": (start_a_namesake, succession.choose_predecessor, "not in running", "not in ()"),
+    "a name is enough": (
+        start_a_namesake_during_a_reboot, succession.describe_refusal, "node.address)", "predecessor.address)",
+    ),
+    "only a voting position falls back": (
+        partial(return_in_the_place_of_the_successor, held_step=(layout_changes, "activated")),
+        positions.find_fallback, "if position.handover", "if not position.voting or position.handover",
+    ),
+    "a running member is absent": (start_a_namesake, succession.find_predecessor, "node in running", "node in ()"),
     "a copy gets the state": (start_a_copy_without_its_state, succession.describe_usurpation, "in running", "in ()"),
     "a revoked secret is accepted": (
         return_after_a_revocation, member_queries.answer_member_query, "if is_revoked(layout):", "if False:",
@@ -128,7 +168,9 @@ MUTANTS = {
 
 SLOW = {
     "a successor inherits nothing",
-    "a running member is replaced",
+    "a name is enough",
+    "a running member is absent",
+    "only a voting position falls back",
     "the gate relies on readiness",
 }
 
@@ -145,3 +187,9 @@ def test_each_safeguard_is_needed(name):
 
 def test_a_member_that_returns_in_time_keeps_its_place():
     simulate(partial(in_quiet_world, return_before_the_successor_is_ready), seed=1)
+
+
+@pytest.mark.long
+def test_a_member_that_returns_at_the_address_of_its_successor_gets_its_positions_back():
+    story = partial(return_in_the_place_of_the_successor, held_step=(completion, "completed"))
+    simulate(partial(in_quiet_world, story), seed=1)

@@ -20,6 +20,14 @@ class Mount:
     options: frozenset[str]
     root: PurePath
 
+    @property
+    def subvolume(self) -> PurePath:
+        """The Btrfs subvolume that holds `root`. On any other file system, it is the top directory."""
+        for option in self.options:
+            if option.startswith("subvol="):
+                return PurePath(_unescape(option.removeprefix("subvol=")))
+        return PurePath("/")
+
 
 def read_mounts() -> list[Mount]:
     """Reads the table, without accessing any disk. Raises OSError."""

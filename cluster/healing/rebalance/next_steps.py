@@ -68,17 +68,32 @@ def plan_rebuilds(
     layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
 ) -> dict[PositionRef, PositionStep]:
     """Gives the positions of dead drives to their fallbacks or learners, where the partition allows it."""
+    usable = {entry.drive for entry in usable_drives(layout)}
     steps = dict[PositionRef, PositionStep]()
     for target, position in list_moving(layout):
-        choices = (find_fallback(position), position.learner) if position.drive in dead else ()
-        new = next((ref for ref in choices if ref and states[ref.drive] in STAGING), None)
-        if new is not None:
+        if position.drive not in dead:
+            continue
+        for new in _list_heirs(position, states, usable):
             # The planner has spread the drives, and what the code cannot rebuild is lost whatever happens here.
             step = partial(replacing, new=new, force=True, accept_data_loss=bool(position.recovery))
             with suppress(ConfigError):
                 if step(layout, target).drive == new.drive:
                     steps[target] = step
+                    break
     return steps
+
+
+def _list_heirs(
+    position: Position, states: Mapping[DriveId, DriveState], usable: Collection[DriveId]
+) -> list[DriveRef]:
+    """Returns the drives that may take the position of a dead one now, the best first."""
+    fallback, learner = find_fallback(position), position.learner
+    learners = [learner] if learner is not None and states[learner.drive] in STAGING else []
+    if fallback is None or states[fallback.drive] not in STAGING:
+        return learners
+    if position.voting:
+        return [fallback]  # any other drive would make it delete its shards
+    return [fallback, *learners] if fallback.drive in usable else learners
 
 
 def find_movable(

@@ -28,7 +28,7 @@ from cluster.node.join.admission import (
 from cluster.node.join.bootstrap import ClusterBootstrap, NoMembers
 from cluster.node.join.client import request_join, try_tokens
 from cluster.node.join.discovery import FormCluster, digest_seeds
-from cluster.node.join.lost_volumes import LostVolumes
+from cluster.node.join.lost_volumes import LostVolumes, SuccessionRefusedError
 from cluster.node.join.messages import PROTOCOL, JoinAccepted, JoinRequest
 from cluster.node.join.peer_identity import (
     PeerIdentity,
@@ -90,7 +90,9 @@ async def enter_cluster(
     if known is not None or not (options.wants_peers or was_joining):
         return known
     if options.secret is not None:
-        await LostVolumes(config, options.seeds, options.secret, state, runtime).give_up_identity()
+        volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)
+        await volumes.give_up_identity()
+        await volumes.follow_returned_drives()
     clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
     if clusters:
         if options.join is not None:
@@ -124,6 +126,7 @@ async def _form_or_join(
 
     Refusals are logged and retried, because their cause may be on another node, or a name that does not resolve yet.
     """
+    assert options.join is not None
     assert options.secret is not None
     peer_address(config)  # fails early for an address that other nodes could not dial
     key = await runtime.offload(partial(read_key, state.path))
@@ -139,6 +142,13 @@ async def _form_or_join(
         except PeerDownError as error:
             await volumes.pause(str(error))
             continue
+        except SuccessionRefusedError as refusal:
+            if (
+                options.join.token
+            ):  # an operator has invited the node, which then displaces no member
+                return await join_cluster(config, options.join, paths, state, runtime)
+            await volumes.remember_member(refusal)
+            raise
         async with _open_request(config, key, paths) as request:
             outcome = await try_tokens(
                 decision.tokens, replace(request, predecessor=predecessor), runtime

@@ -19,16 +19,16 @@ from cluster.base.supervision import run_together
 from cluster.drive_lifecycle.mount_depths import measure_depths
 from cluster.drive_lifecycle.recorded_paths import list_locations
 from cluster.drive_lifecycle.start_plan import Plan, inspect_directories
-from cluster.engine.local.format import DirectoryContent
 from cluster.layout.document import Layout
 from cluster.layout.encoding import decode_layout
+from cluster.layout.members import NodeEntry
 from cluster.node.join.address import peer_address
 from cluster.node.join.client import AGAIN_SECONDS, JoiningWaits
 from cluster.node.join.cluster_secret import ClusterSecret, MemberQuery, MemberReply
 from cluster.node.join.peer_identity import read_authority
 from cluster.node.join.secret_history import begin_secret_history
-from cluster.node.join.succession import check_mounted, choose_predecessor
-from cluster.node.preparation import write_node_record
+from cluster.node.join.succession import EmptyNode, describe_refusal, find_predecessor
+from cluster.node.preparation import are_drives_unused, write_node_record
 from cluster.state.authority_files import write_next_authority
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import AUTHORITY_FILE, NodeRecord, StateDirectory
@@ -47,6 +47,15 @@ class StateFetched(msgspec.Struct, frozen=True):
     """Event: the state directory had no certificate authority, and the node has fetched it from a peer."""
 
     path: str
+
+
+class SuccessionRefusedError(ConfigError):
+    """An empty node resembles the absent `member` of `cluster`, and must not take its place without an operator."""
+
+    def __init__(self, reason: str, cluster: ClusterId, member: NodeEntry) -> None:
+        super().__init__(reason)
+        self.cluster = cluster
+        self.member = member
 
 
 @attrs.define
@@ -83,27 +92,52 @@ class LostVolumes:
     async def give_up_identity(self) -> None:
         """Archives the state directory of a member whose drives were all exchanged, so that it joins as a new node.
 
-        It waits for a member that could admit it. Until then, the directory keeps the node from forming a new store.
+        If the settings allow that, it waits for a member that could admit it. Until then, the directory keeps the node
+        from forming a new store.
         """
         offload = self._runtime.offload
-        if self._config.replace_volumes == "never" or not self._config.peer_listen:
-            return
-        peers = set(self._seeds) - {peer_address(self._config)}
+        peers = self._list_other_seeds()
         while peers and (record := await offload(self._read_record_without_drives)):
             replies = await self._ask_as(record.cluster, record.node, peers)
-            if able := [reply for reply in replies if not reply.lost_quorum]:
-                if await self._choose_predecessor(able[0]) is not None:
+            predecessor = await self._choose_predecessor(replies[0]) if replies else None
+            if any(not reply.lost_quorum for reply in replies):
+                if predecessor is not None:
                     await offload(self._state.archive_former_store)
+                return
+            if self._config.replace_volumes == "never":
                 return
             problem = replies[0].lost_quorum if replies else _NO_MEMBER
             await self.pause(
                 f"all drives are empty, and {problem}. If they are not mounted, mount them"
             )
 
+    async def follow_returned_drives(self) -> None:
+        """Archives the state directory of a successor if the drives are those of its predecessor, or the reverse.
+
+        The node then starts as the member whose drives it has, and `fetch_state` gets that member's state.
+        """
+        offload = self._runtime.offload
+        record = await offload(self._state.read_record)
+        if record is None:
+            return
+        owner = await offload(partial(self._find_other_owner, record))
+        if owner is None:
+            return
+        query = MemberQuery(self._config.node_name, record.cluster, owner)
+        replies = _newest_first(await self._ask(query, self._list_other_seeds()))
+        if not replies or replies[0].refusal:
+            return
+        successors = decode_layout(replies[0].layout).successors
+        if successors.get(owner) == record.node or successors.get(record.node) == owner:
+            await offload(self._state.archive_former_store)
+
     async def find_predecessor(self, me: NodeId, seeds: Iterable[str]) -> NodeId | None:
-        """Returns the member that this empty node replaces, if any. Raises PeerDownError if no seed answers."""
-        if self._config.replace_volumes == "never":
-            return None
+        """Returns the member that this empty node replaces, if any.
+
+        Raises:
+            PeerDownError: No seed answers.
+            SuccessionRefusedError: The node resembles an absent member, whose place it must not take.
+        """
         answers = await self._ask(MemberQuery(name=self._config.node_name), seeds)
         if not answers:
             raise PeerDownError(_NO_MEMBER)
@@ -111,6 +145,17 @@ class LostVolumes:
         if not replies or me in decode_layout(replies[0].layout).members:
             return None  # the cluster is being formed or runs version 1.2, or has admitted this node already
         return await self._choose_predecessor(replies[0])
+
+    async def remember_member(self, refusal: SuccessionRefusedError) -> None:
+        """Ties the state directory to the member at this node's address, so that later starts do not count as new.
+
+        Otherwise the nodes would form a second store when a misspelt path has reached the last of them.
+        """
+        if refusal.member.address == peer_address(self._config):
+            record = NodeRecord(
+                cluster=refusal.cluster, node=refusal.member.node, drives={}, bootstrapped=False
+            )
+            await self._runtime.offload(partial(self._state.write_record, record))
 
     async def pause(self, reason: str) -> None:
         """Reports why the start waits, and sleeps until its next attempt."""
@@ -123,15 +168,31 @@ class LostVolumes:
             self._reported = reason
             self._runtime.emit(JoiningWaits(reason))
 
+    def _list_other_seeds(self) -> set[str]:
+        if not self._config.peer_listen:
+            return set()
+        return set(self._seeds) - {peer_address(self._config)}
+
     async def _choose_predecessor(self, reply: MemberReply) -> NodeId | None:
-        config, layout = self._config, decode_layout(reply.layout)
-        found = choose_predecessor(layout, reply.running, config.node_name, peer_address(config))
-        if found is None:
+        """Returns the member whose place this node may take, if any. Raises SuccessionRefusedError."""
+        config = self._config
+        layout = decode_layout(reply.layout)
+        locations = expand_drives(config.drives)
+        node = EmptyNode(
+            name=config.node_name,
+            address=peer_address(config),
+            locations=locations,
+            depths=await self._runtime.offload(
+                partial(measure_depths, only_directories(locations))
+            ),
+            replace_volumes=config.replace_volumes,
+        )
+        predecessor = find_predecessor(layout, reply.running, node)
+        if predecessor is None:
             return None
-        if config.replace_volumes == "mounted":
-            paths = only_directories(expand_drives(config.drives))
-            check_mounted(found, paths, await self._runtime.offload(partial(measure_depths, paths)))
-        return found.node
+        if refusal := describe_refusal(predecessor, node):
+            raise SuccessionRefusedError(refusal, layout.cluster, predecessor)
+        return predecessor.node
 
     async def _ask_as(
         self,
@@ -182,8 +243,16 @@ class LostVolumes:
         paths = list_locations(self._state, expand_drives(self._config.drives))
         if record is None or not set(record.drives.values()) <= set(only_directories(paths)):
             return None
-        contents = {found.content for found in inspect_directories(paths)}
-        return record if contents == {DirectoryContent.EMPTY} else None
+        return record if are_drives_unused(paths) else None
+
+    def _find_other_owner(self, record: NodeRecord) -> NodeId | None:
+        """Returns the node that all drives belong to, if that is another one of the record's cluster. Blocking."""
+        inspected = inspect_directories(expand_drives(self._config.drives))
+        owners = {(found.format.cluster, found.format.node) for found in inspected if found.format}
+        if len(owners) != 1:
+            return None
+        ((cluster, node),) = owners
+        return node if cluster == record.cluster and node != record.node else None
 
 
 def _newest_first(answers: Iterable[MemberReply | None]) -> list[MemberReply]:

@@ -99,6 +99,11 @@ class ClusterMember:
         """Whether this node was started with a cluster secret that a revocation has ended."""
         return self._history.is_revoked(self._core.layout)
 
+    @property
+    def replace_volumes(self) -> str:
+        """The setting node.replace_volumes, which is "never" for a node without the cluster secret (ADR 112)."""
+        return "never" if self._secret is None else self._config.replace_volumes
+
     def open(self, master_key: bytes, *, is_wrapped: bool = False) -> None:
         """Enables the join server with this master key. Called after startup, and whenever the key is replaced."""
         secrets = ClusterSecrets(

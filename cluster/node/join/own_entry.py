@@ -1,6 +1,8 @@
 """Keeps a node's entry in the layout equal to the version and the settings that the node was started with."""
 
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 
 import trio
@@ -11,7 +13,7 @@ from cluster.drive_lifecycle.mount_depths import MountDepths
 from cluster.layout.document import Layout
 from cluster.layout.levels import FOURTH_LEVEL, SECOND_LEVEL, SUPPORTED_LEVEL
 from cluster.node.core import Core
-from cluster.topology.changes.members import change_node
+from cluster.topology.changes.members import change_node, reverse_succession
 from storectl import __version__
 
 _FIRST_RETRY_SECONDS, _POLL_SECONDS = 0.2, 5.0
@@ -38,6 +40,7 @@ async def keep_own_entry(
     placement = {} if zone is None else {"zone": zone}
     pause = _FIRST_RETRY_SECONDS
     while True:
+        await _reverse_succession(core)
         if await _update(
             core,
             fields | _level_2_fields(core, **placement) | _level_4_fields(core, mounts),
@@ -62,7 +65,7 @@ def _level_2_fields(core: Core, **fields: object) -> dict[str, object]:
 
 
 def _level_4_fields(core: Core, mounts: MountDepths) -> dict[str, object]:
-    """A node that turns out to run beside its successor is not replaced. At one address, only one of them can stay."""
+    """A node that turns out to run beside its successor is not replaced."""
     layout = core.layout
     if layout.feature_level < FOURTH_LEVEL:
         return {}
@@ -71,6 +74,16 @@ def _level_4_fields(core: Core, mounts: MountDepths) -> dict[str, object]:
     if successor is not None and core.addresses.address_of(successor) != core.addresses.own:
         fields["successor"] = None
     return fields
+
+
+async def _reverse_succession(core: Core) -> None:
+    """Takes back this node's place if it runs at the address of its successor, where only one of them can stay."""
+    successor = core.layout.successors.get(core.me)
+    if successor is None or core.is_up(successor):
+        return
+    if core.addresses.address_of(successor) == core.addresses.own:
+        with suppress(ClusterError):  # without a quorum, the next poll tries again
+            await core.agreement.propose(core.registers, partial(reverse_succession, node=core.me))
 
 
 async def _update(core: Core, fields: dict[str, object], list_revoked: _ListRevoked) -> bool:

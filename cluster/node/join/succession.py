@@ -2,43 +2,88 @@
 
 A node's promises and votes are on its drives. One that has lost them all therefore joins under a new id, as the
 successor of the member that it was. The rebalancer then rebuilds that member's drives, and removes it.
+
+A misspelt path and an unmounted disk look like lost volumes, too. An empty node that resembles an absent member is
+therefore refused, unless the operator has asked for the replacement and everything else is as that member had it.
 """
 
 from collections.abc import Collection, Sequence
-from pathlib import Path
+from typing import Literal
 
-from cluster.base.errors import ConfigError
+import attrs
+
 from cluster.base.ids import NodeId
-from cluster.drive_lifecycle.mount_depths import MountDepths, describe_unmounted, select_depths
+from cluster.drive_lifecycle.mount_depths import MountDepths, describe_unmounted, find_unrecorded
 from cluster.layout.document import Layout
-from cluster.layout.levels import FOURTH_LEVEL
 from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import name_of
+from cluster.state.locations import DriveLocation, only_directories
+
+_JOIN_AS_NEW = (
+    "run `storectl node token` on another node, start this one with that token in STORECTL_JOIN_TOKEN, and then "
+    "retire and remove the member as `storectl cluster status` describes"
+)
 
 
-def choose_predecessor(
-    layout: Layout, running: Collection[NodeId], name: str, address: str
+@attrs.frozen(kw_only=True)
+class EmptyNode:
+    """A starting node that has the cluster secret, and no drive at any of its `locations`."""
+
+    name: str
+    address: str
+    locations: Sequence[DriveLocation]
+    depths: MountDepths
+    replace_volumes: Literal["mounted", "empty", "never"]  # the setting
+
+
+def find_predecessor(
+    layout: Layout, running: Collection[NodeId], node: EmptyNode
 ) -> NodeEntry | None:
-    """Returns the member that an empty node replaces, or None if it is an additional node.
+    """Returns the absent member that an empty node may have been, or None if it is an additional node.
 
-    That is the member with its name, unless it is `running`. Names need not be unique, so among several the address
-    must match, too.
+    That is the member at its address, or else the only one with its name. Names need not be unique.
     """
-    if layout.feature_level < FOURTH_LEVEL:
-        return None
     members = set(layout.members) - layout.successors.keys()
-    named = [entry for entry in layout.nodes if entry.name == name and entry.node in members]
-    if len(named) > 1:
-        named = [entry for entry in named if entry.address == address]
-    return named[-1] if named and named[-1].node not in running else None
+    entries = [entry for entry in layout.nodes if entry.node in members]
+    matches = [entry for entry in entries if entry.address == node.address]
+    named = [entry for entry in entries if entry.name == node.name]
+    if not matches and len(named) == 1:
+        matches = named
+    if not matches or any(entry.node in running for entry in matches):
+        return None
+    return matches[-1]
 
 
-def check_mounted(predecessor: NodeEntry, paths: Sequence[Path], depths: MountDepths) -> None:
-    """Raises ConfigError if one of the empty directories may only lack a disk that the predecessor had there."""
-    before = predecessor.mount_depths
-    reused = [path for path in paths if select_depths(before, [path])]
-    if problem := describe_unmounted(reused if before else paths, before, depths):
-        raise ConfigError(problem)
+def describe_refusal(predecessor: NodeEntry, node: EmptyNode) -> str:
+    """Returns why an empty node must not take the place of this member, and the way out, or "" if it may."""
+    member = f"the member {predecessor.name} at {predecessor.address}"
+    recorded = predecessor.mount_depths  # empty below feature level 4
+    if (predecessor.name, predecessor.address) != (node.name, node.address):
+        return (
+            f"this node has no drives, and shares its name or its address with {member}, which does not answer. If it "
+            "is that member, mount its disks, and check its paths and its name. If it is an additional node, give it "
+            "a name, an address and a state directory of its own. If the disks of that member are lost for good, "
+            f"{_JOIN_AS_NEW}"
+        )
+    if unrecorded := find_unrecorded(node.locations, recorded):
+        known = f"had its drives at {', '.join(recorded)}" if recorded else "has recorded no paths"
+        return (
+            f"there is no drive at {', '.join(map(str, unrecorded))}, and {member} {known}: check the paths, and "
+            f"mount the disks. If they are lost for good, {_JOIN_AS_NEW}"
+        )
+    if node.replace_volumes == "empty":
+        return ""
+    if problem := describe_unmounted(only_directories(node.locations), recorded, node.depths):
+        return (
+            f"{problem}. If the disks are lost for good, and the directories are to be used as they are, start the "
+            "node once with STORECTL_NODE_REPLACE_VOLUMES=empty"
+        )
+    if node.replace_volumes == "never":
+        return (
+            f"all drives of {member} are empty: mount its disks. If they are lost for good, start the node once with "
+            "STORECTL_NODE_REPLACE_VOLUMES=mounted, which rebuilds its data in these directories"
+        )
+    return ""
 
 
 def describe_usurpation(layout: Layout, running: Collection[NodeId], node: NodeId) -> str:

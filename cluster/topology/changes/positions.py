@@ -138,7 +138,7 @@ def find_fallback(position: Position) -> DriveRef | None:
 
     If the position's drive dies, that one should get it back. It copies the rows again, but keeps its shards (I32).
     """
-    return position.previous if position.voting and not position.handover else None
+    return None if position.handover or position.recovery else position.previous
 
 
 def _check_replacement(
@@ -150,6 +150,8 @@ def _check_replacement(
             refuse_used(layout, new)
     elif new != find_fallback(position_at(layout, target)):
         refuse_member(layout, target, new)
+    elif not position_at(layout, target).voting:
+        _require_other_voters(layout, target)
     _require_spread(layout, target, new, force=force)
     if position_at(layout, target).recovery:
         return  # the loss of this position was accepted with the forced recovery
@@ -169,6 +171,17 @@ def _check_replacement(
     require_voters(sum(p.voting for p in others), needed, instead)
     if not accept_data_loss:
         _require_shards(layout, target)
+
+
+def _require_other_voters(layout: Layout, target: PositionRef) -> None:
+    """Raises TooFewRemainError unless the partition's rebuilds can pass the activation rule without previous drives.
+
+    A previous drive that takes back a position without a vote deletes its rows, and so ceases to be a source.
+    """
+    positions = layout.partition(target.partition).positions
+    first_loss = min(position.vote_since for position in positions if not position.voting)
+    voters = sum(position.voting and position.vote_since < first_loss for position in positions)
+    require_voters(voters, _quorum_of(layout, target).accept, "use an empty drive")
 
 
 def _require_shards(layout: Layout, target: PositionRef) -> None:
@@ -192,14 +205,15 @@ def rebuilding_position(layout: Layout, old: Position, new: DriveRef) -> Positio
             drive=new.drive, node=new.node, voting=False, data_complete=False, since=epoch,
             previous=old.previous, vote_since=old.vote_since, recovery="refilling",
         )  # fmt: skip
+    # The drive that voted last is the one whose vote must be fenced, even if several others came after it.
+    last_voter = old.ref if old.voting else old.previous
     return Position(
         drive=new.drive,
         node=new.node,
         voting=False,
         data_complete=False,
         since=epoch,
-        # The drive that voted last is the one whose vote must be fenced, even if several others came after it.
-        previous=old.ref if old.voting else old.previous,
+        previous=None if last_voter == new else last_voter,
         vote_since=epoch if old.voting else old.vote_since,
         floor_ms=old.floor_ms,  # the replaced drive may not have stored it
     )

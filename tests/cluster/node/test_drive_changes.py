@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from cluster.admin.index_renewal import IndexRenewal
+from cluster.admin.replacement_task import run_replacements
 from cluster.admin.service import AdminService
 from cluster.rpc.messages import Forward
 from tests.support.e2e.node import lose_directory
@@ -20,6 +20,14 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def machine(tmp_path):
     return Machine(tmp_path)
+
+
+async def wait_until_removed(machine, drive):
+    """Waits until the node's record lacks a replaced drive, which it keeps until the rebuild has ended."""
+    record = machine.root / "state" / "node.json"
+    with trio.fail_after(90):
+        while drive in record.read_text():  # noqa: ASYNC110 - nothing announces it
+            await trio.sleep(0.1)
 
 
 async def test_an_empty_disk_replaces_a_dead_one_even_across_a_restart(machine):
@@ -39,9 +47,10 @@ async def test_an_empty_disk_replaces_a_dead_one_even_across_a_restart(machine):
         assert (planned["tolerates_drives"], planned["tolerates_drives_then"]) == (1, 2)
         done = await machine.tell("/drive/replace", old=str(machine.directory(3)))
         assert (done["old"], done["set"], done["position"]) == (old["drive"], 0, 2)
-        assert all(row["drive"] != old["drive"] for row in await machine.ask("/drives"))
     async with machine.running():
         await machine.wait_for_vote(done["drive"])
+        await wait_until_removed(machine, old["drive"])
+        assert all(row["drive"] != old["drive"] for row in await machine.ask("/drives"))
         # Without two others, reads need the records of the new drive.
         machine.pull(1, put_in=False)
         machine.pull(2, put_in=False)
@@ -60,7 +69,7 @@ async def test_a_drive_with_a_damaged_index_gets_a_new_identity_and_keeps_its_sh
     damage_pages(machine.directory(3) / "meta.db")
     async with machine.running(), trio.open_nursery() as nursery:
         events = []
-        nursery.start_soon(IndexRenewal(machine.node, events.append).run)
+        nursery.start_soon(run_replacements, machine.node, events.append)
         with trio.fail_after(90):
             while not events:  # noqa: ASYNC110 - as an operator does
                 await trio.sleep(0.1)
@@ -100,6 +109,7 @@ async def test_an_added_directory_is_found_although_the_start_arguments_omit_it(
         lose_directory(new)
         machine.directory(3).mkdir()
         await machine.tell("/drive/replace", old=drive[:8], new=str(machine.directory(3)))
+        await wait_until_removed(machine, drive)
     assert json.loads((machine.root / "state" / "node.json").read_text())["added"] == [
         str(machine.directory(3))
     ]

@@ -1,4 +1,4 @@
-"""A node with the cluster secret that returns without volumes is filled again by itself (ADR 112)."""
+"""A node with the cluster secret that returns without volumes is filled again, if that was asked for (ADR 112)."""
 
 import secrets
 import shutil
@@ -10,7 +10,7 @@ import pytest
 
 from cli import exits
 from cli.client import send_request
-from cluster.admin.api.drives import AddDrive
+from cluster.admin.api.drives import AddDrive, ListDrives, ReplaceDrive
 from cluster.admin.api.status import GetClusterStatus
 from tests.e2e.cluster.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.e2e.client import ask
@@ -21,11 +21,14 @@ pytestmark = pytest.mark.e2e
 BODY = secrets.token_bytes(300_000)
 DRIVES = "drive1", "drive2"
 VOLUMES = "state", *DRIVES
+SETTING = "STORECTL_NODE_REPLACE_VOLUMES"
 
 
 @pytest.fixture
 def nodes(tmp_path):
     with identical_nodes(tmp_path, 3) as made:
+        for node in made:
+            node.settings = {**node.settings, SETTING: "mounted"}
         start(*made)
         assert (
             ask(made[0], "PUT", "/bucket")[0] == ask(made[0], "PUT", "/bucket/key", BODY)[0] == 200
@@ -62,6 +65,28 @@ def wait_whole(node):
         is_whole, describe=lambda: node.storectl("cluster", "status").stdout + node.log.read_text()
     )
     assert ask(node, "GET", "/bucket/key") == (200, BODY)
+
+
+def use_default(node):
+    node.settings = {name: value for name, value in node.settings.items() if name != SETTING}
+
+
+def refused(node):
+    """Starts a node that must exit, and returns its log."""
+    node.start(wait=False)
+    assert node.wait_stopped() == exits.CONFIG
+    return node.log.read_text()
+
+
+def swap(node, *volumes):
+    """Exchanges the volumes of a stopped node with those that were taken out before, or with empty ones."""
+    for volume in volumes:
+        path = node.root / volume
+        spare = node.root / f"{volume}.out"
+        spare.mkdir(exist_ok=True)
+        taken = path.rename(node.root / "taken")
+        spare.rename(path)
+        taken.rename(spare)
 
 
 def wait_warned(node, text):
@@ -145,7 +170,7 @@ def test_the_directory_of_an_unmounted_disk_is_filled_only_on_request(nodes):
     assert len(first.status()["nodes"]) == 3
     node.settings = {
         **node.settings,
-        "STORECTL_NODE_REPLACE_VOLUMES": "empty",
+        SETTING: "empty",
         "STORECTL_ADMIN_METRICS_PUBLIC": "true",
     }
     node.arguments += ("--admin-listen=127.0.0.1:0",)
@@ -158,11 +183,125 @@ def test_the_directory_of_an_unmounted_disk_is_filled_only_on_request(nodes):
 
 
 @pytest.mark.long
+def test_a_misspelt_path_on_all_nodes_costs_nothing(nodes):
+    """The last node to restart finds no member. It must not form a new store with the others."""
+    members = {entry["node"] for entry in nodes[0].status()["nodes"]}
+    roots = [node.root for node in nodes]
+    for node in nodes:
+        node.kill()
+        node.root = node.root / "misspelt"
+        node.root.mkdir()
+        if node is not nodes[-1]:
+            assert "check the paths" in refused(node)
+            assert nodes[-1].storectl("node", "ok-to-stop").returncode != 0
+    for node in nodes:
+        node.start(wait=False)
+        node.wait_logged("JoiningWaits")
+    nodes[-1].wait_logged("a new cluster needs all seeds")
+    for node, root in zip(nodes, roots, strict=True):
+        assert not list(node.root.glob("drive*"))
+        node.kill()
+        node.root = root
+    start(*nodes)
+    wait_whole(nodes[0])
+    assert {entry["node"] for entry in nodes[0].status()["nodes"]} == members
+
+
+@pytest.mark.long
+def test_by_default_a_new_machine_is_filled_only_as_its_refusal_says(nodes):
+    first, second, node = nodes
+    lose(node, *VOLUMES)
+    use_default(node)
+    advice = f"once with {SETTING}=mounted"
+    assert advice in refused(node)
+    assert advice in refused(node)
+    wait_warned(first, advice)
+    node.settings = {**node.settings, SETTING: "mounted"}
+    start(node)
+    wait_whole(first)
+
+    (old,) = (entry["node"] for entry in first.status()["nodes"] if entry["name"] == "node1")
+    lose(second, *VOLUMES)
+    second.locations = (f"{second.root}/other{{1...2}}",)
+    assert "STORECTL_JOIN_TOKEN" in refused(second)
+    token = first.storectl("node", "token").stdout.strip()
+    second.settings = {**second.settings, "STORECTL_JOIN_TOKEN": token}
+    start(second)
+    for step in "retire", "remove":
+        done = first.storectl("node", step, str(old), "--yes")
+        assert done.returncode == 0, done.stderr
+    wait_whole(first)
+
+
+def wait_for_votes(node):
+    """Waits until six drives vote, of which the new ones lack their shards because repairs are paused."""
+
+    def has_votes():
+        drives = send_request(node.state, ListDrives())
+        voters = [drive for drive in drives if drive.votes]
+        return len(voters) == 6 and not all(drive.is_complete for drive in voters)
+
+    block_until(has_votes, describe=lambda: node.storectl("drive", "list").stdout)
+
+
+@pytest.mark.long
+def test_replaced_disks_that_return_before_their_rebuild_has_ended_are_taken_back(nodes):
+    first, second, third = nodes
+    assert ask(first, "PUT", "/bucket/small", BODY[:1000])[0] == 200
+    first.wait_for_shards("/bucket/key", "/bucket/small")
+    before = {drive.drive for drive in send_request(first.state, ListDrives())}
+    first.storectl("heal", "pause")
+    for node in second, third:
+        node.kill()
+        use_default(node)
+        swap(node, "drive2")
+        start(node)
+        send_request(node.state, ReplaceDrive(old=str(node.drive(2))))
+        wait_for_votes(first)
+    for node in second, third:
+        node.kill()
+        swap(node, "drive2")
+        start(node)
+        node.wait_logged("DriveTakenBack")
+    block_until(
+        lambda: (
+            {drive.drive for drive in send_request(first.state, ListDrives()) if drive.votes}
+            == before
+        ),
+        describe=lambda: first.storectl("drive", "list").stdout,
+    )
+    third.kill()  # the disk that has returned to the second node is now needed
+    assert ask(first, "GET", "/bucket/key") == (200, BODY)
+    assert ask(first, "GET", "/bucket/small") == (200, BODY[:1000])
+    start(third)
+    first.storectl("heal", "resume")
+    wait_whole(first)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("volumes", [DRIVES, VOLUMES], ids=str)
+def test_a_member_that_returns_before_its_successor_is_filled_is_taken_back(nodes, volumes):
+    first, _, node = nodes
+    members = {entry["node"] for entry in first.status()["nodes"]}
+    first.storectl("heal", "pause")
+    node.kill()
+    swap(node, *volumes)
+    start(node)
+    wait_warned(first, "takes its place")
+    node.kill()
+    swap(node, *volumes)
+    start(node)
+    first.storectl("heal", "resume")
+    wait_whole(first)
+    assert {entry["node"] for entry in first.status()["nodes"]} == members
+
+
+@pytest.mark.long
 def test_a_replacement_continues_after_a_crash(nodes):
     first, _, node = nodes
     usual = node.settings
     lose(node, "drive1")
-    node.settings = {**usual, "STORECTL_NODE_REPLACE_VOLUMES": "never"}
+    node.settings = {**usual, SETTING: "never"}
     start(node)
     send_request(
         node.state, AddDrive(directory=str(node.drive(1)))

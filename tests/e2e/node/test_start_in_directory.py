@@ -54,6 +54,21 @@ def test_a_directory_is_enough_and_the_node_prints_its_addresses(tmp_path):
     assert "to create another store, unset it" in refused
 
 
+@pytest.mark.long
+def test_a_new_disk_is_replaced_by_the_name_of_its_directory(tmp_path):
+    first, second, third = (tmp_path / f"disk{number}" for number in (1, 2, 3))
+    command = ("node", "start", str(first), str(second), str(third))
+    with running_in(first, command, ANY_PORT) as node:
+        node.storectl("bucket", "create", "photos").check_returncode()
+    shutil.rmtree(third)
+    with running_in(first, command, ANY_PORT) as node:
+        assert "mount the new disk" in node.storectl("drive", "replace", str(third), "--yes").stderr
+        third.mkdir()
+        done = node.storectl("drive", "replace", str(third), "--yes")
+        assert done.returncode == 0, done.stderr
+    assert (third / "storectl-drive/format.json").exists()
+
+
 def test_a_copy_uses_its_own_state_directory_rather_than_a_link_to_that_of_the_original(tmp_path):
     original, copy = tmp_path / "original", tmp_path / "copy"
     for name in "a/storectl-state", "b":

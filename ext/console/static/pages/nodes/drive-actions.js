@@ -146,7 +146,7 @@ function describeReplacement(plan, mayLoseData) {
     ["missing", "hung"].includes(old.state) &&
       h(
         "p.hint",
-        "If the old disk is merely unmounted or unplugged, put it back instead: it returns to service within seconds. After the replacement it no longer can.",
+        "If the old disk is merely unmounted or unplugged, put it back instead: it returns to service within seconds. After the replacement, that may no longer be possible.",
       ),
     !plan.renews_index && warningNote(old.removal_warning),
     mayLoseData && banner("danger", "Objects may be lost permanently."),
