@@ -1,3 +1,3 @@
 """The public Python API of storectl."""
 
-__version__ = "1.3.0"
+__version__ = "2.0.0.dev0"

@@ -15,7 +15,6 @@ from cluster.node.running import Node
 from cluster.topology.changes.members import is_in_use
 from cluster.topology.changes.revocation import RISK_REMEDY, revoke_nodes
 from cluster.topology.stopping import drives_on
-from storectl import __version__
 
 _SEARCH_SECONDS = 10.0
 
@@ -65,7 +64,7 @@ def _warn_of_older_nodes(layout: Layout, leaving: Sequence[NodeId]) -> Iterator[
     """Yields a warning for each remaining member whose version does not revoke its own cluster secret."""
     remaining = set(layout.members).difference(leaving)
     for entry in layout.nodes:
-        is_older = entry.version != __version__ and entry.version.startswith(("1.2.", "1.3."))
+        is_older = entry.version.startswith("1.")
         if entry.node in remaining and is_older:
             yield (
                 f"node {name_of(layout, entry.node)} runs storectl {entry.version}. If it has a cluster secret, that "

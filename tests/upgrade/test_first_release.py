@@ -22,8 +22,8 @@ from tests.support.tier.processes import ask, run
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-# The commits of 1.0.0, 1.1.0 and 1.2.0, by their feature levels.
-RELEASES = {1: "18a588ed", 2: "4970029b", 3: "359c1dc9"}
+# The commits of 1.0.0, 1.1.0, 1.2.0 and 1.3.0, by their feature levels.
+RELEASES = {1: "18a588ed", 2: "4970029b", 3: "359c1dc9", 4: "352f161f"}
 
 
 @pytest.fixture
@@ -117,7 +117,7 @@ def test_two_sets_are_upgraded_node_by_node_and_then_grow_and_shrink(tmp_path, r
             assert ask(fourth, "GET", f"/later/{key}")[1] == bytes([key]) * 100_000
 
 
-@pytest.mark.parametrize("level", [2, 3])
+@pytest.mark.parametrize("level", [2, 3, 4])
 def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release, level):
     with (
         running_cluster(tmp_path, workers=2, place_of=lambda _: Place(source=release)) as cluster,
@@ -142,7 +142,7 @@ def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release, leve
         ledger.check()
 
 
-@pytest.mark.parametrize("level", RELEASES)
+@pytest.mark.parametrize("level", [1, 2, 3])
 def test_a_node_that_is_lost_during_the_upgrade_can_be_replaced(tmp_path, release, level):
     with (
         running_cluster(
@@ -179,3 +179,24 @@ def test_a_node_that_is_lost_during_the_upgrade_can_be_replaced(tmp_path, releas
         first.kill()
         ledger.use([second, fourth])
         ledger.check()
+
+
+@pytest.mark.parametrize("level", [4])
+def test_a_revocation_warns_of_a_member_that_keeps_its_cluster_secret(tmp_path, release):
+    def place_of(number):
+        return Place(source=release if number == 1 else None)
+
+    with running_cluster(tmp_path, drives=1, erasure="2+1", place_of=place_of) as cluster:
+        first, older, stolen = cluster.nodes
+        (name,) = (row["name"] for row in json_output(stolen, "node", "list") if row["is_asked"])
+        stolen.kill()
+        run(first, "node", "revoke", name, "--yes", "--force")
+
+        def is_warned():
+            return any("may still admit" in warning for warning in first.status()["warnings"])
+
+        assert is_warned()
+        assert older.stop() == exits.OK
+        older.source = None
+        older.start()
+        block_until(lambda: not is_warned())
