@@ -17,7 +17,7 @@ from tests.support.checkout import ROOT
 PACKAGES = ("cli", "cluster", "ext", "s3")
 MECHANISMS = ROOT / "docs/internals/mechanisms.md"
 CAPS = {
-    "documented tasks": 62,
+    "documented tasks": 61,
     "documented queues": 15,
     "documented caches": 16,
     "documented timers": 22,

@@ -70,7 +70,11 @@ def test_the_map_names_every_package():
 
 
 def test_the_map_and_its_pages_name_only_code_that_exists():
-    pages = [ROOT / "docs/ARCHITECTURE.md", *ROOT.glob("docs/internals/*.md")]
+    pages = [
+        ROOT / "docs/ARCHITECTURE.md",
+        ROOT / "docs/design/irreversible-steps.md",
+        *ROOT.glob("docs/internals/*.md"),
+    ]
     paths = {path for page in pages for path in find_code_paths(page)}
     assert {path for path in paths if not (ROOT / path).exists()} == set()
 
