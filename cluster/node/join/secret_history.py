@@ -32,11 +32,14 @@ class SecretHistory:
     def with_current(self, layout: Layout) -> "SecretHistory":
         """Returns the history that includes the current secret.
 
-        Without a history, nothing shows that the secret is newer than any revocation.
+        Without a history, the secret counts as newer than the revocations only if the layout lists a revoked secret
+        for each of them. Version 1.3 has listed none if the member that ran the command had none.
         """
         noted = dict(self.noted or {})
+        revocations = len(layout.revoked)
+        is_new = self.noted is not None or len(layout.revoked_secrets) >= revocations
         if self.current:
-            noted.setdefault(self.current, 0 if self.noted is None else len(layout.revoked))
+            noted.setdefault(self.current, revocations if is_new else 0)
         return SecretHistory(self.current, noted)
 
     def list_revoked(self, layout: Layout) -> tuple[bytes, ...]:

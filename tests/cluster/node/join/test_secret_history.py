@@ -50,3 +50,12 @@ def test_without_a_history_only_a_secret_that_a_member_has_accepted_is_valid(tmp
     write_secret_history(state, {OLD: 0})
     begin_secret_history(state)
     assert read_secret_history(state, OLD).is_revoked(AFTER)
+
+
+def test_a_restored_or_upgraded_member_keeps_a_secret_that_has_replaced_the_revoked_ones():
+    layout = replace(AFTER, revoked_secrets=(OLD,))
+    assert SecretHistory(OLD, None).is_revoked(layout)
+    assert SecretHistory(NEW, None).list_revoked(layout) == (OLD,)
+    second_revocation = replace(layout, revoked=(1, 2))
+    assert SecretHistory(NEW, None).is_revoked(second_revocation)
+    assert SecretHistory(NEW, None).with_current(layout).is_revoked(second_revocation)
