@@ -120,6 +120,10 @@ class JumpDetector:
         self._stable_since_ms = now_ms
         self._pending = []
 
+    def doubt(self, size_ms: int, now_ms: int) -> None:
+        """Treats a trusted clock as if it had just jumped forward by `size_ms`."""
+        self._pending = [ForwardJump(size_ms, now_ms)]
+
     def save(self, now_ms: int) -> tuple[int, list[ForwardJump]]:
         """Returns the date without any backward jump that is in doubt, and the pending jumps, dated by it."""
         jumps = [
@@ -176,6 +180,14 @@ def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: i
     agreeing = 1 + sum(clock.agrees_with(other) for other in others)
     witnesses = [clock.agrees_with(other) for other in others if not other.jumped_ms]
     return 2 * agreeing > nodes and 2 * sum(witnesses) > len(witnesses)
+
+
+def find_common_jump_ms(clock: ClockReading, heard: Collection[ClockReading], nodes: int) -> int:
+    """Returns how far a majority of the `nodes` has jumped forward to the time of `clock`, or 0 if it has not."""
+    sizes_ms = [
+        other.jumped_ms for other in heard if other.jumped_ms > 0 and clock.agrees_with(other)
+    ]
+    return min(sizes_ms) if 2 * len(sizes_ms) > nodes else 0
 
 
 def judge_clock(clock: ClockReading, heard: Collection[ClockReading], now_ms: int) -> ClockVerdict:

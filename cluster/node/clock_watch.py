@@ -18,6 +18,7 @@ from cluster.base.clock_trust import (
     ClockVerdict,
     ForwardJump,
     JumpDetector,
+    find_common_jump_ms,
     is_confirmed,
     judge_clock,
 )
@@ -101,6 +102,9 @@ class ClockWatch:
         self._hybrid = hybrid
         self._detector = JumpDetector(self._offset_ms(), runtime.steady_ms())
         self._history = ClockHistory()
+        self._met: set[NodeId] = set()  # the peers that this process has ever heard
+        # The peers that were running before this clock jumped, or have noticed a jump themselves.
+        self._witnesses: set[NodeId] = set()
         self._file: Path | None = None
         self._stored: _StoredClock | None = None  # what this process has written to that file
         self._storing = trio.Lock()
@@ -122,8 +126,10 @@ class ClockWatch:
 
     def verdict(self) -> ClockVerdict:
         """Returns how far this node's clock can be trusted now."""
+        peers = self._read_peers()
+        self._share_doubt(peers)
         own = self.own()
-        verdict = judge_clock(own, [own, *self._others()], self._runtime.steady_ms())
+        verdict = judge_clock(own, [own, *peers.values()], self._runtime.steady_ms())
         return explain_doubt(self._layout(), self._me, verdict)
 
     def problems(self) -> Mapping[NodeId, str]:
@@ -163,9 +169,7 @@ class ClockWatch:
         try:
             while True:
                 await trio.sleep(_POLL_SECONDS)
-                own, nodes = self.own(), len(self._layout().nodes)
-                if own.jumped_ms and is_confirmed(own, self._others(), nodes):
-                    self._detector.accept(own.offset_ms, self._runtime.steady_ms())
+                self._accept_if_confirmed()
                 await self._store()
                 if (doubt := self.verdict().doubt) != logged:
                     logged = doubt
@@ -179,8 +183,31 @@ class ClockWatch:
     def _offset_ms(self) -> int:
         return self._runtime.wall_ms() - self._runtime.steady_ms()
 
-    def _others(self) -> list[ClockReading]:
-        return list(self._read_peers().values())
+    def _share_doubt(self, peers: Mapping[NodeId, ClockReading]) -> None:
+        """Takes over a jump of the majority that this node has missed, because it has started with the new time."""
+        if self._met.issuperset(peers):
+            return
+        self._met.update(peers)
+        own = self.own()
+        size_ms = find_common_jump_ms(own, peers.values(), len(self._layout().nodes))
+        if size_ms and not own.jumped_ms:
+            self._detector.doubt(size_ms, self._runtime.steady_ms())
+
+    def _accept_if_confirmed(self) -> None:
+        """A peer that has started after a jump of the majority confirms nothing: it may have the same time server."""
+        own = self.own()
+        peers = self._read_peers()
+        self._witnesses = {
+            peer
+            for peer, clock in peers.items()
+            if peer in self._witnesses or clock.jumped_ms or not own.jumped_ms
+        }
+        nodes = len(self._layout().nodes)
+        others = list(peers.values())
+        if find_common_jump_ms(own, [own, *others], nodes):
+            others = [peers[peer] for peer in self._witnesses]
+        if own.jumped_ms and is_confirmed(own, others, nodes):
+            self._detector.accept(own.offset_ms, self._runtime.steady_ms())
 
     def _read_peers(self) -> dict[NodeId, ClockReading]:
         """Returns the last reading of each peer that answers."""

@@ -106,6 +106,34 @@ def test_clocks_that_jump_together_need_only_one_confirmation():
     run(scenario)
 
 
+@pytest.mark.parametrize("way_out", ["set back", "accept"])
+def test_a_node_that_starts_after_the_others_have_jumped_shares_their_doubt(way_out):
+    async def scenario(world, bucket):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(world.crash, THIRD, 10)
+            await trio.sleep(5)
+            world.set_clocks(NODES, 60 * DAY_MS)
+        assert await named(world) == set(NODES)
+        if way_out == "accept":
+            await world.processes[THIRD].core.clock_watch.accept()
+        else:
+            world.set_clocks(NODES, 0)
+        assert await named(world) == set()
+
+    run(scenario)
+
+
+def test_a_node_that_had_the_new_time_before_the_others_confirms_their_jump():
+    async def scenario(world, bucket):
+        world.set_clocks([FIRST, SECOND], -60 * DAY_MS)
+        await world.restart([FIRST, SECOND])
+        assert await named(world) == {THIRD}
+        world.set_clocks(NODES, 0)
+        assert await named(world) == set()
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("error_ms", [60_000, -60_000])
 def test_clocks_that_jump_together_are_trusted_after_as_long_as_the_jump(error_ms):
     async def scenario(world, bucket):
