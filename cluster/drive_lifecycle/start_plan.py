@@ -412,7 +412,10 @@ def _explain_absence(found: FoundDirectory) -> tuple[DriveState, str]:
         reason = f"{found.path} {found.detail}: put the drive back"
         return DriveState.WRONG, reason
     if found.format is not None:
-        reason = f"{found.path} holds another drive of this node, and this drive was not found: put it back"
+        reason = (
+            f"{found.path} holds another drive of this node, and this drive was not found: put it back. To use both "
+            "disks, mount one at another path, and restart the node with that path added to its others"
+        )
         return DriveState.MISSING, reason
     if found.content is DirectoryContent.UNNAMED:
         return DriveState.MISSING, f"{found.path} {found.detail}"
