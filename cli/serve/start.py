@@ -41,7 +41,12 @@ from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.rejoining import prepare_rejoin
-from cluster.node.preparation import StateDirectoryLost, find_state_directory, open_state_directory
+from cluster.node.preparation import (
+    StateDirectoryLost,
+    are_drives_unused,
+    find_state_directory,
+    open_state_directory,
+)
 from cluster.node.running import RETRY_SECONDS, NodeWaits
 from cluster.state.config import Config, expand_drives, expand_range, load_config
 from cluster.state.directory import NODE_FILE, StateDirectory
@@ -125,9 +130,12 @@ def start_node(
 
 def _lock_state(config: Config, state: Path, launch: Launch, *, may_join: bool) -> None:
     """Opens and locks the state directory, and restores its record if it was lost with a disk. Raises ConfigError."""
-    spare = SpareRecord.locate(expand_drives(config.drives), os.environ)
+    drives = expand_drives(config.drives)
+    spare = SpareRecord.locate(drives, os.environ, config.peer_listen)
     lost = spare.recall(state, may_join=may_join)
     if lost is None:
+        if not may_join and not os.access(state / NODE_FILE, os.F_OK) and are_drives_unused(drives):
+            spare.check_may_form()
         check_directories(launch.directories, state)
     directory = open_state_directory(state)
     directory.lock()

@@ -16,25 +16,31 @@ from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.recorded_paths import may_hold_node
 from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.state.directory import NODE_FILE, NodeRecord, StateDirectory
-from cluster.state.durable_files import create_directory
+from cluster.state.durable_files import create_directory, write_private
 from cluster.state.locations import DriveLocation
+
+_PEER_LISTEN_FILE = "peer-listen"  # identifies a member whose paths are misspelt
 
 
 class SpareRecord(msgspec.Struct, frozen=True):
-    """The spare copy in the directory `path`, for a start command that names the drives `named`."""
+    """The spare copy in the directory `path`, for a start command that names the drives `named`.
+
+    `peer_listen` is the setting node.peer_listen of that command.
+    """
 
     path: Path
     named: Sequence[DriveLocation]
+    peer_listen: str = ""
 
     @classmethod
     def locate(
-        cls, named: Sequence[DriveLocation], environment: Mapping[str, str]
+        cls, named: Sequence[DriveLocation], environment: Mapping[str, str], peer_listen: str = ""
     ) -> "SpareRecord":
         """Chooses the directory by the XDG Base Directory Specification, and by the first named drive."""
         home = environment.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
         base = home if home.startswith("/") else os.devnull
         name = hashlib.sha256(os.fsencode(str(named[0]))).hexdigest()[:16]
-        return cls(Path(base, "storectl", name), named)
+        return cls(Path(base, "storectl", name), named, peer_listen)
 
     def list_copies(self, record: NodeRecord) -> list[Path]:
         """Returns the directories with a copy for this node, also from earlier start commands. Raises OSError.
@@ -53,7 +59,27 @@ class SpareRecord(msgspec.Struct, frozen=True):
         """Updates the node's copies, and creates this one if it `is_needed`. Raises OSError."""
         for path in {*self.list_copies(record), *([self.path] if is_needed else [])}:
             create_directory(path, 0o700)
+            write_private(path / _PEER_LISTEN_FILE, self.peer_listen.encode())
             StateDirectory(path).write_record(record)
+
+    def check_may_form(self) -> None:
+        """Raises ConfigError if a node of an existing store has had this peer address, at whatever paths.
+
+        Its peers cannot object to a second store if their disks are unmounted, or their paths misspelt, too.
+        """
+        if not self.peer_listen or self.peer_listen.endswith(":0"):
+            return
+        for file in self.path.parent.glob(f"*/{_PEER_LISTEN_FILE}"):
+            with suppress(OSError):
+                is_same_address = file.read_bytes() == self.peer_listen.encode()
+                record = StateDirectory(file.parent).read_record() if is_same_address else None
+                if record is not None:
+                    raise ConfigError(
+                        f"this node has no drives, but the node at {self.peer_listen} belongs to cluster "
+                        f"{record.cluster.hex()[:8]}, and had its drives at "
+                        f"{', '.join(map(str, record.drives.values()))}: check the paths, and mount the disks. To "
+                        f"form a new, empty store instead, first remove {file.parent}"
+                    )
 
     def recall(self, state: Path, *, may_join: bool) -> NodeRecord | None:
         """Returns the record that the state directory has lost, if some of the node's drives are left.

@@ -89,7 +89,10 @@ async def open_node(
     given = read_root_key_pair(environment, allow_well_known=config.allow_well_known_keys)
     files = FileOps()
     zone = config.zone if options.find_zone is None else await options.find_zone()
-    admission = await enter_cluster(attrs.evolve(config, zone=zone), options, paths, state, runtime)
+    spare = SpareRecord.locate(paths, environment, config.peer_listen)
+    admission = await enter_cluster(
+        attrs.evolve(config, zone=zone), options, paths, state, spare, runtime
+    )
     names = admission.names if admission is not None else None
     plan = await runtime.offload(
         partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)
@@ -156,7 +159,6 @@ async def open_node(
         await keyring.recall()
         member = await _make_member(port, config, state, core, options)
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
-        spare = SpareRecord.locate(paths, environment)
         state_disk = await runtime.offload(partial(StateDisk, state, spare, slots, core, scrub))
         node = Node(slots, node_drives, state_disk, core, keyring, member, suspicion, runtime.emit)
         if member is not None and admission is not None and state.has_key:

@@ -13,6 +13,7 @@ from cluster.access.master_key import master_key_made
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
+from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.layout.document import Layout
 from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
@@ -79,6 +80,7 @@ async def enter_cluster(
     options: StartOptions,
     paths: Sequence[DriveLocation],
     state: StateDirectory,
+    spare: SpareRecord,
     runtime: Runtime,
 ) -> Admission | None:
     """Bootstraps or joins a cluster, or resumes doing so. Raises ConfigError.
@@ -112,7 +114,7 @@ async def enter_cluster(
         return await bootstrap_cluster(config, options, paths, state, runtime)
     if options.join.secret is None:
         return await join_cluster(config, options.join, paths, state, runtime)
-    return await _form_or_join(config, options, paths, state, runtime)
+    return await _form_or_join(config, options, paths, state, spare, runtime)
 
 
 async def _form_or_join(
@@ -120,6 +122,7 @@ async def _form_or_join(
     options: StartOptions,
     paths: Sequence[DriveLocation],
     state: StateDirectory,
+    spare: SpareRecord,
     runtime: Runtime,
 ) -> Admission:
     """Forms a cluster with the seeds or joins theirs, by the cluster secret. Raises ConfigError.
@@ -136,6 +139,7 @@ async def _form_or_join(
     while True:
         decision = await survey.wait_for_decision(config.peer_listen, volumes.report)
         if isinstance(decision, FormCluster):
+            await runtime.offload(spare.check_may_form)
             return await bootstrap_cluster(config, options, paths, state, runtime)
         try:
             predecessor = await volumes.find_predecessor(me, decision.tokens)
@@ -143,9 +147,8 @@ async def _form_or_join(
             await volumes.pause(str(error))
             continue
         except SuccessionRefusedError as refusal:
-            if (
-                options.join.token
-            ):  # an operator has invited the node, which then displaces no member
+            if options.join.token:
+                # An operator has invited the node, which then displaces no member.
                 return await join_cluster(config, options.join, paths, state, runtime)
             await volumes.remember_member(refusal)
             raise

@@ -8,6 +8,7 @@ import shutil
 import pytest
 
 from cli import exits
+from tests.e2e.cluster.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
 from tests.support.e2e.forking import run_forked
@@ -185,3 +186,43 @@ def test_other_nodes_know_of_the_disk_and_no_empty_store_takes_the_place_of_a_me
                 block_until(lambda: len(list(tmp_path.glob("home/storectl/*/node.json"))) == 2)
         lose(first)
         assert "join it again" in refusal(start, environment)
+
+
+@pytest.mark.long
+def test_nodes_that_all_start_without_their_disks_at_once_form_no_second_store(tmp_path):
+    home = tmp_path / "home"
+    with mounted(tmp_path / "disk", 128), identical_nodes(tmp_path, 3) as nodes:
+        first = nodes[0]
+        first.root = tmp_path / "disk"
+        first.settings = {**first.settings, "XDG_STATE_HOME": str(home)}
+        for node in nodes:
+            node.start(wait=False)
+        former = wait_for_one_cluster(*nodes)
+        block_until(lambda: any(home.glob("storectl/*/node.json")))
+        (spare,) = (home / "storectl").iterdir()
+
+        for node in nodes:
+            node.kill()
+            node.root = tmp_path / f"misspelt-{node.root.name}"
+            node.root.mkdir()
+        for node in nodes:
+            node.start(wait=False)
+        assert first.wait_stopped() == exits.CONFIG
+        assert f"first remove {spare}" in first.log.read_text()
+
+        with_seeds = first.arguments
+        with_secret = first.settings
+        first.settings = {"XDG_STATE_HOME": str(home)}
+        first.arguments = tuple(word for word in with_seeds if not word.startswith("--seed"))
+        first.root = tmp_path / "without-seeds"
+        first.root.mkdir()
+        first.start(wait=False)
+        assert first.wait_stopped() == exits.CONFIG
+        assert f"first remove {spare}" in first.log.read_text()
+        assert not list(tmp_path.glob("misspelt-*/drive*"))
+
+        shutil.rmtree(spare)
+        first.arguments = with_seeds
+        first.settings = with_secret
+        first.start(wait=False)
+        assert wait_for_one_cluster(*nodes) != former
