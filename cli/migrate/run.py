@@ -36,6 +36,10 @@ from s3.ops.gaps import FILL_GAP
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
 _RESUME = "Run the same command again to continue."
+_UNKNOWN_SOURCE = (
+    "TARGET has imported a MinIO in place, and SOURCE does not say whether it is that one, so nothing was copied. Use "
+    "a key of SOURCE that has admin:ServerInfo, such as that of its root user, and a URL that reaches its admin API"
+)
 _ONLY_ADDS = (
     "The target has imported this MinIO in place, so only gaps are filled, and what MinIO has stored since is added. "
     "If you have changed users, keys, policies, quotas, the settings of existing buckets, or the tags and locks of "
@@ -94,6 +98,8 @@ def find_import(
         imported = trio.run(_find_import, source, target, buckets)
     except RemoteError as error:
         fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
+    except ConfigError as error:
+        fail(str(error), exits.CONFIG)
     if imported is not None and not imported.home:
         fail(
             f"TARGET has imported this MinIO in place, so its access key needs {FILL_GAP}: use that of the root user",
@@ -117,9 +123,13 @@ async def _find_import(
         imported = msgspec.json.decode(body, type=ImportedVolume)
         if not await source.is_minio(buckets):
             return None
-        # In doubt it is the same MinIO, because only an ordinary migration can undo something.
-        known_ids = {imported.deployment_id, await source.deployment_id()} - {""}
-        return imported if len(known_ids) < 2 else None
+        source_id = await source.deployment_id()
+    if imported.deployment_id and not source_id and isinstance(source, ServerSource):
+        # An ordinary migration would undo changes, and a catch-up would leave out most objects of another MinIO.
+        raise ConfigError(_UNKNOWN_SOURCE)
+    # Where a volume has no id, it is taken for the same MinIO, because a catch-up undoes nothing.
+    known_ids = {imported.deployment_id, source_id} - {""}
+    return imported if len(known_ids) < 2 else None
 
 
 def run_catch_up(

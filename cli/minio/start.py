@@ -65,6 +65,8 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
         os.environ.setdefault("STORECTL_DRIVE_MIN_FREE_MIB", str(_IMPORTED_RESERVE_MIB))
         if may_have_files(volumes) or are_given_up():
             launch = _add_import(launch, server, volumes)
+        else:
+            launch = _add_ended_import(launch, volumes)
     start_node(
         None, {}, bootstrap=None, seeds=server.seeds, token_file=None, secret_file=None, launch=launch
     )  # fmt: skip
@@ -78,6 +80,15 @@ def _add_import(launch: Launch, server: MinioServer, volumes: Sequence[Path]) ->
     volume_import = MinioVolumeImport(volumes, root_user, [partial(_plan, one) for one in needed])
     extensions = {**launch.extensions, "minio-import": volume_import.extension}
     return attrs.evolve(launch, volume_import=volume_import, extensions=extensions)
+
+
+def _add_ended_import(launch: Launch, volumes: Sequence[Path]) -> Launch:
+    from cli.minio.volume_import.description import describe_ended_import  # noqa: PLC0415 - other nodes need not load it
+
+    extension = describe_ended_import(volumes)
+    if extension is None:
+        return launch
+    return attrs.evolve(launch, extensions={**launch.extensions, "minio-import": extension})
 
 
 def _plan(provision: Provision, state: Path) -> list[PlanStep]:

@@ -4,6 +4,7 @@ import json
 import os
 import random
 import re
+import shutil
 import subprocess
 import time
 from contextlib import closing, contextmanager
@@ -280,6 +281,40 @@ def test_the_return_from_minio_adds_its_new_versions_once_and_undoes_nothing(tmp
             assert server.ask("GET", path) == (200, b"minio")
         for path in "/fresh", "/work/new", "/work/deleted":
             assert server.ask("GET", path)[0] == 404
+
+
+def test_a_gap_that_is_filled_after_the_removal_undoes_nothing(tmp_path):
+    server = ImportingServer([tmp_path / "data"])
+    with minio_on(tmp_path, MINIO_COMPRESSION_ENABLE="on") as (_, s3):
+        s3.create_bucket(Bucket="work")
+        s3.put_object(Bucket="work", Key="gap.txt", Body=bytes(9000))
+        s3.put_object(Bucket="work", Key="deleted", Body=b"old")
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    with server.serving("MinioImported", STORECTL_IMPORT_ACCEPTED_GAPS="1"):
+        server.ask("DELETE", "/work/deleted")
+        server.remove_minio("--yes", "--accept-loss", "--accept-missing=2").check_returncode()
+    with server.serving(STORECTL_NODE_WORKERS="2"), minio_on(tmp_path, "copy") as (minio, _):
+        migrate(minio, server)
+        assert server.ask("GET", "/work/gap.txt") == (200, bytes(9000))
+        assert server.ask("GET", "/work/deleted")[0] == 404
+
+
+def test_another_minio_is_not_taken_for_the_imported_one(tmp_path):
+    server = ImportingServer([tmp_path / "data"])
+    with minio_on(tmp_path / "other") as (other, other_s3):
+        add_writer(other, tmp_path)
+        other_s3.create_bucket(Bucket="other")
+        other_s3.put_object(Bucket="other", Key="key", Body=b"old")
+        with minio_on(tmp_path) as (_, s3):
+            s3.create_bucket(Bucket="work")
+        with server.serving("MinioImported"):
+            writer = ImportingServer([], "writer", "writer-secret", other.endpoint)
+            refusal = run_to_end(migration(writer, server))
+            assert refusal.returncode != 0, refusal.stdout
+            assert "admin:ServerInfo" in refusal.stderr
+            assert server.ask("GET", "/other")[0] == 404
+            migrate(other, server)
+            assert server.ask("GET", "/other/key") == (200, b"old")
 
 
 def version_ids(s3):

@@ -11,6 +11,7 @@ from cli.migrate.report import FindingGroup, MigrationReport
 from cli.minio.volume_import import events
 from cli.minio.volume_import.activity import read_activity, require_unused
 from cli.minio.volume_import.changes import count_external
+from cli.minio.volume_import.description import store_description
 from cli.minio.volume_import.removal import unlinking
 from cli.minio.volume_import.removal.api import MinioImportStatus, RemovalSurvey
 from cli.minio.volume_import.removal.move import copy_data, move_data
@@ -92,6 +93,7 @@ class BackgroundImport:
         refusal = await run.originals.run(partial(describe_refusal, self._space))
         if refusal and run.state.phase < ImportPhase.MOVING:
             raise ConfigError(refusal)
+        await store_description(run.node.core, run.originals)
         await run.save(
             phase=ImportPhase.MOVING,
             activity=activity,

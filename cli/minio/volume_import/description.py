@@ -1,17 +1,27 @@
-"""The S3 operation by which `storectl migrate` learns that its target has imported its source in place."""
+"""The S3 operation by which `storectl migrate` learns that its target has imported its source in place.
 
-from collections.abc import Callable
+The answer is stored before MinIO's files are removed, because a copy of them can still be migrated afterwards.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import msgspec
+import trio
+from msgspec.structs import replace
 
 from cli.migrate.catch_up import IMPORT_QUERY, ImportedVolume
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.record_file import lineage_of, read_import_record
 from cli.minio.volume_import.state import ImportPhase, import_document
 from cluster.base.errors import UnavailableError
+from cluster.engine.local.directory_calls import call_for_directories
 from cluster.node.coordinator import Coordinator
 from cluster.state.directory import HIDDEN_HOME
+from cluster.state.durable_files import write_private
+from ext.api import Extension
 from s3.authorization.admin_actions import may_always_administer
 from s3.errors import S3Error
 from s3.objects.imports import MAY_IMPORT
@@ -20,14 +30,16 @@ from s3.ops.gaps import FILL_GAP
 from s3.protocol.messages import Response
 from s3.request import Context, Parsed, S3Request
 
+_FILE = f"{HIDDEN_HOME}/imported-volume.json"
+
 
 def describing_operation(
-    originals: Originals, find_core: Callable[[], Coordinator]
+    describe: Callable[[int], Awaitable[ImportedVolume | None]],
 ) -> S3Operation[Parsed]:
-    """Returns the operation GetImportedVolume. `find_core` raises UnavailableError until the process has started."""
+    """Returns the operation GetImportedVolume. `describe` gets the wall time in milliseconds."""
 
     async def answer(context: Context, request: S3Request) -> Response:
-        imported = await _describe_import(find_core(), originals, int(context.now() * 1000))
+        imported = await describe(int(context.now() * 1000))
         if imported is None:
             raise S3Error("InvalidRequest", "This store has not imported these volumes.")
         if not may_always_administer(request.identity, FILL_GAP):
@@ -46,9 +58,49 @@ def describing_operation(
     )
 
 
-async def _describe_import(
+def describe_ended_import(volumes: Sequence[Path]) -> Extension | None:
+    """Returns the extension of a node whose volumes no longer have MinIO's files, if it needs one. It blocks."""
+    imported = _read_description(volumes)
+
+    async def describe(_now_ms: int) -> ImportedVolume | None:
+        return imported
+
+    return None if imported is None else Extension(s3_operations=[describing_operation(describe)])
+
+
+async def store_description(core: Coordinator, originals: Originals) -> None:
+    """Stores the description durably in each volume, but skips the disks that fail, hang or are full.
+
+    Without a deployment id it stores nothing, because any MinIO would pass for the imported one for ever.
+    """
+    imported = await describe_import(core, originals, core.runtime.wall_ms())
+    if imported is None or not imported.deployment_id:
+        return
+
+    def write(volume: Path) -> None:
+        with suppress(OSError):
+            write_private(volume / _FILE, msgspec.json.encode(imported))
+
+    await trio.to_thread.run_sync(call_for_directories, write, originals.paths)
+
+
+def _read_description(volumes: Sequence[Path]) -> ImportedVolume | None:
+    def read(volume: Path) -> ImportedVolume | None:
+        try:
+            return msgspec.json.decode((volume / _FILE).read_bytes(), type=ImportedVolume)
+        except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+            return None
+
+    stored = next(filter(None, call_for_directories(read, volumes).values()), None)
+    return None if stored is None else replace(stored, home=str(volumes[0] / HIDDEN_HOME))
+
+
+async def describe_import(
     core: Coordinator, originals: Originals, now_ms: int
 ) -> ImportedVolume | None:
+    """Returns None if the store has not imported the volumes. Raises ClusterError."""
+    if stored := await trio.to_thread.run_sync(_read_description, originals.paths):
+        return stored
     state = await import_document(core.store.context.registers).read()
     try:
         volume = await originals.run(lambda: originals.volume)

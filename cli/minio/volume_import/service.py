@@ -6,9 +6,10 @@ from pathlib import Path
 
 import trio
 
+from cli.migrate.catch_up import ImportedVolume
 from cli.minio.volume_import.activity import are_given_up, require_stopped
 from cli.minio.volume_import.background import BackgroundImport
-from cli.minio.volume_import.description import describing_operation
+from cli.minio.volume_import.description import describe_import, describing_operation
 from cli.minio.volume_import.gate import connect_store
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.removal import api
@@ -44,7 +45,7 @@ class MinioVolumeImport:
         self._background: BackgroundImport | None = None
         self._core: Coordinator | None = None
         self.extension = Extension(
-            s3_operations=[describing_operation(self._originals, self._require_core)],
+            s3_operations=[describing_operation(self._describe)],
             process_task=self._connect_process,
             admin_operations=[
                 AdminOperation(api.GetMinioImport, self._get_status),
@@ -110,10 +111,10 @@ class MinioVolumeImport:
     async def _remove(self, _context: AdminContext, request: api.RemoveMinioFiles) -> None:
         await self._require_background().begin_removal(request.survey)
 
-    def _require_core(self) -> Coordinator:
+    async def _describe(self, now_ms: int) -> ImportedVolume | None:
         if self._core is None:
             raise UnavailableError(_STARTING)
-        return self._core
+        return await describe_import(self._core, self._originals, now_ms)
 
     def _require_background(self) -> BackgroundImport:
         if self._background is None:
