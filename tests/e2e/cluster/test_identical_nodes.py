@@ -7,8 +7,8 @@ import shutil
 
 import pytest
 
-from tests.e2e.cluster.identical_nodes import identical_nodes, share, wait_for_one_cluster
 from tests.support.e2e.client import ask
+from tests.support.e2e.identical_nodes import identical_nodes, share, wait_for_one_cluster
 from tests.support.e2e.node import NodeProcess
 from tests.support.waiting import block_until
 

@@ -12,8 +12,8 @@ from cli import exits
 from cli.client import send_request
 from cluster.admin.api.drives import AddDrive, ListDrives, ReplaceDrive
 from cluster.admin.api.status import GetClusterStatus
-from tests.e2e.cluster.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.e2e.client import ask
+from tests.support.e2e.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.metrics.scraping import Scraper
 from tests.support.waiting import block_until
 

@@ -8,10 +8,10 @@ import shutil
 import pytest
 
 from cli import exits
-from tests.e2e.cluster.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
 from tests.support.e2e.forking import run_forked
+from tests.support.e2e.identical_nodes import identical_nodes, wait_for_one_cluster
 from tests.support.e2e.moves import mounted
 from tests.support.e2e.short_start import running_in
 from tests.support.waiting import block_until
