@@ -130,7 +130,8 @@ def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release, leve
                     install(cluster, ledger, node, source)
                 ledger.check()
             assert first.status()["feature_level"] == level
-            assert f"level {SUPPORTED_LEVEL}" in run(first, "cluster", "upgrade", "--yes")
+            run(first, "cluster", "upgrade", "--yes")
+            assert first.status()["feature_level"] == SUPPORTED_LEVEL
             ledger.wait_for_progress()
         assert not ledger.failures
 
