@@ -268,8 +268,8 @@ def key_rotate(
     show(pair, output.print_key_pair, as_json=as_json)
     if pair.was_given:
         warn(
-            "this node was started with a root key pair in STORECTL_ROOT_* or MINIO_ROOT_* variables: update or "
-            "unset them, or its next start will ignore them or be refused"
+            "this node was started with STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY, or with MinIO's "
+            "variables for them: update or unset them, or its next start will ignore them or be refused"
         )
 
 
