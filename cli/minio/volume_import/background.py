@@ -16,7 +16,7 @@ from cli.minio.volume_import.removal import unlinking
 from cli.minio.volume_import.removal.api import MinioImportStatus, RemovalSurvey
 from cli.minio.volume_import.removal.move import copy_data, move_data
 from cli.minio.volume_import.removal.space import MoveSpace
-from cli.minio.volume_import.removal.survey import describe_refusal, survey_removal
+from cli.minio.volume_import.removal.survey import explain_refused_removal, survey_removal
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
 from cli.minio.volume_import.sweep import sweep_keys
@@ -90,7 +90,7 @@ class BackgroundImport:
             raise ConfigError("that survey is out of date, so nothing was removed: try again")
         assert self._space is not None
         # Clients may have taken space while the operator was being asked.
-        refusal = await run.originals.run(partial(describe_refusal, self._space))
+        refusal = await run.originals.run(partial(explain_refused_removal, self._space))
         if refusal and run.state.phase < ImportPhase.MOVING:
             raise ConfigError(refusal)
         await store_description(run.node.core, run.originals)

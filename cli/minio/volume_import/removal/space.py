@@ -40,7 +40,7 @@ _MOST_LOCAL_BYTES = _USABLE_BYTES - 35
 
 
 @attrs.define
-class Demand:
+class SpaceDemand:
     """What the move takes of one resource of a file system, relative to the present.
 
     Attributes:
@@ -77,8 +77,8 @@ class _FileSystem:
     path: Path
     drives: list[Path] = attrs.field(factory=list)
     indexes: list[Path] = attrs.field(factory=list)
-    space: Demand = attrs.field(factory=Demand)
-    inodes: Demand = attrs.field(factory=Demand)
+    space: SpaceDemand = attrs.field(factory=SpaceDemand)
+    inodes: SpaceDemand = attrs.field(factory=SpaceDemand)
     largest_small_copy: float = 0.0  # in bytes; the move copies several of these at once
 
 

@@ -63,11 +63,11 @@ async def survey_removal(
     await originals.run(partial(require_stopped, originals.paths, activity))
     survey.findings = list(report.groups.values())
     if state.phase is not ImportPhase.MOVING:
-        survey.refusal = await originals.run(partial(describe_refusal, space))
+        survey.refusal = await originals.run(partial(explain_refused_removal, space))
     return space
 
 
-def describe_refusal(space: MoveSpace) -> str:
+def explain_refused_removal(space: MoveSpace) -> str:
     """Returns why the move must not begin now, with the way out, or "". It blocks. Raises OSError."""
     shortage = space.describe_shortage()
     if not shortage:
