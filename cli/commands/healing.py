@@ -97,7 +97,10 @@ def heal_give_up_keys(
 @STATE
 @JSON
 def heal_pause(*, state: Path | None, as_json: bool) -> None:
-    """Pause repair, scrubbing and moves of data on all nodes. The pause lasts across restarts."""
+    """Pause repair, scrubbing and moves of data on all nodes. The pause lasts across restarts.
+
+    A store of one drive also keeps replaced data meanwhile, so that a file copy of any length has every key.
+    """
     show(call_node(state, api.PauseBackgroundWork()), print_background_state, as_json=as_json)
 
 

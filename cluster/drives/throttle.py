@@ -40,10 +40,13 @@ class Priority(enum.Enum):
     REBALANCE = (2.0, 2.0)  # also anti-entropy and reference checks
     # The others yield to every other use of the drive, including the work above, and more so while it is congested.
     SCRUB = (3.0, 8.0)
-    CLEANUP = (0.0, 1 / LEAST_SHARE - 1)  # removing garbage; operators cannot pause it
+    CLEANUP = (0.0, 1 / LEAST_SHARE - 1)  # removing garbage; a pause does not stop it
     PARTITION_CLEANUP = (0.0, 2.0)  # the same after a split or a move, which further moves wait for
 
 
+# The name of the system document with the BackgroundSettings, and the bytes that precede them there.
+BACKGROUND_DOCUMENT = b"background"
+BACKGROUND_HEADER = b"SCUP\x01"  # includes the format version
 _CLEANUPS = (Priority.CLEANUP, Priority.PARTITION_CLEANUP)
 
 

@@ -10,12 +10,15 @@ from cluster.base.errors import (
     ClusterError,
     OutcomeUnknownError,
 )
-from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
+from cluster.drives.throttle import (
+    BACKGROUND_DOCUMENT,
+    BACKGROUND_HEADER,
+    BackgroundSettings,
+    BackgroundSwitch,
+)
 from cluster.metadata.document import Document
 from cluster.metadata.register_client import RegisterClient
 
-BACKGROUND_DOCUMENT = b"background"
-_MAGIC = b"SCUP\x01"  # includes the format version
 _RETRY_SECONDS = 1.0  # after a read that failed
 _NOTIFY_SECONDS = 2.0
 
@@ -38,7 +41,7 @@ class BackgroundControl:
         polled every `read_seconds`.
         """
         self._document = Document(
-            registers, BACKGROUND_DOCUMENT, _decoder, BackgroundSettings(), _MAGIC
+            registers, BACKGROUND_DOCUMENT, _decoder, BackgroundSettings(), BACKGROUND_HEADER
         )
         self.switch, self._notify = switch, notify
         self._read_seconds = read_seconds

@@ -137,6 +137,7 @@ class LocalDrive(IndexedDrive):
             self._space,
             self.measure,
             self._garbage,
+            self._throttle.switch,
             opening.runtime.emit,
         )
         self.journal.report_opening()
@@ -165,6 +166,9 @@ class LocalDrive(IndexedDrive):
         if not await self._commits.committed(self._commits.seq):
             raise DriveError(self._commits.failed)
         self.directory.restored_ms = 0
+
+    def _has_journal(self) -> bool:
+        return self.directory.journal.is_current
 
     def _find_losses(self) -> Losses:
         return self.directory.repair.losses

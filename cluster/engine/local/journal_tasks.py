@@ -12,6 +12,7 @@ import trio
 from cluster.base.supervision import Emit
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import UNLIMITED
+from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory import DriveDirectory
@@ -68,6 +69,7 @@ class JournalTasks:
     _space: FreeSpace
     _measure: Callable[[], Awaitable[None]]  # updates `_space`
     _garbage: GarbageCollector
+    _switch: BackgroundSwitch
     _emit: Emit
     _woken: trio.Event = attrs.field(factory=trio.Event, init=False)
     _seen: int = attrs.field(default=0, init=False)
@@ -147,6 +149,8 @@ class JournalTasks:
         self._woken, journal = trio.Event(), self._directory.journal
         while journal.errors:
             self._report_write_error(journal.errors.popleft())
+        if journal.is_current and self._switch.settings is None:
+            return  # whether work is paused decides what a rewrite keeps; `sync` wakes this again
         if journal.is_current and journal.is_due:
             await self._collect_garbage()
         try:

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from cluster.access.editor import notify_no_peers
 from cluster.base.errors import ConfigError, QuorumError
-from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
-from cluster.healing.background_settings import BACKGROUND_DOCUMENT, BackgroundControl
+from cluster.drives.throttle import BACKGROUND_DOCUMENT, BackgroundSettings, BackgroundSwitch
+from cluster.healing.background_settings import BackgroundControl
 from tests.support.access.world import over_drives, refuse_drives, restore_drives
 
 

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import threading
+import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -19,6 +20,7 @@ import pytest
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 from cluster.engine.index.whole_tables import check_whole
 from cluster.engine.local.journal.entries import JOURNAL_FILE, SALT_BYTES
+from cluster.engine.local.settings import DriveSettings
 from cluster.node.restored_copy import MISSING_OBJECTS_FILE, OLDER_OBJECTS_FILE
 from tests.support.docs.code_blocks import blocks_of
 from tests.support.drives.file_copy import copy_slowly
@@ -29,7 +31,7 @@ from tests.support.metrics.scraping import ADMIN_LISTENER, Scraper
 from tests.support.programs import in_mount_namespace, require
 from tests.support.waiting import block_until, eventually
 
-BACK_UP, RESTORE, COPY_OUT, COPY_BACK = blocks_of("back-up-objects", "sh")
+BACK_UP, PAUSED_BACK_UP, RESTORE, COPY_OUT, COPY_BACK = blocks_of("back-up-objects", "sh")
 SIZES = (None, 0, 900, 4000, 16_000, 16_000, 70_000)  # None deletes the key
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 NO_GRACE = {"STORECTL_DRIVE_READ_GRACE_SECONDS": "0"}
@@ -321,6 +323,67 @@ def test_a_key_falls_back_to_the_version_whose_data_the_copy_has(tmp_path, is_la
                 path.unlink()
         node.start()
         check()
+
+
+def list_shards(node):
+    return set(node.drive(1).glob("shards/*/*"))
+
+
+@LONG
+@pytest.mark.parametrize("is_paused", [True, False])
+@pytest.mark.parametrize("first", ["shards", JOURNAL_FILE])
+def test_a_copy_that_outlasts_the_grace_period_has_each_key_or_names_it(
+    node, tmp_path, first, is_paused
+):
+    """Between the two halves of the copy, all keys are replaced, and the node crashes and rewrites its journal."""
+
+    def replace_all():
+        for path in sizes:
+            assert ask(node, "PUT", path, os.urandom(70_000))[0] == 200
+
+    def rsync(*arguments):
+        assert subprocess.run(["rsync", "-aR", *arguments, backup], check=False).returncode in {
+            0,
+            24,
+        }
+
+    require("rsync")
+    backup = tmp_path / "backup"
+    journal = node.drive(1) / JOURNAL_FILE
+    sizes = {f"/data/{size}": size for size in (900, 16_000, 70_000)}
+    bodies = {path: os.urandom(size) for path, size in sizes.items()}
+    ask(node, "PUT", "/data")
+    for path, body in bodies.items():
+        assert ask(node, "PUT", path, body)[0] == 200
+    original_shards = list_shards(node)
+    pause, _, resume = (line.split()[1:] for line in PAUSED_BACK_UP.splitlines())
+    if is_paused:
+        run(node, *pause)
+    rsync(f"{node.root}/./drive1/{first}")
+
+    replace_all()
+    salt = journal.read_bytes()[:SALT_BYTES]
+    node.kill()
+    node.start()
+    block_until(lambda: journal.read_bytes()[:SALT_BYTES] != salt)
+    replace_all()
+    if is_paused:
+        time.sleep(DriveSettings().collect_seconds + 1)  # no event shows that nothing was collected
+    else:
+        block_until(lambda: original_shards.isdisjoint(list_shards(node)))
+    rsync(f"--exclude=/drive1/{first}", f"{node.root}/./")
+    run(node, *resume)
+    block_until(lambda: len(list_shards(node)) == len(sizes))
+
+    restore(node, backup)
+    wrong = [path for path, body in bodies.items() if ask(node, "GET", path) != (200, body)]
+    if is_paused:
+        assert wrong == []
+        assert any("heal resume" in text for text in node.status()["warnings"])
+    else:
+        assert wrong
+        assert read_report(node, MISSING_OBJECTS_FILE) == sorted(wrong)
+        assert any(MISSING_OBJECTS_FILE in text for text in node.status()["warnings"])
 
 
 def test_a_rotation_removes_the_past_from_the_journal(node, tmp_path):

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import ClusterId, DataId, RowKey
+from cluster.drives.throttle import BACKGROUND_DOCUMENT, BACKGROUND_HEADER, BackgroundSettings
 from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies, unpack_bodies
 from cluster.engine.index.sqlite import Index
 from cluster.engine.local.file_ops import FileOps
@@ -30,7 +31,7 @@ from cluster.engine.local.journal.former_versions import (
 )
 from cluster.engine.local.shards.files import read_shard_identity, shard_path
 from cluster.register.counts import count_register
-from cluster.register.keys import spills_from
+from cluster.register.keys import spills_from, system_row
 from cluster.register.records import KeyState, Version, decode_state, encode_state
 from cluster.register.spill import has_moved
 
@@ -49,6 +50,7 @@ class Fallback(msgspec.Struct, frozen=True):
 
 
 _decoder = msgspec.json.Decoder(Fallback)
+_background_decoder = msgspec.msgpack.Decoder(BackgroundSettings)
 
 
 @attrs.define
@@ -94,12 +96,14 @@ class VersionFallback:
         """
         # For each such key, the best predecessor so far by the packed ballot of a version.
         best: dict[RowKey, dict[bytes, FormerVersion]] = defaultdict(dict)
+        # During a pause no data is collected, so the versions that the copy lacks were written after it began.
+        since_ms = 0 if self._was_paused() else as_of_ms - self._grace_ms
         for time_ms, former in self._read_formers():
             row, version = RowKey(former.row), former.version
             if row not in best and not self._read_if_lacking(row):
                 continue
             # A file in the copy shows that its version is recent. The index has no such evidence.
-            is_recent = has_files(version) or time_ms > as_of_ms - self._grace_ms
+            is_recent = has_files(version) or time_ms > since_ms
             known, ballot = best[row], version.version_ballot.pack()
             if is_recent and not any(map(self._shards.lacks, former.parts)):
                 known[former.successor] = former
@@ -112,6 +116,19 @@ class VersionFallback:
                 current = decode_state(head.state).versions[0]
                 if chosen := known.get(current.version_ballot.pack()):
                     yield head, chosen
+
+    def _was_paused(self) -> bool:
+        """Returns whether background work is paused in the state that the copy has."""
+        row = system_row(BACKGROUND_DOCUMENT)
+        head = self._index.heads([row]).get(row)
+        version = decode_state(head.state).live if head else None
+        if head is None or version is None or version.body is None:
+            return False
+        document = self._index.body(unpack_bodies(head.bodies).get(version.body.id, 0)) or b""
+        try:
+            return _background_decoder.decode(document.removeprefix(BACKGROUND_HEADER)).is_paused
+        except msgspec.DecodeError:
+            return False
 
     def _read_formers(self) -> Iterator[tuple[int, FormerVersion]]:
         for commit, _ in read_notes(self._root, self._files):

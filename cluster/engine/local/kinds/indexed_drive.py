@@ -149,7 +149,14 @@ class IndexedDrive(ABC):
         self._throttle = throttle = settings.background.throttle(opening.drive)
         throttle.load = self._measure_load
         self._garbage = GarbageCollector(
-            self._rows, self._unlink, self._set_aside, self._space, settings, throttle, self.measure
+            self._rows,
+            self._unlink,
+            self._set_aside,
+            self._space,
+            settings,
+            throttle,
+            self.measure,
+            self._has_journal,
         )
         self._medium = self._make_medium()
         target = ScrubTarget(
@@ -162,6 +169,9 @@ class IndexedDrive(ABC):
         self.periodic = PeriodicJobs(self.root, self.health, threads.running, runtime, settings)
 
     # -- what each kind of drive implements
+
+    def _has_journal(self) -> bool:
+        return False
 
     @abstractmethod
     def _make_stage(
