@@ -32,7 +32,15 @@ def seconds_to_tag_rows(load):
             throttle = BackgroundSwitch().throttle()
             throttle.load, space = load, FreeSpace(min_free_bytes=0, min_free_ratio=0)
             collector = GarbageCollector(
-                drive._rows, None, None, space, DriveSettings(), throttle, None
+                drive._rows,
+                None,
+                None,
+                space,
+                DriveSettings(),
+                throttle,
+                None,
+                lambda: False,
+                lambda: 0,
             )
             begun = trio.current_time()
             async with trio.open_nursery() as nursery:

@@ -10,7 +10,6 @@ import trio
 from cluster.base.ids import DataId
 from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.local.free_space import FreeSpace
-from cluster.engine.local.journal.entries import wall_ms
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.rows.shards import ShardKey, ShardRows
 
@@ -55,13 +54,15 @@ class GarbageCollector:
         settings: DriveSettings,
         throttle: Throttle,
         measure: Callable[[], Awaitable[None]],
-        may_be_copied: Callable[[], bool] = lambda: False,
+        may_be_copied: Callable[[], bool],
+        wall_ms: Callable[[], int],
     ) -> None:
         """`measure` updates `space`. `may_be_copied` says whether a live copy of the drive is a backup (ADR 111)."""
         self._rows, self._unlink, self._throttle = rows, unlink, throttle
         self._set_aside, self._space, self._settings = set_aside, space, settings
         self._measure = measure
         self._may_be_copied = may_be_copied
+        self._wall_ms = wall_ms
         self._unpaused_ms = 0  # the wall time of the last collection outside a pause
         # These protect a body, and the other parts of its object, from an early removal.
         self.reads = RecentBodies(_READ_SECONDS)
@@ -75,7 +76,7 @@ class GarbageCollector:
         if self._space.is_short:
             return min(settings.read_grace_ms, settings.short_grace_ms)
         if self._throttle.switch.is_paused and self._may_be_copied():
-            return settings.read_grace_ms + max(0, wall_ms() - self._unpaused_ms)
+            return settings.read_grace_ms + max(0, self._wall_ms() - self._unpaused_ms)
         return settings.read_grace_ms
 
     async def free_space_for(self, size: int, *, in_index: bool) -> None:
@@ -134,7 +135,7 @@ class GarbageCollector:
         On a nearly full drive, the grace period is shortened and remaining garbage counts as infinitely overdue.
         """
         if not self._throttle.switch.is_paused:
-            self._unpaused_ms = wall_ms()
+            self._unpaused_ms = self._wall_ms()
         settings, is_short = self._settings, self._space.is_short
         early_ms = settings.read_grace_ms - self.grace_ms
         async with self._lock:

@@ -150,7 +150,10 @@ class JournalTasks:
         while journal.errors:
             self._report_write_error(journal.errors.popleft())
         if journal.is_current and self._switch.settings is None:
-            return  # whether work is paused decides what a rewrite keeps; `sync` wakes this again
+            # What a rewrite must keep depends on whether background work is paused.
+            await self._switch.sleep(_IDLE_SECONDS)
+            self.wake()
+            return
         if journal.is_current and journal.is_due:
             await self._collect_garbage()
         try:

@@ -68,9 +68,8 @@ class CopiedShards:
         if part.k + part.m != 1 or not part.size or (row is not None and row.body is not None):
             return False
         path = shard_path(self._root, part.data_id, 0)
-        with suppress(
-            FileNotFoundError
-        ):  # a file of the right size is not read, and stays if it is corrupt
+        # A file of the right size is not read, and stays if it is corrupt.
+        with suppress(FileNotFoundError):
             if row is not None and path.stat().st_size >= shard_file_bytes(
                 row.payload_bytes, part.block, row.owner
             ):

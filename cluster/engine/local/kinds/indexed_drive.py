@@ -157,6 +157,7 @@ class IndexedDrive(ABC):
             throttle,
             self.measure,
             self._has_journal,
+            runtime.wall_ms,
         )
         self._medium = self._make_medium()
         target = ScrubTarget(
