@@ -94,6 +94,11 @@ def start_node(
         )
         settings = LiveConfig(lambda: launch.adjust(load_config(config_file, os.environ, flags)))
         config = settings.current
+        if config.replace_volumes != "never" and options.secret is None and secret_file is None:
+            raise ConfigError(
+                "node.replace_volumes needs a cluster secret: give the node --seed and --secret-file, or remove the "
+                "setting, and replace drives with `storectl drive replace`"
+            )
         extensions = load_extensions(
             config.enabled_extensions, config.extension_settings, config.disabled_extensions
         ) | dict(launch.extensions)

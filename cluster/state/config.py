@@ -120,8 +120,8 @@ class Config:
     replace_volumes: Literal["mounted", "empty", "never"] = _setting(
         "node.replace_volumes",
         "never",
-        "Which empty directories a node with the cluster secret fills by itself, at the paths of its lost drives: "
-        "those that are `mounted` as the drives were, all that are `empty`, or none (`never`).",
+        "Which empty directories a node fills by itself, at the paths of its lost drives: those that are `mounted` as "
+        "the drives were, all that are `empty`, or none (`never`). It needs a cluster secret.",
     )
     run_as_owner: bool = _setting(
         "node.run_as_owner",

@@ -101,7 +101,7 @@ class ClusterMember:
 
     @property
     def replace_volumes(self) -> str:
-        """The setting node.replace_volumes, which is "never" for a node without the cluster secret (ADR 112)."""
+        """The setting node.replace_volumes, which is "never" if the file of the cluster secret is damaged (ADR 112)."""
         return "never" if self._secret is None else self._config.replace_volumes
 
     def open(self, master_key: bytes, *, is_wrapped: bool = False) -> None:

@@ -14,6 +14,7 @@ from cluster.admin.api.drives import AddDrive, ListDrives, ReplaceDrive
 from cluster.admin.api.status import GetClusterStatus
 from tests.support.e2e.client import ask
 from tests.support.e2e.identical_nodes import identical_nodes, wait_for_one_cluster
+from tests.support.e2e.node import NodeProcess
 from tests.support.metrics.scraping import Scraper
 from tests.support.waiting import block_until
 
@@ -231,6 +232,18 @@ def test_by_default_a_new_machine_is_filled_only_as_its_refusal_says(nodes):
         done = first.storectl("node", step, str(old), "--yes")
         assert done.returncode == 0, done.stderr
     wait_whole(first)
+
+
+def test_the_setting_is_refused_without_a_cluster_secret(tmp_path):
+    node = NodeProcess(tmp_path, 1, "root", secrets.token_hex(20), settings={SETTING: "mounted"})
+    node.start(wait=False)
+    try:
+        block_until(lambda: node.process.poll() or (node.state / "endpoint.json").exists())
+        assert node.process.poll() == exits.CONFIG
+    finally:
+        node.kill()
+    assert "node.replace_volumes needs a cluster secret" in node.log.read_text()
+    assert not node.state.exists()
 
 
 def wait_for_votes(node):

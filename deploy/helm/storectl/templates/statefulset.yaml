@@ -26,7 +26,9 @@
 {{- fail (printf "settings: the chart sets %s itself" .) }}
 {{- end }}
 {{- end }}
+{{- if not $claim }}
 {{- $_ := get .Values.settings "node.replace_volumes" | default "mounted" | set $settings "node.replace_volumes" }}
+{{- end }}
 {{- $selector := include "storectl.selector" . | fromYaml }}
 {{- range keys (.Values.podLabels | default dict) }}
 {{- if or (hasKey $selector .) (eq . "storectl/evictable") }}
