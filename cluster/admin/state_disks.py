@@ -24,6 +24,7 @@ class SharedStateDisk:
     drive: DriveStatus
     others: int
     has_peers: bool
+    can_fetch_keys: bool  # from a peer, by the cluster secret
     has_key_server: bool
     is_only_trace: bool  # see StateDisk; it is not known of other nodes
 
@@ -62,9 +63,19 @@ def find_shared_state_disks(
                 sharers[0],
                 others,
                 has_peers=len(layout.nodes) > 1,
+                can_fetch_keys=_can_fetch_keys(node, host),
                 has_key_server=bool(node.rotation.record.wrapped_keys),
                 is_only_trace=host == node.core.me and node.state_disk.is_only_trace,
             )
+
+
+def _can_fetch_keys(node: Node, host: NodeId) -> bool:
+    """Returns whether a member and one of its peers are known to have a valid cluster secret (ADR 112)."""
+    if node.member is None or node.member.is_secret_revoked:
+        return False
+    # Only a node with the secret records the depths of its drives.
+    holders = [member for member in node.layout.members if node.layout.mount_depths_of(member)]
+    return host in holders and len(holders) > 1
 
 
 def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[str]:
@@ -129,10 +140,12 @@ def warn_of_state_disk(shared: SharedStateDisk, code: Code) -> str:
             f"the state directory {state} of node {shared.node_name} lies beside the drive {shared.drive.path}, which "
             f"is out of service. Move it before you take that disk out, or mount another there. {advise_move(state)}"
         )
-    loss = _describe_loss(shared, code)
-    loss = (
-        loss or "the node must be restarted with its other drives, from which it recovers its keys"
+    recovery = (
+        "the node must be restarted with a new disk or another state directory, and fetches its keys from a peer"
+        if shared.can_fetch_keys
+        else "the node must be restarted with its other drives, from which it recovers its keys"
     )
+    loss = _describe_loss(shared, code) or recovery
     return f"{shared.describe()}. If that disk fails, {loss}. {advise_move(state)}"
 
 
@@ -170,6 +183,8 @@ def warn_of_removal(state: object, node_name: str, drive: object) -> str:
 
 def _describe_loss(shared: SharedStateDisk, code: Code) -> str:
     """Returns what the loss of the disk costs, or an empty string if the node recovers at its next start."""
+    if shared.can_fetch_keys:
+        return ""
     if shared.has_peers:
         return "the node cannot start with its other drives until you have run `storectl cluster restore`"
     if shared.others < choose_threshold(code.k) and not shared.has_key_server:

@@ -16,7 +16,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_together
-from cluster.drive_lifecycle.mount_depths import measure_depths
+from cluster.drive_lifecycle.mount_depths import describe_unmounted, measure_depths
 from cluster.drive_lifecycle.recorded_paths import list_locations
 from cluster.drive_lifecycle.start_plan import Plan, inspect_directories
 from cluster.layout.document import Layout
@@ -31,7 +31,13 @@ from cluster.node.join.succession import EmptyNode, describe_refusal, find_prede
 from cluster.node.preparation import are_drives_unused, write_node_record
 from cluster.state.authority_files import write_next_authority
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import AUTHORITY_FILE, NodeRecord, StateDirectory
+from cluster.state.directory import (
+    AUTHORITY_FILE,
+    DEFAULT_DRIVE,
+    DEFAULT_STATE,
+    NodeRecord,
+    StateDirectory,
+)
 from cluster.state.locations import only_directories
 from cluster.state.mirror import write_mirrored
 from cluster.transport.base import PeerDownError, StreamBrokenError
@@ -78,6 +84,7 @@ class LostVolumes:
         state, offload = self._state, self._runtime.offload
         peers = [entry.address for entry in layout.nodes if entry.node != plan.node]
         while peers and not await offload(self._has_authority):
+            await offload(partial(self._check_state_disk, plan, layout))
             addresses = {*peers, *self._seeds}
             replies = await self._ask_as(plan.cluster, plan.node, addresses, wants_authority=True)
             if granted := [reply for reply in replies if reply.authorities]:
@@ -223,6 +230,25 @@ class LostVolumes:
 
         await run_together(*(partial(ask, address) for address in addresses))
         return answers
+
+    def _check_state_disk(self, plan: Plan, layout: Layout) -> None:
+        """Raises ConfigError if the state directory is in a DIR whose disk may only be unmounted. Blocking.
+
+        The keys of the cluster would otherwise be written to the system disk, and stay there below the mount point.
+        """
+        state = self._state.path
+        drive = state.with_name(DEFAULT_DRIVE)
+        is_in_volume = state.name == DEFAULT_STATE and drive in expand_drives(self._config.drives)
+        if not is_in_volume or self._config.replace_volumes == "empty":
+            return
+        (found,) = inspect_directories([drive])
+        recorded = layout.mount_depths_of(plan.node)
+        if not found.format and describe_unmounted([drive], recorded, measure_depths([drive])):
+            raise ConfigError(
+                f"{state.parent} holds neither a drive nor the node's keys, and its disk may not be mounted: check the "
+                "path, and mount the disk. If it is lost for good, start the node with --state NEW from now on, where "
+                "NEW is a directory on a disk without drives. The node then fetches its keys from a peer"
+            )
 
     def _has_authority(self) -> bool:
         authority = read_authority(self._state.path)

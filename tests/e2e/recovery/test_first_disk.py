@@ -10,8 +10,8 @@ import pytest
 from cli import exits
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
-from tests.support.e2e.forking import run_forked
-from tests.support.e2e.identical_nodes import identical_nodes, wait_for_one_cluster
+from tests.support.e2e.forking import ForkedProcess, run_forked
+from tests.support.e2e.identical_nodes import SECRET, identical_nodes, share, wait_for_one_cluster
 from tests.support.e2e.moves import mounted
 from tests.support.e2e.short_start import running_in
 from tests.support.waiting import block_until
@@ -186,6 +186,40 @@ def test_other_nodes_know_of_the_disk_and_no_empty_store_takes_the_place_of_a_me
                 block_until(lambda: len(list(tmp_path.glob("home/storectl/*/node.json"))) == 2)
         lose(first)
         assert "join it again" in refusal(start, environment)
+
+
+@pytest.mark.long
+def test_a_node_with_the_cluster_secret_fetches_its_keys_only_onto_a_disk(tmp_path, environment):
+    first, second, peer_disk = (tmp_path / f"disk{number}" for number in (1, 2, 3))
+    addresses = [f"127.0.0.1:{free_port()}" for _ in range(2)]
+    environment |= share(SECRET)
+
+    def command(number, *directories):
+        own = f"--name=node{number}", f"--peer-listen={addresses[number]}"
+        seeds = (f"--seed={address}" for address in addresses)
+        return "node", "start", *map(str, directories), *own, *seeds
+
+    start = command(0, first, second)
+    with mounted(second, 64), mounted(peer_disk, 64), contextlib.ExitStack() as stack:
+        log = tmp_path / "peer.log"
+        peer = ForkedProcess(command(1, peer_disk), os.environ | environment, log, log)
+        stack.callback(peer.wait)
+        stack.callback(peer.kill)
+        with mounted(first, 64), running_in(first, start, environment) as node:
+            block_until(
+                lambda: "fetches its keys" in warnings(node), describe=lambda: warnings(node)
+            )
+            assert "cluster restore" not in warnings(node)
+
+        assert "--state NEW" in refusal(start, environment)
+        assert not [*first.rglob("*.pem*"), *first.rglob("cluster.key*")]
+
+        state = tmp_path / "system/storectl-state"
+        with running_in(state.parent, (*start, f"--state={state}"), environment) as node:
+            block_until(lambda: "StateFetched" in node.output())
+        shutil.rmtree(first)
+        with mounted(first, 64), running_in(first, start, environment) as node:
+            block_until(lambda: "StateFetched" in node.output())
 
 
 @pytest.mark.long
