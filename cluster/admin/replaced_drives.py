@@ -14,7 +14,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING
 from cluster.node.running import Node
 from cluster.topology.changes.drive_list import is_retiring, is_taking_over, reverse_replacement
-from cluster.topology.changes.stalls import find_stalled_partitions
+from cluster.topology.changes.stalls import is_in_the_way
 
 
 class DriveTakenBack(msgspec.Struct, frozen=True):
@@ -61,8 +61,7 @@ async def _release_if_in_the_way(node: Node, old: DriveId) -> None:
     replaced = {
         ref.drive for ref in refs if is_retiring(layout, ref.drive) and core.is_up(ref.node)
     }
-    gone = core.layout_drives.find_dropped()
-    all_gone = gone | (replaced & down)
-    stalled_with_it = find_stalled_partitions(layout, answering, all_gone - {old})
-    if stalled_with_it and stalled_with_it != find_stalled_partitions(layout, answering, all_gone):
+    # The nodes of the other replaced drives come to the same conclusion.
+    gone = core.layout_drives.find_dropped() | (replaced & down)
+    if is_in_the_way(layout, old, answering, gone):
         await node.node_drives.remove(old)

@@ -40,6 +40,15 @@ def find_stalled_partitions(
     return sorted({partition for partition, step in steps if _is_refused(step)})
 
 
+def is_in_the_way(
+    layout: Layout, drive: DriveId, answering: Collection[DriveId], gone: Collection[DriveId]
+) -> bool:
+    """Returns whether some change is stalled, and could end if `drive` were gone in addition to the others."""
+    others = set(gone) - {drive}
+    stalled = find_stalled_partitions(layout, answering, others)
+    return bool(stalled) and stalled != find_stalled_partitions(layout, answering, others | {drive})
+
+
 def _is_refused(step: Callable[[], object]) -> bool:
     try:
         step()

@@ -25,6 +25,7 @@ from cluster.topology.changes.refusals import (
     TooManyPositionsError,
     WrongStepError,
 )
+from cluster.topology.changes.stalls import is_in_the_way
 from cluster.topology.changes.system_set import (
     begin_system_change,
     cancel_system_change,
@@ -113,6 +114,30 @@ def test_activation_needs_the_ceilings_of_an_accept_quorum_or_of_all_that_are_le
         assert activate(rebuilding, FIRST, evidence(rebuilding, NEW, four)).epoch == 3
     left = [old, drive_ref(5, 0), drive_ref(6, 0)]
     assert activate(rebuilding, FIRST, evidence(rebuilding, NEW, three, gone=left)).epoch == 3
+
+
+@pytest.mark.parametrize(
+    ("down", "gone", "expected"),
+    [
+        ((), (), False),  # the other drives are enough
+        ((6,), (), False),
+        ((5, 6), (), False),  # the rebuild also waits for drives that may return
+        ((5, 6), (5,), False),
+        ((5, 6), (5, 6), True),
+        (
+            (4, 5, 6),
+            (4, 5, 6),
+            False,
+        ),  # too few are left in any case, so its return may save the set
+    ],
+)
+def test_a_replaced_drive_is_in_the_way_only_if_its_removal_ends_a_stall(down, gone, expected):
+    rebuilding = begin_replacement(LAYOUT, FIRST, NEW)
+    old = drive_ref(1, 0).drive
+    answering = {NEW.drive, *(drive_ref(node, 0).drive for node in range(2, 7) if node not in down)}
+    removed = {drive_ref(node, 0).drive for node in gone}
+    assert is_in_the_way(rebuilding, old, answering, removed) == expected
+    assert is_in_the_way(rebuilding, old, answering, removed | {old}) == expected
 
 
 def test_drives_that_were_rebuilding_do_not_count_as_having_voted():
