@@ -179,6 +179,19 @@ def test_a_volume_without_space_for_the_records_is_refused(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.mounts
+def test_the_records_need_no_space_for_a_journal(tmp_path):
+    with mounted(tmp_path / "data", 128):
+        server = server_on("single", tmp_path)
+        clone_key(tmp_path / "data/plain/SHA1", tmp_path / "data/empty", map(str, range(8000)))
+        filler = bytes(shutil.disk_usage(tmp_path / "data").free - (18 << 20))
+        (tmp_path / "data/.filler").write_bytes(filler)
+        with server.serving("MinioImported", STORECTL_DRIVE_MIN_FREE_MIB="12"):
+            assert server.ask("GET", "/empty/7999") == (200, b"summed")
+            assert server.ask("PUT", "/empty/new", b"new")[0] == 200
+
+
+@pytest.mark.long
 def test_a_policy_gap_is_found_before_copying_and_the_diagnostics_policy_is_not_a_gap(tmp_path):
     server = server_on_plain_files(tmp_path)
     for name, content in {

@@ -23,7 +23,8 @@ from cluster.base.errors import ConfigError
 _SAMPLE_KEYS, _SAMPLE_SECONDS = 2000, 2.0
 _TURN_KEYS = 20
 _ROW_BYTES = 100  # of a row of the index, besides its key and its versions
-_GROWTH = 2.5  # from the bytes of rows to those in the index and its journal, as measured
+# From the bytes of rows to those in the index, for which up to 1.25 was measured. A journal gives way to data.
+_GROWTH = 1.5
 _FILE_BYTES = 4096  # the least that a file takes
 _LONGEST_BALLOT = Ballot(MAX_HLC, 0, 1 << 63)
 
