@@ -6,10 +6,10 @@ migration, a *catch-up*, therefore only fills gaps, and adds each version that M
 
 import hashlib
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Literal
 
 import attrs
 import msgspec
@@ -67,7 +67,21 @@ class CatchUp:
 
     def note_added(self, bucket: str, key: str = "", version: ListedVersion | None = None) -> None:
         """Records that the target has a version, or else the bucket. Raises OSError."""
-        digest = _digest(bucket, key, version)
+        self._note(_digest(bucket, key, version))
+
+    def was_held(self, bucket: str, key: str, version: ListedVersion) -> bool:
+        """Returns whether the target had the key after MinIO stored this version, so that only a deletion removes it.
+
+        The result is False once the operator has been advised to delete the key in order to get this version.
+        """
+        is_held = _digest_event("held", bucket, key, version) in self._added
+        return is_held and _digest_event("offered", bucket, key, version) not in self._added
+
+    def note_offered(self, bucket: str, key: str, version: ListedVersion) -> None:
+        """Records that a deletion of the key asks for this version. Raises OSError."""
+        self._note(_digest_event("offered", bucket, key, version))
+
+    def _note(self, digest: bytes) -> None:
         if self._file is not None and digest not in self._added:
             self._file.write(digest)
             self._added.add(digest)
@@ -89,11 +103,30 @@ def open_catch_up(
     if is_dry_run:
         yield CatchUp(volume, may_add=True, added=added)
         return
+    with _open_list(home) as file:
+        yield CatchUp(volume, may_add=True, added=added, file=file)
+
+
+def note_held(home: Path, versions: Sequence[tuple[str, str, ListedVersion]]) -> None:
+    """Records for `CatchUp.was_held` that the target has these buckets and keys. It blocks. Raises OSError."""
+    with _open_list(home) as file:
+        for bucket, key, version in versions:
+            file.write(_digest_event("held", bucket, key, version))
+
+
+@contextmanager
+def _open_list(home: Path) -> Iterator[BinaryIO]:
+    """Opens the list for appending behind its last whole entry, and syncs it in the end."""
     flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW
     with os.fdopen(os.open(home / ADDED_FILE, flags, 0o644), "ab", buffering=0) as file:
-        file.truncate(length)
+        size = os.fstat(file.fileno()).st_size
+        file.truncate(size - size % _DIGEST_BYTES)
+        if not size:
+            owner = home.stat()
+            with suppress(PermissionError):  # the node must be able to append to a list of root
+                os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
         try:
-            yield CatchUp(volume, may_add=True, added=added, file=file)
+            yield file
         finally:
             os.fsync(file.fileno())
 
@@ -102,4 +135,15 @@ def _digest(bucket: str, key: str, version: ListedVersion | None) -> bytes:
     fields: list[object] = [bucket, key]
     if version is not None:
         fields += [version.version_id or NULL, version.second, version.size, version.etag]
+    return _hash(fields)
+
+
+def _digest_event(
+    event: Literal["held", "offered"], bucket: str, key: str, version: ListedVersion
+) -> bytes:
+    """Leaves out the size and the ETag, which the node cannot read from all of MinIO's files."""
+    return _hash([bucket, key, event, version.second])
+
+
+def _hash(fields: Sequence[object]) -> bytes:
     return hashlib.blake2b(msgspec.json.encode(fields), digest_size=_DIGEST_BYTES).digest()

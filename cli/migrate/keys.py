@@ -173,6 +173,9 @@ async def _add_new(
     if not catch_up.may_add:
         bucket.report(ONLY_ON_NODE, key, original)
         return
+    if current is None and catch_up.was_held(bucket.name, key, original):
+        bucket.report(_LEFT_OUT, key, original, is_loss=False)
+        return
     is_from_minio = (
         current is None
         or current.second <= catch_up.volume.imported_ms // 1000
@@ -191,6 +194,7 @@ async def _add_new(
         await _copy(bucket, key, original, current, f"{version_id}:{order}" if keeps_id else order)
     elif current is not None and not is_from_minio:
         bucket.report(_CHANGED_IN_BOTH, key, original, is_loss=current.second <= original.second)
+        catch_up.note_offered(bucket.name, key, original)
         return
     else:
         await _copy(bucket, key, original, current)

@@ -283,6 +283,39 @@ def test_the_return_from_minio_adds_its_new_versions_once_and_undoes_nothing(tmp
             assert server.ask("GET", path)[0] == 404
 
 
+@pytest.mark.parametrize("is_swept", [True, False])
+def test_a_key_that_is_deleted_between_the_return_and_the_migration_stays_deleted(
+    tmp_path, is_swept
+):
+    server = ImportingServer([tmp_path / "data"])
+    source = as_source(server.drives)
+    with minio_on(tmp_path) as (_, s3):
+        s3.create_bucket(Bucket="work")
+        for key in "both", "deleted", "kept":
+            s3.put_object(Bucket="work", Key=key, Body=b"old")
+    if not is_swept:
+        server.pause_before_import()
+    with server.serving("MinioImported" if is_swept else " listening "):
+        assert server.ask("PUT", "/work/both", b"storectl")[0] == 200
+    with minio_on(tmp_path) as (_, s3):
+        for key in "both", "deleted", "kept", "new":
+            s3.put_object(Bucket="work", Key=key, Body=b"minio")
+    with server.serving(**advised_variable(server.refusal())):
+        for path in "/work/both", "/work/deleted":
+            assert server.ask("DELETE", path)[0] == 204
+    with server.serving():
+        migrate(source, server)
+        for path in "/work/kept", "/work/new":
+            assert server.ask("GET", path) == (200, b"minio")
+        for path in "/work/both", "/work/deleted":
+            assert server.ask("GET", path)[0] == 404
+    with minio_on(tmp_path) as (_, s3):
+        s3.put_object(Bucket="work", Key="deleted", Body=b"second day")
+    with server.serving(**advised_variable(server.refusal())):
+        assert migrate(source, server)["counts"]["copied_versions"] == 1
+        assert server.ask("GET", "/work/deleted") == (200, b"second day")
+
+
 def test_a_gap_that_is_filled_after_the_removal_undoes_nothing(tmp_path):
     server = ImportingServer([tmp_path / "data"])
     with minio_on(tmp_path, MINIO_COMPRESSION_ENABLE="on") as (_, s3):

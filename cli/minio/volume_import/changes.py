@@ -1,18 +1,25 @@
 """Finds out whether MinIO has changed its data since the import began. The two histories are never merged."""
 
+from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from cli.migrate.catch_up import note_held
 from cli.migrate.report import Finding, MigrationReport
+from cli.migrate.volume.base import VolumeKey
 from cli.migrate.volume.fingerprint import extend_fingerprint, fingerprint_volume
 from cli.minio.volume_import.activity import LOST_VOLUME
+from cli.minio.volume_import.description import describe_import
 from cli.minio.volume_import.reading import STRANDED
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
+from cluster.base.errors import CorruptError
 from cluster.objects.listing import list_versions
-from cluster.objects.model import VersionPosition, version_text
+from cluster.objects.model import NULL, VersionPosition, version_text
 from cluster.register.eras import ANY_EPOCH
+from cluster.register.keys import MAX_OBJECT_KEY
 
 _SHOWN_DIGITS = 12
 _PAGE_VERSIONS = 500
@@ -47,6 +54,41 @@ async def find_changes(run: ImportRun) -> VolumeChanges | None:
     if not is_changed and state.phase is ImportPhase.SWEEPING:
         is_changed = bool(await count_external(run, MigrationReport(), only_stranded=True))
     return VolumeChanges(whole[:_SHOWN_DIGITS], swept) if is_changed else None
+
+
+async def note_replaced_keys(run: ImportRun) -> None:
+    """Notes the store's keys that MinIO has overwritten since the import. Raises ClusterError and OSError.
+
+    Without versioning, a deletion leaves no trace. A catch-up would take such a key for a new one, and bring it back.
+    This reads all metadata of the volumes, and must end before clients are served.
+    """
+    core, originals = run.node.core, run.originals
+    imported = await describe_import(core, originals, core.runtime.wall_ms())
+    if imported is None:
+        return
+    walk = originals.walk_all()
+    while batch := await originals.take(walk):
+        held = [
+            (found.bucket, found.key, version)
+            for found in batch
+            for version in found.history
+            if version.mtime_ms > imported.imported_ms
+            and (version.version_id or NULL) == NULL
+            and await _has_key(run, found)
+        ]
+        if held:
+            await core.runtime.offload(partial(note_held, Path(imported.home), held))
+
+
+async def _has_key(run: ImportRun, found: VolumeKey) -> bool:
+    """Imports the key if the sweep has yet to reach it, as the request of a client would."""
+    bucket, key = await run.find_bucket(found.bucket), found.key.encode()
+    if bucket is None or len(key) > MAX_OBJECT_KEY:
+        return False
+    try:
+        return bool(await run.node.store.versions_of(bucket, key, None, 1))
+    except CorruptError:  # it has a record, which a client can delete
+        return True
 
 
 async def count_external(

@@ -38,8 +38,8 @@ def node_remove_minio_files(
 
     DIR are the directories of `storectl server`, which must be running. The versions that the store does not have are
     counted first, and are removed only with your consent. The command refuses if the volumes lack the space or the
-    inodes for the move. From then on there is no way back to MinIO. The node copies, verifies and
-    removes one key after the other, and goes on if this command is interrupted.
+    inodes for the move. From then on there is no way back to MinIO. The node copies, verifies and removes one key after
+    the other, and goes on if this command is interrupted.
     """
     from cli.minio.volume_import.removal.dialogue import remove_minio_files  # noqa: PLC0415 - the help need not wait for it
     from cluster.state.config import expand_range  # noqa: PLC0415 - as above

@@ -47,9 +47,9 @@ def stat_files(volume: Volume, found: VolumeKey) -> dict[str, list[os.stat_resul
             files[""].append(os.lstat(name, dir_fd=parent))
             if isinstance(volume, FileVolume):
                 continue
-            names = _list_names(parent)
-            directories = [name for name in names if _DATA_DIRECTORY.fullmatch(name)]
-            if len(names) == len(directories) + 1:
+            entries = _list_names(parent)
+            directories = [entry for entry in entries if _DATA_DIRECTORY.fullmatch(entry)]
+            if len(entries) == len(directories) + 1:
                 files[""].append(os.fstat(parent))
             for directory in directories:
                 files[directory] += _stat_parts(drive, [*parents, directory])

@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from cli.minio.volume_import.activity import LOST_VOLUME, read_activity, require_stopped
-from cli.minio.volume_import.changes import find_changes
+from cli.minio.volume_import.changes import find_changes, note_replaced_keys
 from cli.minio.volume_import.events import MinioImportProgress
 from cli.minio.volume_import.record_file import ImportRecord, lineage_of, read_import_record
 from cli.minio.volume_import.run import ImportRun
@@ -73,6 +73,8 @@ async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: 
     if changes is None:
         await run.save(activity=activity)
     elif changes.consent == ignored:
+        if changes.consent != LOST_VOLUME:
+            await note_replaced_keys(run)
         # Files that the store has never imported stay without a fingerprint, so that all of them can be migrated.
         fingerprint = changes.fingerprint if run.state.fingerprint else ""
         await run.save(activity=activity, fingerprint=fingerprint, has_ignored_changes=True)
@@ -94,7 +96,6 @@ def _describe_changes(run: ImportRun, consent: str) -> str:
     return (
         f"MinIO's data in {paths[0]} {what}. To serve this store as it is, set "
         f"STORECTL_IMPORT_IGNORED_CHANGES={consent}; `storectl migrate {source} URL`, with the URL of this node, then "
-        f"adds {addition}. Run it before clients return, because it also adds keys that they delete meanwhile.{loss} "
-        "To import MinIO's data anew, without anything that clients have written to storectl, "
+        f"adds {addition}.{loss} To import MinIO's data anew, without anything that clients have written to storectl, "
         f"rename {homes} (and the state directory, if you have put it elsewhere) to {HIDDEN_HOME}.old"
     )
