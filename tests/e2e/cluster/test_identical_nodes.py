@@ -37,6 +37,7 @@ def test_a_first_seed_that_has_lost_its_volumes_never_forms_a_second_cluster(nod
     for node in first, second, third:
         node.kill()
     erase(first)
+    first.settings["STORECTL_NODE_REPLACE_VOLUMES"] = "mounted"
     first.start(wait=False)
     first.wait_logged("a new cluster needs all seeds")
     second.start(wait=False)
