@@ -62,6 +62,7 @@ extraArgs: []
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+# These containers must exit on SIGTERM. With the guard on, Kubernetes never kills them, and their pod is not replaced.
 extraContainers: []
 initContainers: []
 
