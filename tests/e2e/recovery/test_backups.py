@@ -457,7 +457,7 @@ def test_the_journal_gives_way_to_data_and_returns(tmp_path):
         count = 0
         while (status := ask(node, "PUT", f"/filler/{count}", bytes(size))[0]) == 200:
             count += 1
-        assert status == 507
+        assert status == 507, node.log.read_text()[-5000:]
         return count
 
     def empty(count):
@@ -470,7 +470,9 @@ def test_the_journal_gives_way_to_data_and_returns(tmp_path):
     mount = in_mount_namespace(
         'mount -t tmpfs -o size=64m none "$1" && shift && exec "$@"', tmp_path / "drive1"
     )
-    settings = ADMIN_LISTENER | {"STORECTL_ADMIN_METRICS_PUBLIC": "true"}
+    # The default reserve, which is a tenth of this volume. The log of the index needs it.
+    reserve = {"STORECTL_DRIVE_MIN_FREE_MIB": "1024"}
+    settings = ADMIN_LISTENER | reserve | {"STORECTL_ADMIN_METRICS_PUBLIC": "true"}
     with running_node(tmp_path, drives=1, wrapper=tuple(mount), settings=settings) as node:
         model, metrics = Model(node), Scraper(node)
         drive = Path(f"/proc/{node.process.pid}/root{node.drive(1)}")
