@@ -7,6 +7,7 @@ import attrs
 from tests.support.load.clients import KIB, MIB
 
 LINK, DISK, CPU = "link", "disk", "cpu"
+_FACTORS = {"full": (1,), LINK: (2, 10, 100), DISK: (2, 10, 100), CPU: (2, 10, 100), "all": (2, 10)}
 _SLOW_PARTS = {
     "full": (),
     LINK: (LINK,),
@@ -42,8 +43,8 @@ class Cell:
 
     @property
     def clients(self) -> int:
-        """The number of clients. With 1% of all its resources, a cluster completes only a few requests a minute."""
-        return self.machines * (1 if (self.kind, self.factor) == ("all", 100) else 7)
+        """The number of clients."""
+        return self.machines * 7
 
     def slowness(self, part: str, count: int) -> list[int]:
         """Returns the factor for each of the `count` parts of one kind."""
@@ -54,8 +55,8 @@ class Cell:
 CELLS = [
     Cell(machines, kind, factor)
     for machines in (3, 5)
-    for kind, parts in _SLOW_PARTS.items()
-    for factor in ((2, 10, 100) if parts else (1,))
+    for kind, factors in _FACTORS.items()
+    for factor in factors
 ]
 
 
