@@ -207,9 +207,10 @@ disk-packages:
 disks: $(STAMP) disk-packages
 	@$(BIN)/pytest --quiet --numprocesses $(JOBS) --dist worksteal -k "$(CASES)" -o faulthandler_timeout=1200 tests/disks
 
-# Uploads to clusters with slow links, disks and processors, which then lose a machine. Needs root. It updates
-# docs/reference/load.md. CASES= selects cells, as in "3-link-10 5-cpu-*", and SOURCE= runs another checkout.
-load: $(STAMP) disk-packages
+# Uploads to clusters with slow links, disks and processors, which then lose a machine, and a bystander beside a
+# hostile caller. Needs root. It updates docs/reference/load.md. CASES= selects cells, as in "3-link-10 *-beside-*",
+# and SOURCE= runs another checkout.
+load: $(STAMP) disk-packages .cache/minio/bin/minio
 	@set -f; $(BIN)/python -m tests.load $(SOURCE:%=--source=%) $(CASES)
 
 # BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.

@@ -7,11 +7,12 @@ import shutil
 from cluster.admin.api.drives import ReplaceDrive
 from cluster.admin.api.healing import GetScrubStatus, StartScrub
 from tests.bench.core import DRIVES
-from tests.bench.minio import choose_addresses, running_minio
+from tests.bench.minio import choose_addresses
 from tests.support.disks.bucket import BUCKET, Bucket
 from tests.support.disks.disk import mounted_disk
 from tests.support.disks.store import running_store
 from tests.support.e2e.client import Client
+from tests.support.minio.cluster import running_minio_cluster
 from tests.support.waiting import block_until
 
 
@@ -68,7 +69,7 @@ class Minio:
         for disk in self.disks:
             disk.remount()
         self.nodes = self._running.enter_context(
-            running_minio(self._root, self._addresses, self._KEYS)
+            running_minio_cluster(self._root, self._addresses, self._KEYS)
         )
         for node in self.nodes:
             node.wait_ready(self._root, drives)

@@ -12,7 +12,6 @@ from pathlib import Path
 import attrs
 
 from tests.bench.core import DRIVES, KIB, MIB
-from tests.bench.minio import running_minio
 from tests.bench.paired import check_out, format_figure
 from tests.bench.versus import MINIO, OURS
 from tests.support.disks.namespace import enter_mount_namespace
@@ -20,6 +19,7 @@ from tests.support.e2e.process_usage import family, peak_rss_mib, reset_peak_rss
 from tests.support.load.clients import OK, SLOW_DOWN, Clients, Request, count_bytes, create_bucket
 from tests.support.load.machines import running_machines
 from tests.support.load.switch import LINK_MBIT, open_switch
+from tests.support.minio.cluster import running_minio_cluster
 
 _MACHINES = 3
 _SECONDS = 6  # in which requests begin
@@ -111,7 +111,9 @@ def _running_store(server, source, scratch):
             addresses = [f"{switch.place(n).host}:9000" for n in range(_MACHINES)]
             keys = "benchmark", "benchmark-secret"
             nodes = stack.enter_context(
-                running_minio(root, addresses, keys, wrapper_of=lambda n: switch.place(n).wrapper)
+                running_minio_cluster(
+                    root, addresses, keys, wrapper_of=lambda n: switch.place(n).wrapper
+                )
             )
             for node in nodes:
                 node.wait_ready(root, DRIVES)

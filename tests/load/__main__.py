@@ -11,9 +11,17 @@ import time
 import traceback
 from pathlib import Path
 
+from tests.load.bystander import BYSTANDER_CELLS, BystanderCell, compare_stores
 from tests.load.cells import CELLS, Cell, find_problems
 from tests.load.experiment import run_cell
-from tests.load.page import HEADER, PAGE, render_row, with_row
+from tests.load.page import (
+    BYSTANDER_HEADER,
+    HEADER,
+    PAGE,
+    render_bystander_row,
+    render_row,
+    with_row,
+)
 from tests.support.checkout import ROOT
 from tests.support.disks.namespace import mount
 from tests.support.e2e.network_namespaces import enter_network_namespace
@@ -27,9 +35,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.load", description=__doc__)
     parser.add_argument("--seconds", type=float, default=12, help="of each load (default: 12)")
     parser.add_argument("--source", type=Path, help="run that checkout, and leave the page alone")
-    parser.add_argument("cells", nargs="*", default=["*"], help="such as 3-full or '5-cpu-*'")
+    parser.add_argument("cells", nargs="*", default=["*"], help="such as 3-full or '*-beside-*'")
     options = parser.parse_args()
-    known, chosen = {str(cell): cell for cell in CELLS}, {}
+    known, chosen = {str(cell): cell for cell in (*CELLS, *BYSTANDER_CELLS)}, {}
     for pattern in options.cells:
         if not (names := fnmatch.filter(known, pattern)):
             parser.error(f"no cell matches {pattern}. There are {' '.join(known)}")
@@ -38,33 +46,48 @@ def main() -> int:
     enter_network_namespace()
     _SCRATCH.mkdir(parents=True, exist_ok=True)
     mount("scratch", _SCRATCH, "tmpfs", "mode=700")
-    print(HEADER, end="", flush=True)
-    failed = [
-        name for name, cell in chosen.items() if not _check(cell, options.seconds, options.source)
-    ]
+    failed = []
+    for header, kind in (HEADER, Cell), (BYSTANDER_HEADER, BystanderCell):
+        if cells := [cell for cell in chosen.values() if isinstance(cell, kind)]:
+            print(f"\n{header}", end="", flush=True)
+        failed += [str(cell) for cell in cells if not _check(cell, options.seconds, options.source)]
     if failed:
         print(f"\nThese cells have failed, and their logs are in {LOGS}: {' '.join(failed)}")
     return 1 if failed else 0
 
 
-def _check(cell: Cell, seconds: float, source: Path | None) -> bool:
+def _check(cell: Cell | BystanderCell, seconds: float, source: Path | None) -> bool:
     """Runs and reports a cell, and returns whether it has passed."""
-    root, kept, began = _SCRATCH / str(cell), LOGS / str(cell), time.monotonic()
-    try:
-        result = run_cell(cell, root, seconds, source)
-    except Exception:  # the other cells are still of interest
-        traceback.print_exc()
-        result = None
-    row = render_row(cell, result)
+    kept = LOGS / str(cell)
+    began = time.monotonic()
+    if isinstance(cell, Cell):
+        root = _SCRATCH / str(cell)
+        result = _try(run_cell, cell, root, seconds, source)
+        row = render_row(cell, result)
+        has_passed = result is not None and not find_problems(cell, result)
+    else:
+        root = LOGS / "running"  # on a real disk, because callers also share its syncs
+        shutil.rmtree(root, ignore_errors=True)
+        comparison = _try(compare_stores, cell, root, seconds, source)
+        row = render_bystander_row(cell, comparison)
+        has_passed = comparison is not None and not comparison.find_problems()
     print(f"{row} {time.monotonic() - began:.0f} s", flush=True)
     if source is None:
         PAGE.write_text(with_row(PAGE.read_text(), row))
-    has_passed = result is not None and not find_problems(cell, result)
     shutil.rmtree(kept, ignore_errors=True)
     if not has_passed:
         shutil.copytree(root, kept, ignore=shutil.ignore_patterns("state", "*drive*", "*.token"))
     shutil.rmtree(root)
     return has_passed
+
+
+def _try(experiment, *arguments):
+    """Returns the result of the experiment, or None if it has raised an error."""
+    try:
+        return experiment(*arguments)
+    except Exception:  # the other cells are still of interest
+        traceback.print_exc()
+        return None
 
 
 if __name__ == "__main__":

@@ -1,5 +1,8 @@
-"""Writes results into the table at the end of docs/reference/load.md."""
+"""Writes results into the tables of docs/reference/load.md."""
 
+import itertools
+
+from tests.load.bystander import BYSTANDER_CELLS, BystanderCell, Comparison
 from tests.load.cells import CELLS, Cell, Result, find_problems
 from tests.support.checkout import ROOT
 
@@ -7,6 +10,10 @@ PAGE = ROOT / "docs/reference/load.md"
 HEADER = (
     "| cell | MiB/s | failed | SlowDown | status names | destroyed | lost | verdict |\n"
     "|---|---:|---|---:|---|---|---:|---|\n"
+)
+BYSTANDER_HEADER = (
+    "| cell | hostile requests | median GET, s | longest GET, s | ratio | longest upload, s | ratio | verdict |\n"
+    "|---|---:|---:|---:|---:|---:|---:|---|\n"
 )
 
 
@@ -32,8 +39,35 @@ def render_row(cell: Cell, result: Result | None) -> str:
     return f"| {' | '.join(columns)} |"
 
 
+def render_bystander_row(cell: BystanderCell, comparison: Comparison | None) -> str:
+    """Returns the line of the table for a cell with a hostile caller. It has no comparison if it could not finish."""
+    if comparison is None:
+        return f"| `{cell}` | | | | | | | did not finish |"
+    ours, minio = comparison.ours, comparison.minio
+    columns = [
+        f"`{cell}`",
+        f"{ours.hostile_requests} / {minio.hostile_requests}",
+        f"{ours.median_get_seconds:.3f} / {minio.median_get_seconds:.3f}",
+        f"{ours.longest_get_seconds:.3f} / {minio.longest_get_seconds:.3f}",
+        f"{comparison.get_ratio:.1f}",
+        f"{ours.longest_upload_seconds:.1f} / {minio.longest_upload_seconds:.1f}",
+        f"{comparison.upload_ratio:.1f}",
+        ", ".join(comparison.find_problems()) or "ok",
+    ]
+    return f"| {' | '.join(columns)} |"
+
+
 def with_row(page: str, row: str) -> str:
     """Returns the page with this row instead of any earlier one of the same cell."""
-    text, table = page.split(HEADER)
-    rows = {line.split("`")[1]: line for line in [*table.splitlines(), row]}
-    return text + HEADER + "".join(f"{rows[name]}\n" for name in map(str, CELLS) if name in rows)
+    header, cells = HEADER, CELLS
+    if _name_of(row) in map(str, BYSTANDER_CELLS):
+        header, cells = BYSTANDER_HEADER, BYSTANDER_CELLS
+    before, rest = page.split(header)
+    old_rows = list(itertools.takewhile(lambda line: line.startswith("|"), rest.splitlines(True)))
+    after = rest.removeprefix("".join(old_rows))
+    rows = {_name_of(line): line for line in [*old_rows, f"{row}\n"]}
+    return before + header + "".join(rows.get(str(cell), "") for cell in cells) + after
+
+
+def _name_of(row: str) -> str:
+    return row.split("`")[1]

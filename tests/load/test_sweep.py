@@ -3,12 +3,27 @@
 import attrs
 import pytest
 
+from tests.load.bystander import BYSTANDER_CELLS, Comparison, Service
 from tests.load.cells import CPU, DISK, LINK, Cell, Result, find_problems
-from tests.load.page import HEADER, PAGE, render_row, with_row
+from tests.load.page import (
+    BYSTANDER_HEADER,
+    HEADER,
+    PAGE,
+    render_bystander_row,
+    render_row,
+    with_row,
+)
 
 FULL, SLOW_LINK = Cell(3, "full"), Cell(3, LINK, 10)
 GOOD = Result(
     mib_per_second=5, failures={}, slow_downs=0, named={}, destroyed=1, acknowledged=9, lost=0
+)
+SERVED = Service(
+    hostile_requests=100,
+    median_get_seconds=0.01,
+    longest_get_seconds=0.1,
+    longest_upload_seconds=2,
+    failures={},
 )
 
 
@@ -36,10 +51,29 @@ def test_the_verdict(changes, problems):
     assert find_problems(SLOW_LINK, attrs.evolve(GOOD, **changes)) == problems
 
 
+@pytest.mark.parametrize(
+    ("changes", "problems"),
+    [
+        ({"longest_get_seconds": 0.2, "longest_upload_seconds": 4}, []),
+        ({"longest_get_seconds": 0.21}, ["slow GET"]),
+        ({"longest_upload_seconds": 4.1}, ["slow upload"]),
+        ({"failures": {"SlowDown": 2}}, ["2 SlowDown"]),
+    ],
+)
+def test_the_verdict_on_a_bystander(changes, problems):
+    assert Comparison(attrs.evolve(SERVED, **changes), SERVED).find_problems() == problems
+
+
 def test_a_row_replaces_only_that_of_its_cell():
-    text, _ = PAGE.read_text().split(HEADER)
-    page = text + HEADER
+    page = f"Before\n\n{HEADER}\nBetween\n\n{BYSTANDER_HEADER}"
     rows = render_row(SLOW_LINK, None), render_row(FULL, GOOD), render_row(SLOW_LINK, GOOD)
-    for row in rows:
+    beside = render_bystander_row(BYSTANDER_CELLS[0], Comparison(SERVED, SERVED))
+    for row in beside, *rows:
         page = with_row(page, row)
-    assert page == f"{text}{HEADER}{rows[1]}\n{rows[2]}\n"
+    first_table = f"{HEADER}{rows[1]}\n{rows[2]}\n"
+    assert page == f"Before\n\n{first_table}\nBetween\n\n{BYSTANDER_HEADER}{beside}\n"
+
+
+def test_the_page_has_both_tables():
+    assert HEADER in PAGE.read_text()
+    assert BYSTANDER_HEADER in PAGE.read_text()
