@@ -5,6 +5,7 @@ from contextlib import suppress
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import NotFoundError
@@ -29,6 +30,7 @@ from cluster.objects.write.imported import (
     insertion_of,
 )
 from cluster.objects.write.put import put_body
+from cluster.objects.write.refused import give_up_if_unreferenced
 from cluster.register.changes import Cause
 from cluster.register.keys import MAX_PART_NUMBER, object_key, part_row
 from cluster.register.mutations import (
@@ -94,8 +96,14 @@ async def put_part(
 
     bucket = await context.buckets.retry_after_fence(bucket, require_open)
     version = await put_body(context, bucket, key, request, number=number, upload_id=upload)
-    await context.buckets.retry_after_fence(bucket, require_open)
-    return version.parts[0]
+    (part,) = version.parts
+    try:
+        await context.buckets.retry_after_fence(bucket, require_open)
+    except NotFoundError:
+        row = part_row(bucket.bucket_id, upload, number, key)
+        give_up_if_unreferenced(context, replace(context.key_ref(bucket, key), row=row), part)
+        raise
+    return part
 
 
 async def list_stored_parts(

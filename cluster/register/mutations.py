@@ -194,7 +194,7 @@ class OpenUpload(_Data, frozen=True):
 
 
 class CountPart(_Data, frozen=True):
-    """Adds to the `counted_bytes` of an open upload, after a part was stored or replaced in a bucket with a quota.
+    """Adds to the `counted_bytes` of an open upload, before a part is committed in a bucket with a quota.
 
     Parts have their own registers, so their writes are not ordered relative to the end of the upload, whereas this
     mutation is. A part counts towards the quota once this mutation is applied, and the mutation that closes the upload

@@ -33,7 +33,8 @@ async def count_earlier_parts(
                 upload = await objects.get_upload(bucket, info.key, info.upload.upload_id)
                 if stored > upload.counted_bytes:
                     missing = stored - upload.counted_bytes
-                    await quotas.count_part(bucket, key_ref(info.key), upload.upload_id, missing)
+                    ref = key_ref(info.key)
+                    await quotas.count_part(bucket, ref, upload.upload_id, missing, is_new=False)
             start = info.key + b"\0"
         await trio.sleep(_DELAY * (trio.current_time() - began))
 

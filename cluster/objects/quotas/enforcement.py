@@ -15,21 +15,25 @@ import msgspec
 import trio
 
 from cluster.base.errors import QuotaExceededError, UnavailableError
-from cluster.base.ids import BucketId, UploadId
+from cluster.base.ids import BucketId, RowKey, UploadId
+from cluster.layout.partitions import SYSTEM
 from cluster.metadata.document import Document
 from cluster.metadata.register_client import RegisterClient, RegisterRef
+from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.usage import read_usage
 from cluster.objects.model import Bucket, Quota, Source
 from cluster.objects.quotas.ledger import Ledger, check_quota
 from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage, usage_change
 from cluster.register.counts import add_counts
-from cluster.register.keys import object_key
+from cluster.register.keys import end_of, object_key, system_row
 from cluster.register.mutations import CountPart, Mutation, UploadOpen
 from cluster.register.proposer import Committed
 from cluster.register.records import EMPTY, KeyState
 
 _FRESH_SECONDS = 1.0  # how long a ledger, or a usage, is relied on after it was read
 _IDLE_SECONDS = 10.0  # between two removals of unused entries from memory
+_PREFIX = b"usage/"  # of the names of ledgers
+_LEDGERS_AT_A_TIME = 1000
 
 _decoder = msgspec.msgpack.Decoder(Ledger)
 
@@ -157,26 +161,20 @@ class Quotas:
             reservation.check(Usage(source.size_hint or 0, objects))
             yield _MeteredSource(source, reservation)
 
-    @asynccontextmanager
-    async def hold(self, bucket: Bucket, usage: Usage) -> AsyncIterator[None]:
-        """Reserves `usage` until the block ends. Raises QuotaExceededError, UnavailableError."""
-        async with self._reserve(bucket) as reservation:
-            reservation.grow(usage)
-            yield
-
     async def count_part(
-        self, bucket: Bucket, ref: RegisterRef, upload: UploadId, added_bytes: int
+        self, bucket: Bucket, ref: RegisterRef, upload: UploadId, added_bytes: int, *, is_new: bool
     ) -> None:
         """Adds bytes to an open upload in its key's register `ref`, and counts them. See CountPart.
 
-        Raises NotFoundError("upload"), and counts nothing, if the upload has ended. Also raises the errors of
-        RegisterClient.commit.
+        Raises NotFoundError("upload"), and counts nothing, if the upload has ended. Raises QuotaExceededError only for
+        a part that `is_new`. Also raises the errors of RegisterClient.commit.
         """
         mutation = CountPart(upload_id=upload, added_bytes=added_bytes)
         write = partial(
             self._registers.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),)
         )
-        await self.commit(bucket, object_key(ref.row), mutation, write, known=None)
+        known = EMPTY if is_new else None
+        await self.commit(bucket, object_key(ref.row), mutation, write, known=known)
 
     async def commit(
         self,
@@ -210,6 +208,19 @@ class Quotas:
         """Reads the ledger of an account. Raises QuorumError."""
         return await self._document(owner).read()
 
+    async def read_all(self) -> dict[str, Ledger]:
+        """Reads the ledgers of all accounts that have ever had a quota, by account. Raises QuorumError."""
+        first = system_row(_PREFIX)
+        ledgers: dict[str, Ledger] = {}
+        cursor: RowKey | None = first
+        while cursor is not None:
+            span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
+            rows, cursor = await Scanner(self._registers).scan([SYSTEM], span, _LEDGERS_AT_A_TIME)
+            for found in rows:
+                owner = found.row.removeprefix(first).decode()
+                ledgers[owner] = await self.read(owner)
+        return ledgers
+
     async def change(self, owner: str, change: Callable[[Ledger], Ledger]) -> Ledger:
         """Updates the ledger of an account, as Document.update does."""
         ledger = await self._document(owner).update(change)
@@ -227,7 +238,7 @@ class Quotas:
             await self.change(owner, lambda ledger: ledger.without(buckets))
 
     def _document(self, owner: str) -> Document[Ledger]:
-        return Document(self._registers, b"usage/" + owner.encode(), _decoder, Ledger())
+        return Document(self._registers, _PREFIX + owner.encode(), _decoder, Ledger())
 
     @asynccontextmanager
     async def _reserve(self, bucket: Bucket) -> AsyncIterator[_Reservation]:

@@ -29,6 +29,7 @@ from cluster.objects.sharing.referrers import (
     space_ref,
 )
 from cluster.objects.write.moved_shards import revise_parts
+from cluster.objects.write.refused import give_up_body, give_up_if_unreferenced
 from cluster.objects.write.sharded_put import note_commit, store_shards
 from cluster.register.keys import bucket_of
 from cluster.register.mutations import HeadIs
@@ -125,18 +126,24 @@ class DeduplicatedBody:
             draw_reference(context, body, self._number, part.size, summary),
             context.layout(),
         )
-        await add_referrer(registers, reference, self._holder)  # first, so that no scan can miss it
         shards = (replace(part, etag="", attributes=b""),)  # these belong to each reference
         mutation = put_in_space(BodyStatus(sha256, entry.set_id), size=part.size, parts=shards)
         revise = partial(revise_parts, context, body.row, mutation, begun)
-        await registers.commit(body_ref(body), mutation, revise=revise)
-        note_commit(context, body_ref(body), part)
-        for _ in range(_INDEX_TRIES):
-            if await self._index(entry, body):
-                break
-            if (existing := await self._claim_indexed(sha256, part.size, summary)) is not None:
-                await abandon_reference(context, reference)
-                return existing
+        try:
+            # The referrer comes first, so that no scan can miss it.
+            await add_referrer(registers, reference, self._holder)
+            await registers.commit(body_ref(body), mutation, revise=revise)
+            note_commit(context, body_ref(body), part)
+            for _ in range(_INDEX_TRIES):
+                if await self._index(entry, body):
+                    break
+                if (existing := await self._claim_indexed(sha256, part.size, summary)) is not None:
+                    await abandon_reference(context, reference)
+                    return existing
+        except BaseException:
+            give_up_if_unreferenced(context, body_ref(body), part)
+            give_up_body(context, self._holder, reference)
+            raise
         return reference
 
     async def _index(self, entry: RegisterRef, body: SharedBody) -> bool:

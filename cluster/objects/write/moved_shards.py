@@ -15,7 +15,6 @@ from cluster.layout.document import Layout
 from cluster.layout.partitions import Code, Partition, Position
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.objects.write.refused import give_up_body
 from cluster.objects.write.target_choice import Target
 from cluster.register.keys import owner_row
 from cluster.register.mutations import PutVersion
@@ -47,7 +46,6 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
                     staged |= 1 << position
         part, drives, before = replace(part, staged=staged), now, partition
         if moved and staged.bit_count() < target.needed:
-            give_up_body(context, ref, part)
             raise UnavailableError(_REPLACED)
         if not moved:
             break

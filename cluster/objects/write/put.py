@@ -1,6 +1,5 @@
 """Stores a body, inline if it is small and as shards otherwise, and makes it visible with one compare-and-set."""
 
-from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
 
@@ -19,7 +18,6 @@ from cluster.metadata.commit import refusal_error
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Bucket, PutRequest, Source
-from cluster.objects.quotas.usage import Usage, version_usage
 from cluster.objects.spill.registers import start_move
 from cluster.objects.write.dedup import DeduplicatedBody, share_part
 from cluster.objects.write.imported import (
@@ -29,7 +27,7 @@ from cluster.objects.write.imported import (
     insertion_of,
 )
 from cluster.objects.write.moved_shards import revise_parts
-from cluster.objects.write.refused import CommitWatch, give_up_body
+from cluster.objects.write.refused import CommitWatch, give_up_body, give_up_if_unreferenced
 from cluster.objects.write.sharded_put import note_commit, store_shards
 from cluster.register.counts import counted_bytes
 from cluster.register.keys import part_row
@@ -42,7 +40,6 @@ from cluster.register.mutations import (
 from cluster.register.proposer import Committed
 from cluster.register.records import BodyId, BodyRef, Part, Version
 
-_COUNT_SECONDS = 60.0  # time limit for counting a part, even after its client has disconnected
 # Older promises are requested again. A fence or another writer may have voided them, which is harmless to a PREPARE,
 # but leaves the outcome of an ACCEPT unknown.
 _PROMISE_SECONDS = 0.25
@@ -155,18 +152,41 @@ class _Put:
         self.early = _if_fresh(self.early) or self._context.registers.prepare(self._ref)
 
     async def commit_shards(self, bucket: Bucket, received: _Received) -> Version:
-        """Commits a body that is on the drives, or gives it up if the commit is refused."""
+        """Commits a body that is on the drives, or gives it up if the commit fails or is cancelled."""
         context, (part,) = self._context, received.version.parts
         try:
             with context.waits:
+                await self._count_part(bucket, received.version)
                 return await context.buckets.retry_after_fence(
                     bucket, partial(self._commit, received)
                 )
+        except BaseException:
+            if self._watch.may_have_written:
+                give_up_if_unreferenced(context, self._ref, part)
+            raise
         finally:
             if self._watch.may_have_written:
                 note_commit(context, self._ref, part)
             else:
                 give_up_body(context, self._ref, part)
+
+    async def _count_part(self, bucket: Bucket, version: Version) -> None:
+        """Counts a part for its upload if the quotas allow it. Raises QuotaExceededError, NotFoundError("upload").
+
+        This precedes the part's commit, so that no interruption can leave a part uncounted. A part that it replaces
+        goes on counting, because its data stays until the upload ends.
+        """
+        context, upload = self._context, self._upload_id
+        if upload is None or bucket.quota is None:
+            return
+        size = counted_bytes(self._key, version.size, version.attributes)
+
+        async def count(current: Bucket) -> None:
+            ref = context.key_ref(current, self._key)
+            await context.quotas.count_part(current, ref, upload, size, is_new=True)
+
+        await context.buckets.retry_after_fence(bucket, count)
+        self.early = _if_fresh(self.early)
 
     async def commit_inline(self, bucket: Bucket, received: _Received) -> Version:
         """Commits a body that travels with its record, and therefore waits for admission only now."""
@@ -206,7 +226,7 @@ class _Put:
                 return watch.note(done)
 
         if is_part:
-            done = await _commit_part(context, bucket, key, version, write)
+            done = await write()
         else:
             done = await context.quotas.commit(bucket, key, mutation, write)
         start_move(context, ref.validated(), done)
@@ -217,32 +237,6 @@ class _Put:
         if self.early is not None:
             self.early.close()
             self.early = None
-
-
-async def _commit_part(
-    context: StoreContext,
-    bucket: Bucket,
-    key: bytes,
-    part: Version,
-    write: Callable[[], Awaitable[Committed]],
-) -> Committed:
-    """Calls `write`, which commits a part, if the quotas allow it, and counts the part for its upload."""
-    if bucket.quota is None:
-        return await write()
-    size = counted_bytes(key, part.size, part.attributes)
-    async with context.quotas.hold(bucket, Usage(size)):
-        done = await write()
-        added = size - version_usage(key, done.base.live).bytes
-
-        async def count(current: Bucket) -> None:
-            assert part.upload_id is not None
-            ref = context.key_ref(current, key)
-            await context.quotas.count_part(current, ref, part.upload_id, added)
-
-        # Shielded, so that a client cannot store an uncounted part by disconnecting at the right moment.
-        with trio.move_on_after(_COUNT_SECONDS, shield=True):
-            await context.buckets.retry_after_fence(bucket, count)
-        return done
 
 
 async def _fill(source: Source, buffer: memoryview) -> int:

@@ -1,7 +1,8 @@
-"""Gives up a stored body whose commit has certainly written nothing, and can write nothing later (I7).
+"""Gives up a stored body whose write has failed, so that it does not have to wait a day for the age rule (I7).
 
-Such a body counts towards no quota, and the drives by themselves would keep it until the age rule excludes it, which
-takes a day. That remains the case if the outcome of a commit is unknown, and on a drive that misses the message.
+The body becomes garbage as soon as its writer knows that no commit of it can take effect any more. If the outcome of a
+commit is unknown, the writer first writes the register again, which decides it. The age rule remains for the case that
+the writer dies, that the register has no quorum for a minute, or that a drive misses the message.
 """
 
 from contextlib import suppress
@@ -12,16 +13,20 @@ import trio
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import (
+    ClusterError,
     NotFoundError,
     PreconditionError,
     ReplicaDeletedError,
     StaleBucketError,
     TooManyVersionsError,
 )
+from cluster.base.ids import RowKey
 from cluster.drives.drive import Drive, DriveError
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
-from cluster.register.keys import owner_row
+from cluster.register.eras import ANY_EPOCH
+from cluster.register.keys import is_part, owner_row
+from cluster.register.mutations import record_data
 from cluster.register.proposer import Committed
 from cluster.register.records import Part
 from cluster.register.remote_bodies import ReferenceCheck, make_check
@@ -34,6 +39,8 @@ _REFUSALS = (
     StaleBucketError,
     TooManyVersionsError,
 )
+_FENCE_TRIES = 12
+_FENCE_PAUSE_SECONDS = 5.0
 
 
 @attrs.define
@@ -62,12 +69,42 @@ def give_up_body(context: StoreContext, ref: RegisterRef, part: Part) -> None:
 
     They still read the register of the key first, and keep the shards for the grace period.
     """
+    _send_checks(context, ref, part, owner_row(ref.row))
+
+
+def give_up_if_unreferenced(context: StoreContext, ref: RegisterRef, part: Part) -> None:
+    """Gives up a body that `ref` may have taken, unless it has. The caller must never propose the body again.
+
+    A part is left to the end of its upload, because a completion may have read it.
+    """
+    if is_part(ref.row):
+        _send_checks(context, ref, part, ref.row)
+    else:
+        context.nursery.start_soon(_give_up_after_fence, context, ref, part)
+
+
+async def _give_up_after_fence(context: StoreContext, ref: RegisterRef, part: Part) -> None:
+    """Writes the register at a new ballot. An earlier proposal is then either part of its state, or never will be."""
+    register = RegisterRef(ref.row, ref.set_id, ANY_EPOCH)
+    for _ in range(_FENCE_TRIES):
+        try:
+            chosen = await context.registers.confirm(register, rewrite=True)
+        except StaleBucketError:
+            return  # the bucket is deleted, which the drives see by themselves
+        except ClusterError:
+            await trio.sleep(_FENCE_PAUSE_SECONDS)
+        else:
+            if part.data_id not in record_data(chosen.state):
+                give_up_body(context, ref, part)
+            return
+
+
+def _send_checks(context: StoreContext, ref: RegisterRef, part: Part, row: RowKey) -> None:
+    """Sends a check to the drives of a body. If `row` is that of a part, the body stays while its upload is open."""
     holder = ref if part.shared is None else part.shared
     drives = context.drives_for(part.set_id if part.shared is None else holder.set_id, holder.row)
     everywhere = (1 << len(drives)) - 1
-    check = make_check(
-        owner_row(ref.row), ref.set_id, part, BALLOT_ZERO, None, positions=everywhere, seen=True
-    )
+    check = make_check(row, ref.set_id, part, BALLOT_ZERO, None, positions=everywhere, seen=True)
     for drive in drives:
         context.nursery.start_soon(_send_check, drive, check, context.settings.stage_seconds)
 

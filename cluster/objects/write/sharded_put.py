@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
+from cluster.base.errors import QuorumError, StorageFullError
 from cluster.base.path_sizes import MEDIUM_WORK, SMALL_WORK
 from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob
@@ -232,12 +232,12 @@ class _Body:
         try:
             with self._context.waits:
                 staged = await self.staging.close(digests)
-        except (OverloadedError, QuorumError, StorageFullError):
+            part = replace(part, staged=staged)
+            return await follow_moves(self._context, self._ref, part, self._target), summary
+        except BaseException:
             # The drives that did store their shards would keep them for a day. Another attempt has a new data id.
             give_up_body(self._context, self._ref, part)
             raise
-        part = replace(part, staged=staged)
-        return await follow_moves(self._context, self._ref, part, self._target), summary
 
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
         """Receives each chunk while the chunk before it is stored."""

@@ -150,7 +150,7 @@ async def test_an_account_has_a_quota_for_all_its_buckets(one, two):
 @with_two_nodes
 async def test_versions_and_uploads_count(one, two):
     await one.create_bucket("b", "root", b"", Versioning.ENABLED)
-    await one.set_quota("b", Quota(bytes=1000 + 2 * BARE))
+    await one.set_quota("b", Quota(bytes=1200 + 2 * BARE))
     await trio.sleep(10)
     bucket = await one.get_bucket("b")
     first = await one.put(bucket, b"k", put_request(b"x" * 300))
@@ -158,16 +158,16 @@ async def test_versions_and_uploads_count(one, two):
     await one.delete(bucket, b"k")  # a marker
     upload = await one.create_upload(bucket, b"u", b"")
     part = await one.put_part(bucket, b"u", upload, 1, put_request(b"x" * 200))
-    part = await one.put_part(bucket, b"u", upload, 1, put_request(b"x" * 190))  # in its place
+    part = await one.put_part(bucket, b"u", upload, 1, put_request(b"x" * 190))  # both count
     await one.put_part(bucket, b"u", upload, 2, put_request(b"x" * 200))
     with pytest.raises(QuotaExceededError):
         await one.put_part(bucket, b"u", upload, 3, put_request(b"x" * 150))
     await one.delete(bucket, b"k", version_id=first.version_id or NULL_VERSION)
     await one.put_part(bucket, b"u", upload, 3, put_request(b"x" * 150))
     await trio.sleep(2)
-    assert await used(one) == Usage(840 + 2 * BARE, 3)
+    assert await used(one) == Usage(1040 + 2 * BARE, 3)
     await one.review_quota(bucket)
-    assert await used(one) == Usage(840 + 2 * BARE, 3)
+    assert await used(one) == Usage(1040 + 2 * BARE, 3)
     choices, summarize = [PartChoice(number=1, etag=part.etag)], put_request(b"").summarize
     await one.complete_upload(bucket, b"u", upload, choices, lambda *_: summarize(0))
     await trio.sleep(2)
