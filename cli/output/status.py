@@ -101,7 +101,7 @@ def _print_other_space(status: ClusterStatus) -> None:
     """Prints what takes space on the drives apart from objects, if that is more than usual."""
     if garbage := sum(drive.garbage_bytes or 0 for drive in status.drives):
         paragraph(
-            f"garbage: about {format_size(garbage)} of overwritten and deleted data waits for its removal"
+            f"garbage: about {format_size(garbage)} of replaced, deleted or abandoned data waits for its removal"
         )
     pages = [drive.reclaimable_bytes or 0 for drive in status.drives]
     if max(pages, default=0) > _USUAL_FREE_PAGES:

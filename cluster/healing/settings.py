@@ -35,7 +35,7 @@ class HealingSettings:
         reference_seconds: The interval between rounds over the reference checks.
         reference_again_ms: The delay before a reference check is retried after a drive or register did not respond.
         reference_later_ms: The same delay if the register's state cannot decide the check yet.
-        reference_open_ms: The same delay if the body's upload is still open.
+        reference_open_ms: The longest such delay while the body's upload is open, or the age rule still admits it.
         round_seconds: The timeout of a request to a drive.
     """
 

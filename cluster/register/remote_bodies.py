@@ -29,6 +29,10 @@ from cluster.register.shared import Referrer, SpacePart, decode_referrer, split_
 _Row = Annotated[bytes, msgspec.Meta(max_length=1059)]
 _Bits = Annotated[int, msgspec.Meta(ge=0, le=(1 << 32) - 1)]
 _Upload = Annotated[bytes, msgspec.Meta(max_length=16)]
+LOWEST_RANK = bytes(2) + BALLOT_ZERO.pack()  # of a check that has no reason to doubt its body
+# No state has these ballots. They mark the checks of `unreferenced_check`, and rank one that knows its upload higher.
+_UNREFERENCED = Ballot(0, 1, 0).pack()
+_UNREFERENCED_PART = Ballot(0, 2, 0).pack()
 
 
 class ReferenceCheck(Wire, frozen=True):
@@ -49,6 +53,11 @@ class ReferenceCheck(Wire, frozen=True):
     def rank(self) -> bytes:
         """The sort key among checks of one body. The highest is the best informed, and is the one that is kept."""
         return bytes([self.dead, self.seen]) + self.ballot
+
+    @property
+    def is_from_search(self) -> bool:
+        """Whether this is a result of `unreferenced_check`."""
+        return self.ballot in {_UNREFERENCED, _UNREFERENCED_PART}
 
 
 class BodyVerdict(enum.Enum):
@@ -156,6 +165,16 @@ def first_check(
     return ReferenceCheck(
         data_id, set_id, home, owner, BALLOT_ZERO.pack(), b"", False, False, positions
     )
+
+
+def unreferenced_check(
+    data_id: DataId, owner: RowKey, set_id: int, position: int, upload: UploadId | None
+) -> ReferenceCheck:
+    """Returns the check for a shard in the set of its register, to which no row on its drive refers."""
+    check = first_check(data_id, owner, set_id, set_id=set_id, positions=1 << position)
+    if upload is None:
+        return msgspec.structs.replace(check, ballot=_UNREFERENCED)
+    return msgspec.structs.replace(check, ballot=_UNREFERENCED_PART, upload=upload)
 
 
 def first_shared_check(row: RowKey, set_id: int, state: KeyState) -> ReferenceCheck | None:

@@ -203,7 +203,7 @@ _OF_DRIVE: Measures[DriveInfo] = {
     ): lambda drive: drive.reclaimable_bytes,
     GaugeMeter(
         "drive_garbage_bytes",
-        "An estimate of the overwritten and deleted data that a drive has yet to remove.",
+        "An estimate of the replaced, deleted or abandoned data on a drive.",
         *_DRIVE,
     ): lambda drive: drive.garbage_bytes,
     GaugeMeter(

@@ -120,7 +120,7 @@ class PostgresDrive(IndexedDrive):
     ) -> Sequence[memoryview]:
         """See Drive."""
         self._shard_reads += 1
-        self._garbage.reads.note(header.data_id)
+        self.garbage.reads.note(header.data_id)
         shard, start = (header.data_id, header.position), first * header.block
         read = partial(blocks.read_shard_range, self._pool, shard, start, start + sum(lengths))
         data = await self._read(header, read)
@@ -136,7 +136,7 @@ class PostgresDrive(IndexedDrive):
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""
-        self._garbage.downloads.note(data_id)
+        self.garbage.downloads.note(data_id)
         self._check_answering()
         try:
             read = partial(blocks.read_shard_size, self._pool, (data_id, position))

@@ -112,16 +112,12 @@ async def drop_nothing(*_):
     return ScannedPage()
 
 
-async def find_nothing(*_):
-    """Replaces the scan for unreferenced bodies, and adds no reference checks."""
-
-
 @pytest.mark.long
 def test_leaked_data_is_caught(monkeypatch):
     simulate(garbage, seed=1)
     monkeypatch.setattr(SupersededData, "discard", lambda *_, **__: None)
     simulate(garbage, seed=1)  # the scan for unreferenced bodies finds it
-    monkeypatch.setattr(ReferenceChecks, "add_unreferenced", find_nothing)
+    monkeypatch.setattr(ReferenceChecks, "add_unreferenced", lambda *_: None)
     find_violation(garbage, [1], "garbage remains, or drives differ")
 
 

@@ -73,7 +73,7 @@ class DriveInfo(AdminResponse, frozen=True):
     # The ranges of keys whose metadata it has lost and not yet got back, up to 16. GetRepairStatus lists them.
     lost_ranges: int = 0
     index: ExternalIndexInfo | None = None  # null if it is on the drive, or that is out of service
-    # An estimate of the part of `used_bytes` that is overwritten or deleted data, which waits for its removal.
+    # An estimate of the part of `used_bytes` that is replaced, deleted or abandoned data, which waits for its removal.
     garbage_bytes: int | None = None
 
 

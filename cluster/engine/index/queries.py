@@ -337,10 +337,20 @@ class SqlIndex(ABC, Generic[_Db]):
         """See IndexReads."""
         sql = (
             "SELECT data_id, owner FROM shard WHERE data_id > ? AND data_id <= ? AND NOT EXISTS "
-            f"(SELECT 1 FROM note WHERE kind={CheckKind.OWN:d} AND data_id = shard.data_id)"
+            f"(SELECT 1 FROM note WHERE kind={CheckKind.OWN:d} AND data_id = shard.data_id) "
+            "AND NOT EXISTS (SELECT 1 FROM garbage WHERE data_id = shard.data_id)"
         )
         found: list[Any] = self._db.execute(sql, (after, last)).fetchall()
         return dict(found)
+
+    def checked_bytes(self, until_ms: int, above_rank: bytes) -> int:
+        """See IndexReads."""
+        sql = (
+            "SELECT sum((SELECT sum(bytes) FROM shard WHERE data_id = note.data_id)) FROM note "
+            f"WHERE kind={CheckKind.OWN:d} AND due_ms <= ? AND rank > ? "
+            "AND NOT EXISTS (SELECT 1 FROM garbage WHERE data_id = note.data_id)"
+        )
+        return int(self._one(sql, (until_ms, above_rank))[0] or 0)
 
     def hints_after(
         self, after: RowKey, stop: RowKey | None, limit: int

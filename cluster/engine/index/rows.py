@@ -261,7 +261,14 @@ class IndexReads(Protocol):
         ...
 
     def unchecked_bodies(self, after: DataId, last: DataId) -> dict[DataId, RowKey]:
-        """Returns the owner row of each body in (after, last] that has a shard here but no OWN reference check."""
+        """Returns the owner row of each body in (after, last] that has a shard here.
+
+        Bodies that are garbage, or have an OWN reference check, are left out.
+        """
+        ...
+
+    def checked_bytes(self, until_ms: int, above_rank: bytes) -> int:
+        """Returns the size of the shards whose OWN check is due by `until_ms` and ranks higher, without garbage."""
         ...
 
     def hints_after(

@@ -136,7 +136,7 @@ class LocalDrive(IndexedDrive):
             self.health,
             self._space,
             self.measure,
-            self._garbage,
+            self.garbage,
             self._throttle.switch,
             opening.runtime.emit,
         )
@@ -344,7 +344,7 @@ class LocalDrive(IndexedDrive):
         """Records a gateway's reads of shard files, their bodies, and the age of its oldest call in progress."""
         self._shards.reads += reads
         for body in bodies:
-            self._garbage.reads.note(body)
+            self.garbage.reads.note(body)
         if oldest_seconds:
             self._busy_gateways.add(gateway)
         else:
@@ -362,7 +362,7 @@ class LocalDrive(IndexedDrive):
         """See Drive."""
         try:
             self._check_answering()
-            self._garbage.reads.note(header.data_id)
+            self.garbage.reads.note(header.data_id)
             return await self._shards.read_blocks(header, first, lengths, into)
         except DriveError:
             if self.state not in _WITHOUT_INDEX:
@@ -384,7 +384,7 @@ class LocalDrive(IndexedDrive):
         if self.state not in ANSWERING:
             return None
         self._shards.reads += 1
-        self._garbage.reads.note(header.data_id)
+        self.garbage.reads.note(header.data_id)
         return LocalShardFile(
             self.directory.root,
             self._cluster,
@@ -396,7 +396,7 @@ class LocalDrive(IndexedDrive):
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""
-        self._garbage.downloads.note(data_id)
+        self.garbage.downloads.note(data_id)
         self._check_answering()
         is_unscanned = self._reconciler.is_ahead((data_id, position))
         size = await self._shards.stat(data_id, position)

@@ -1,5 +1,6 @@
 """The pure policy that decides whether a drive has enough free space for more data (ADR 19)."""
 
+from collections import Counter
 from collections.abc import Collection, Container, Hashable
 from typing import NamedTuple
 
@@ -38,6 +39,7 @@ class FreeSpace:
     def __init__(self, *, min_free_bytes: int, min_free_ratio: float) -> None:
         self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
         self._reserved_bytes = 0  # reserved for stages since the last measurement
+        self._announced = Counter[Hashable]()  # in addition, by bucket; see `reserve_announced`
         # The sizes of the shards that no measurement has seen in full, and their sum.
         self._unmeasured: dict[Hashable, int] = {}
         self._unmeasured_bytes = 0
@@ -87,6 +89,7 @@ class FreeSpace:
             reclaimable=spare,
         )
         self._measured_log_bytes = committed
+        self._announced.clear()
         self._spare_bytes, self._reserved_bytes = spare, self._log_bytes
 
     @property
@@ -114,6 +117,16 @@ class FreeSpace:
             return False
         # A repair also reserves space for its commit, since the write-ahead log could otherwise fill the disk.
         self._reserved_bytes += size + for_repair * _COMMIT_BYTES
+        return True
+
+    def reserve_announced(self, size: int, bucket: Hashable) -> bool:
+        """Like `reserve`, for a shard file whose bytes have yet to arrive.
+
+        Announcing costs a client nothing, so this space is withheld only from other such shards of the same bucket.
+        """
+        if not self.fits(self._announced[bucket] + size, in_index=False):
+            return False
+        self._announced[bucket] += size
         return True
 
     def fits(self, size: int, *, in_index: bool, for_repair: bool = False) -> bool:

@@ -2,16 +2,20 @@
 
 import math
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 import trio
 
-from cluster.base.ids import DataId
+from cluster.base.ids import BucketId, DataId, RowKey
+from cluster.drives.drive import DriveError
 from cluster.drives.throttle import Priority, Throttle
+from cluster.engine.garbage_limits import GarbageGroup, GarbageLimit, LimitedGarbage
+from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.free_space import FreeSpace
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.rows.shards import ShardKey, ShardRows
+from cluster.register.keys import bucket_of
 
 # The polling interval during a change of the code, when the originals of the copies would soon fill a small drive.
 _RECODING_SECONDS = 0.2
@@ -68,6 +72,8 @@ class GarbageCollector:
         self.reads = RecentBodies(_READ_SECONDS)
         self.downloads = RecentBodies(settings.short_grace_ms / 1000)  # see Drive.stat_shard
         self._lock = trio.Lock()  # a shard must not be removed twice
+        self._limited = LimitedGarbage(settings.read_grace_ms)
+        self._limited_until_ms = -1  # the due time up to which `limit_new` has seen the garbage
 
     @property
     def grace_ms(self) -> int:
@@ -99,18 +105,88 @@ class GarbageCollector:
                 if not groups:
                     return
                 unread = [
-                    body
-                    for group in groups.values()
-                    if not (self.reads.has_any(group) or self.downloads.has_any(group))
-                    for body in group
+                    body for group in groups.values() if not self._is_read(group) for body in group
                 ]
                 if batch := unread[: self._settings.collect_batch]:
-                    # The lock must be held until the rows are gone, even if the write is cancelled.
-                    with trio.CancelScope(shield=True):
-                        await self._rows.remove_garbage(batch, self._unlink)
+                    await self._remove_now(batch)
                     await self._measure()
                 if batch == unread:
                     after_ms = max(groups)
+
+    def _is_read(self, bodies: Sequence[DataId]) -> bool:
+        return self.reads.has_any(bodies) or self.downloads.has_any(bodies)
+
+    async def _remove_now(self, bodies: Sequence[DataId]) -> None:
+        # The caller's lock must be held until the rows are gone, even if it is cancelled.
+        with trio.CancelScope(shield=True):
+            await self._rows.remove_garbage(bodies, self._unlink)
+
+    # -- the limits of quotas
+
+    async def needs_limits(self) -> bool:
+        """See LimitedCollector."""
+        if not self._rows.may_have_garbage:
+            return False
+        return self._limited.has_excess or await self._rows.has_garbage(self._limited_until_ms)
+
+    def pass_over_new(self, read_at: float) -> None:
+        """See LimitedCollector."""
+        self._limited = LimitedGarbage(self._settings.read_grace_ms)
+        self._limited_until_ms = self._rows.now_ms() + self._due_within_ms(read_at)
+
+    async def limit_new(
+        self, read_at: float, find_limit: Callable[[BucketId], GarbageLimit | None]
+    ) -> bool:
+        """See LimitedCollector."""
+        self._limited.forget_due(self._rows.now_ms())
+        has_removed = False
+        while True:
+            due_within_ms = self._due_within_ms(read_at)
+            page = await self._rows.list_garbage(due_within_ms, self._limited_until_ms)
+            for group in await self._group_by_key(page):
+                if (limit := find_limit(group.bucket)) is not None:
+                    self._limited.add(group, limit)
+            self._limited_until_ms = max(page, default=self._limited_until_ms)
+            if excess := self._limited.take_removable(self._is_read):
+                await self._remove_excess(excess)
+                has_removed = True
+            if not page:
+                return has_removed
+
+    def _due_within_ms(self, read_at: float) -> int:
+        """Returns how soon the garbage is due that was no longer young at a Trio time."""
+        elapsed_ms = int(1000 * (trio.current_time() - read_at))
+        return self._settings.read_grace_ms - _YOUNG_MS - elapsed_ms
+
+    async def _group_by_key(self, page: Mapping[int, Sequence[DataId]]) -> list[GarbageGroup]:
+        due_times = {body: due_ms for due_ms, bodies in page.items() for body in bodies}
+        by_key: dict[tuple[int, RowKey], list[ShardRow]] = {}
+        for shard in await self._rows.find_shards(list(due_times)):
+            by_key.setdefault((due_times[shard.data_id], shard.owner), []).append(shard)
+        return [
+            GarbageGroup(
+                due_ms,
+                bucket_of(owner),
+                [shard.data_id for shard in shards],
+                sum(shard.payload_bytes for shard in shards),
+            )
+            for (due_ms, owner), shards in by_key.items()
+        ]
+
+    async def _remove_excess(self, groups: Sequence[GarbageGroup]) -> None:
+        """Removes bodies if they are still garbage. A forced recovery may have revived them since they were listed."""
+        due_times = {body: group.due_ms for group in groups for body in group.bodies}
+        bodies, batch_size = list(due_times), self._settings.collect_batch
+        for start in range(0, len(bodies), batch_size):
+            batch = bodies[start : start + batch_size]
+            async with self._lock:
+                garbage = await self._rows.confirm_garbage({due_times[body] for body in batch})
+                try:
+                    await self._remove_now([body for body in batch if body in garbage])
+                except OSError as error:  # `run` meets it again, and judges the drive
+                    raise DriveError(str(error)) from error
+
+    # -- the end of the grace period
 
     async def run(self) -> None:
         """Removes all garbage that is due, and goes on while bodies are being recoded. Raises DriveError or OSError."""
@@ -122,6 +198,7 @@ class GarbageCollector:
             await self._collect_due()
 
     async def _collect_due(self) -> None:
+        await self._rows.search_unreferenced()
         begun = trio.current_time()
         while (late := await self.collect()) is not None:
             delays_moves = self._rows.cleanup.is_running

@@ -1,7 +1,7 @@
 """Finds, in the background, the shard files that a crash or the renewal of the index has left without a row.
 
 An incomplete file is removed, since it was never reported as durable. A complete file gets a row, because it may have
-been (ADR 34). The scrubber later checks its references like those of any other shard.
+been (ADR 34). Its references are then checked like those of any other new shard.
 
 A file with a damaged header or footer looks incomplete too, so none is removed while a record may need it (I38).
 """

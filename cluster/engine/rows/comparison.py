@@ -356,6 +356,7 @@ class RowComparison:
             return
         self._rows.missing.drop_up_to(named.row, named.ballot)
         if is_part(named.row) and row.register != BOTTOM:
+            self._rows.unreferenced.note_part(named.row, row.register.state)
             self._rows.delete(named.row, row)
 
     def _drop_hints(self, request: DropHints, reply: ReplyTo) -> None:

@@ -28,12 +28,13 @@ from cluster.engine.rows.queues.outbox import Outbox
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.engine.rows.queues.undecided_rows import UndecidedRows
 from cluster.engine.rows.superseded import SupersededData
+from cluster.engine.rows.unreferenced import UnreferencedShards
 from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
 from cluster.register.anti_entropy import RowAt
 from cluster.register.changes import DropChanges
 from cluster.register.counts import count_register
 from cluster.register.holdings import DriveRole
-from cluster.register.keys import is_object, owner_row
+from cluster.register.keys import is_object, is_part, owner_row
 from cluster.register.messages import (
     CHANGES,
     CHOSEN,
@@ -88,6 +89,9 @@ class RegisterRows:
         self.bodies = RowBodies(commits, reads, self.cache, last=last_body)
         self.reference_checks = ReferenceChecks(
             acceptor, commits, reads, clock=clock, grace_ms=grace_ms
+        )
+        self.unreferenced = UnreferencedShards(
+            acceptor, commits, reads, self.reference_checks, clock
         )
         self.superseded = SupersededData(
             commits,
@@ -310,6 +314,7 @@ class RegisterRows:
             if write.missed:
                 row.closed_uploads += tuple(done.upload_id for done in state.done)
             self.superseded.discard_replaced(key, row, register)
+            self.unreferenced.note_chosen(key, state)
             self.undecided.drop(key)
         else:
             self.undecided.add(key, write.holding.set_id, register.ballot, trio.current_time())
@@ -341,6 +346,11 @@ class RegisterRows:
         batch, register = self._commits.batch, write.register
         self.reference_checks.on_write(key, row.register, write)
         row.superseded += write.superseded
+        if is_part(key):
+            self.unreferenced.note_part(key, old)
+            self.unreferenced.note_part(key, register.state)
+        elif row.register is not None and not row.register.chosen:
+            self.unreferenced.note_replaced(old, register.state)
         if is_object(key):
             self._update_uploads(key, row, old, register.state)
         if write.brings_outdated:
@@ -383,6 +393,7 @@ class RegisterRows:
         self.missing.drop_up_to(key, register.ballot)
         self.undecided.drop(key)
         self.superseded.discard_replaced(key, row, register)
+        self.unreferenced.note_chosen(key, register.state)
         self.outbox.note_chosen(key, row.tag, register)
 
     def drop_changes(self, message: DropChanges) -> None:

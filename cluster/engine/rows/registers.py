@@ -122,6 +122,7 @@ class Registers:
 
     def _follow_layout(self) -> None:
         self.rows.forget_departed()
+        self.rows.unreferenced.note_layout()
         self._on_layout()
 
     async def _delete_system_rows(self) -> None:

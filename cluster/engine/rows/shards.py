@@ -66,6 +66,10 @@ class ShardRows:
         layout = self._registers.holdings.layout
         return not self._commits.failed and layout is not None and layout.code_change is not None
 
+    def now_ms(self) -> int:
+        """Returns the time of the clock by which garbage becomes due."""
+        return self._registers.clock.now_ms()
+
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:
         """Runs a read on the index. Raises DriveError."""
         return await self._reads.run(work)
@@ -131,7 +135,9 @@ class ShardRows:
     def _put(self, row: ShardRow, corruption: str) -> None:
         batch = self._commits.batch
         batch.shards.append(row)
-        if row.home is not None:
+        if row.home is None:
+            self._registers.rows.unreferenced.note_stored(row.data_id)
+        else:
             self._registers.reference_checks.on_staged(row, row.home)
         batch.heal[row.data_id, row.position] = (row.owner, corruption) if corruption else None
 
@@ -245,25 +251,50 @@ class ShardRows:
 
         return await self.scan(read_page)
 
+    async def has_garbage(self, after_ms: int) -> bool:
+        """Returns whether a committed garbage body is due after `after_ms`. Raises DriveError."""
+        return bool(await self.scan(lambda index: index.due_garbage(sys.maxsize, 1, after_ms)))
+
+    async def confirm_garbage(self, due_times: Collection[int]) -> set[DataId]:
+        """Returns the bodies that are still garbage, and due at one of these times. Raises DriveError."""
+
+        def read_bodies(index: IndexReads) -> set[DataId]:
+            pages = (index.due_garbage(due_ms, sys.maxsize, due_ms - 1) for due_ms in due_times)
+            return {body for page in pages for body, _ in page}
+
+        return await self.scan(read_bodies)
+
+    async def find_shards(self, bodies: Sequence[DataId]) -> list[ShardRow]:
+        """Returns the rows of the shards of these bodies. Raises DriveError."""
+        return await self.read(
+            lambda index: [row for body in bodies for row in index.shards_of(body)]
+        )
+
     async def remove_garbage(
         self, bodies: Sequence[DataId], unlink: Callable[[Sequence[ShardKey]], Awaitable[None]]
     ) -> None:
         """Removes bodies that `list_garbage` has returned. It raises as `collect`, which must not run meanwhile."""
-        shards = await self.read(
-            lambda index: [row for body in bodies for row in index.shards_of(body)]
-        )
+        shards = await self.find_shards(bodies)
         if not self._registers.is_gc_paused:
             await self._remove(shards, unlink, bodies)
 
     async def estimate_garbage(self) -> int:
-        """Returns the bytes of the shards that await removal, extrapolated from the oldest. Raises DriveError."""
+        """Returns the bytes of the shards to which no record refers any more, or yet. Raises DriveError.
+
+        The size of those in their grace period is extrapolated from the oldest.
+        """
 
         def estimate(index: IndexReads) -> int:
             sample = index.due_garbage(sys.maxsize, _GARBAGE_SAMPLE)
             size = sum(row.payload_bytes for body, _ in sample for row in index.shards_of(body))
             return size * index.count("garbage") // max(1, len(sample))
 
-        return 0 if self._no_garbage.is_known else await self.scan(estimate)
+        unreferenced = await self._registers.reference_checks.count_unreferenced_bytes()
+        return unreferenced + (0 if self._no_garbage.is_known else await self.scan(estimate))
+
+    async def search_unreferenced(self) -> None:
+        """Takes a step of the search for shards to which no row refers. Raises DriveError."""
+        await self._registers.rows.unreferenced.step()
 
     async def _find_garbage(self, now: int, limit: int) -> list[_DueGarbage]:
         def find(index: IndexReads) -> tuple[list[_DueGarbage], bool]:

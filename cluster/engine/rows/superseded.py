@@ -112,7 +112,7 @@ class SupersededData:
 
         def on_new(data: bytes | None) -> None:
             if data is None:
-                # The new list may reference any part, so the scrubber must find the unused ones.
+                # The new list may reference any part, so a search must find the unused ones.
                 on_old(None, "")
             else:
                 referred.update(part.data_id for part in decode_parts(data))

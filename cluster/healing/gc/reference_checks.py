@@ -1,6 +1,6 @@
 """Checks whether records still refer to bodies, in the cases where a drive cannot determine this locally.
 
-A drive keeps a reference check for each remote body, whose register is in another set, and for each old body to which
+A drive keeps a reference check for each remote body, whose register is in another set, and for each body to which
 none of its records refers. When a check is due, its node reads the register, and decides whether to keep, collect or
 repair the shard.
 
@@ -17,7 +17,7 @@ from functools import partial
 import trio
 
 from cluster.base.errors import ClusterError
-from cluster.base.ids import DataId, DriveId, PartitionId, RowKey
+from cluster.base.ids import DataId, DriveId, PartitionId, RowKey, data_id_hlc
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import Drive
@@ -25,6 +25,7 @@ from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.index.rows import CheckKind
 from cluster.healing.due_checks import DueBody, read_due_checks
+from cluster.healing.gc.quota_limits import QuotaLimits
 from cluster.healing.references import decide_bodies
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings
@@ -56,12 +57,17 @@ class ReferenceCheckWorker:
         self._runtime, self._settings, self._throttle = runtime, settings, throttle
         self.delivery = CheckDelivery(registers.layout, drives_of, own, settings)
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
+    async def run(self, quota_limits: QuotaLimits) -> None:
+        """Runs until cancelled. After each round of checks, it applies the limits to the garbage of the drives."""
+
+        async def check_and_limit() -> bool:
+            has_more_checks = await self.check()
+            return await quota_limits.apply(self._own().values()) or has_more_checks
+
         await keep_all_running(
             {
                 "deliver reference checks": partial(self._every_period, self.delivery.deliver),
-                "check references": partial(self._every_period, self.check),
+                "check references": partial(self._every_period, check_and_limit),
                 "release shared bodies": partial(self._every_period, self.release),
             },
             self._runtime.emit,
@@ -95,20 +101,17 @@ class ReferenceCheckWorker:
 
     async def _judge(self, bodies: Sequence[DueBody]) -> list[tuple[DueBody, BodyVerdict, int]]:
         """Returns each of a key's bodies with its verdict, and with the delay before it is checked again."""
-        settings = self._settings
-        again = {
-            BodyVerdict.OPEN: settings.reference_open_ms,
-            BodyVerdict.UNNAMED: settings.reference_later_ms,
-            BodyVerdict.LATER: settings.reference_later_ms,
-        }
         try:
             verdicts = await self._decide([body.check for body in bodies])
         except ClusterError:
-            verdicts = [BodyVerdict.LATER] * len(bodies)
-            again[BodyVerdict.LATER] = settings.reference_again_ms
+            return [(body, BodyVerdict.LATER, self._settings.reference_again_ms) for body in bodies]
         if self._layout().is_gc_paused:  # the body stays, and is checked again
             verdicts = [BodyVerdict.UNNAMED if v is BodyVerdict.COLLECT else v for v in verdicts]
-        return [(body, v, again.get(v, 0)) for body, v in zip(bodies, verdicts, strict=True)]
+        now_ms = self._registers.clock.tick().hlc
+        return [
+            (body, verdict, _choose_delay_ms(body.check, verdict, now_ms, self._settings))
+            for body, verdict in zip(bodies, verdicts, strict=True)
+        ]
 
     async def _decide(self, checks: Sequence[ReferenceCheck]) -> list[BodyVerdict]:
         # Only its referrers keep a shared body, and `_release` looks for those.
@@ -154,6 +157,24 @@ class ReferenceCheckWorker:
             else:
                 is_done = is_gone or one.check.owner != body.row
                 one.finish_shared(BodyVerdict.COLLECT if is_done else BodyVerdict.KEEP)
+
+
+def _choose_delay_ms(
+    check: ReferenceCheck, verdict: BodyVerdict, now_ms: int, settings: HealingSettings
+) -> int:
+    """Returns the delay before a body that is neither referenced nor garbage is checked again.
+
+    It is a quarter of the body's age, within limits. A body that has to wait a day is therefore checked only about 50
+    times, and the replaced parts of an upload do not outlast it by much.
+    """
+    age_ms = now_ms - data_id_hlc(DataId(check.data_id))
+    left_ms = settings.limits.max_put_ms + settings.limits.op_ttl_ms - age_ms
+    delay_ms = min(age_ms // 4, settings.reference_open_ms)
+    if verdict is BodyVerdict.OPEN:
+        return max(delay_ms, settings.reference_again_ms)
+    if verdict is BodyVerdict.UNNAMED and left_ms > 0:
+        return max(min(delay_ms, left_ms), settings.reference_again_ms)
+    return settings.reference_later_ms
 
 
 def _by_owner(bodies: Sequence[DueBody]) -> list[list[DueBody]]:

@@ -53,7 +53,7 @@ async def test_a_paused_download_announces_itself_to_all_drives(tmp_path, monkey
         (part,) = (await local.store.put(bucket, b"key", put_request(noise(2 * MI)))).parts
         source = await object_source(await local.store.get(bucket, b"key"))
         await source.readinto(memoryview(bytearray(1)))
-        announced = [drive._garbage.downloads for drive in local.drives]
+        announced = [drive.garbage.downloads for drive in local.drives]
         await until(lambda: all(bodies.has_any([part.data_id]) for bodies in announced))
         await source.aclose()
 

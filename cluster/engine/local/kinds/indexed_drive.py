@@ -64,10 +64,12 @@ from cluster.engine.rows.sync_checkpoints import SyncCheckpoints
 from cluster.engine.running_calls import InjectedDiskFault, inject_disk_fault
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.acceptor import Acceptor
+from cluster.register.keys import bucket_of
 from cluster.register.messages import Failed, NotVoting, ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 
 _FLAG_PERIODS = 4  # for which chosen flags wait for a commit that they can share
+_RECEIVED_BYTES = 4 << 20  # the shards of a larger body are opened before most of it has arrived
 
 
 class IndexedDrive(ABC):
@@ -148,7 +150,7 @@ class IndexedDrive(ABC):
         self._writing: set[ShardKey] = set()
         self._throttle = throttle = settings.background.throttle(opening.drive)
         throttle.load = self._measure_load
-        self._garbage = GarbageCollector(
+        self.garbage = GarbageCollector(
             self._rows,
             self._unlink,
             self._set_aside,
@@ -251,7 +253,7 @@ class IndexedDrive(ABC):
             *self._list_jobs(),
             (settings.flags_seconds, self._write_chosen_flags),
             *([(settings.free_seconds, self._scrubber.run)] if self._scrubber else []),
-            (settings.collect_seconds, self._garbage.run),
+            (settings.collect_seconds, self.garbage.run),
         ]
         await self.periodic.run(jobs)
 
@@ -412,7 +414,7 @@ class IndexedDrive(ABC):
     async def _free_space_for(self, size: int) -> None:
         try:
             with suppress(DriveError):  # the shard may fit anyway, which its admission decides
-                await self._garbage.free_space_for(size, in_index=self._is_in_index(size))
+                await self.garbage.free_space_for(size, in_index=self._is_in_index(size))
         except OSError as error:
             raise self.health.handle_write_error(error) from error
 
@@ -431,7 +433,11 @@ class IndexedDrive(ABC):
         if (header.data_id, header.position) in self._writing:
             raise DriveError(BEING_WRITTEN)
         in_index = self._is_in_index(size_hint)
-        if not self._space.reserve(size_hint, in_index=in_index, for_repair=for_repair):
+        if for_repair or in_index or size_hint * header.k <= _RECEIVED_BYTES:
+            fits = self._space.reserve(size_hint, in_index=in_index, for_repair=for_repair)
+        else:
+            fits = self._space.reserve_announced(size_hint, bucket_of(header.owner))
+        if not fits:
             raise DriveFullError("the object does not fit")
         return states
 
@@ -450,7 +456,7 @@ class IndexedDrive(ABC):
 
     async def collect(self) -> None:
         """Removes one batch of garbage."""
-        await self._garbage.collect()
+        await self.garbage.collect()
 
     async def status(self) -> DriveStatus:
         """See Drive."""

@@ -7,12 +7,12 @@ nothing by itself, so duplicates are harmless. There are three kinds:
   is deleted once the drives that hold the body have stored it.
 - An OWN check is kept by a drive that holds the body, for as long as it holds it. The first one is written with the
   shard, in case no record ever references the body. A body in its register's own set starts without a check, because
-  its record is on the same drive. The scrubber adds one if no record references an old body.
+  its record is on the same drive. It has one only while no row there references it (see rows.unreferenced).
 - A SHARED check concerns a reference to a shared body, or such a body itself. It is written by a drive that accepts a
   state without the reference, and by the drives of every new referrer and body, in case nothing else ever does.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -25,16 +25,15 @@ from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
-from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.engine.rows.drive_clock import DriveClock
 from cluster.layout.partitions import SYSTEM
 from cluster.register.acceptor import Acceptor, WriteRow
-from cluster.register.holdings import DriveRole, Holdings
-from cluster.register.keys import bucket_of, is_object, spills_from
-from cluster.register.messages import CHOSEN
-from cluster.register.mutations import record_data
-from cluster.register.records import BOTTOM, KeyState, Part, Register, decode_state
+from cluster.register.age_rule import MAX_PUT_MS
+from cluster.register.holdings import DriveRole
+from cluster.register.keys import bucket_of, is_object
+from cluster.register.records import BOTTOM, KeyState, Part, Register
 from cluster.register.remote_bodies import (
+    LOWEST_RANK,
     BodyVerdict,
     ReferenceCheck,
     checks_on_change,
@@ -42,6 +41,7 @@ from cluster.register.remote_bodies import (
     first_check,
     first_shared_check,
     make_check,
+    unreferenced_check,
     unreferenced_remote_parts,
 )
 
@@ -49,8 +49,6 @@ CHECKS_AT_A_TIME = 256
 _NEVER_MS = 1 << 62
 # Referenced bodies are rechecked, because the outgoing check of a later state may have been lost with its drives.
 RECHECK_MS = 30 * 24 * 3_600_000
-_SPILLS_READ = 64  # spill registers read per key for one page of bodies
-_SOON_MS = 60_000  # a version is usually committed within this time of its data
 _CHOICE_MS = 2_000  # an accepted state is usually chosen within this time
 _UNDECIDED_MS = 120_000  # a check that could not be decided is due again within this time
 _UNNAMED_KEPT = 10_000
@@ -156,28 +154,35 @@ class ReferenceChecks:
         """The age after which no record can reference a body for the first time (I8)."""
         return self._acceptor.limits.max_put_ms + self._acceptor.limits.op_ttl_ms
 
-    async def add_unreferenced(self, after: DataId, last: DataId) -> None:
-        """Adds a check for each old body in (after, last] that no record on this drive references. Raises DriveError.
+    @property
+    def old_before_ms(self) -> int:
+        """The hybrid time before which a body must have been begun for the age rule to refuse it now."""
+        return max(self._clock.hybrid_ms() - self._first_check_ms, 0)
+
+    def add_unreferenced(
+        self, data_id: DataId, owner: RowKey, set_id: int | None, upload: UploadId | None
+    ) -> None:
+        """Adds a check for a body that no row on this drive references. `upload` is given for a known part.
 
         It adds none for a partition in which it does not vote, because it may not have all of its records. A check must
-        name the set of its register, so a body whose set is unknown is kept for `take_homeless` instead.
+        name the set of its register, so an old body whose set is unknown is kept for `take_homeless` instead.
         """
-        holdings = self._acceptor.holdings
-        old_ms = max(self._clock.hybrid_ms() - self._first_check_ms, 0)
-        old = DataId(old_ms.to_bytes(6, "big") + bytes(10))
-        found = await self._reads.run_scan(
-            partial(_find_unreferenced, after, min(last, old), holdings)
-        )
-        for data_id, (owner, set_id) in found.items():
-            if set_id is None:
+        if set_id is None:
+            if data_id_hlc(data_id) < self.old_before_ms:
                 self._note_homeless(data_id, owner)
-                continue
-            place = self._acceptor.holdings.find(set_id, owner)
-            if place is not None and place.role is DriveRole.VOTER:
-                check = first_check(
-                    data_id, owner, set_id, set_id=set_id, positions=1 << place.position
-                )
-                self._put(CheckKind.OWN, check, 0)
+            return
+        place = self._acceptor.holdings.find(set_id, owner)
+        if place is not None and place.role is DriveRole.VOTER:
+            check = unreferenced_check(data_id, owner, set_id, place.position, upload)
+            self._put(CheckKind.OWN, check, 0)
+
+    async def count_unreferenced_bytes(self) -> int:
+        """Returns the size of the shards that appear to be unreferenced, and are not garbage yet. Raises DriveError."""
+        if self._no_checks[CheckKind.OWN].is_known:
+            return 0
+        # The limit only saves reading the checks of referenced bodies. Those of the others are due much sooner.
+        until_ms = self._clock.now_ms() + MAX_PUT_MS
+        return await self._reads.run_scan(lambda index: index.checked_bytes(until_ms, LOWEST_RANK))
 
     def _note_homeless(self, data_id: DataId, owner: RowKey) -> None:
         holdings = self._acceptor.holdings
@@ -261,7 +266,8 @@ class ReferenceChecks:
     def apply_verdict(self, due: DueCheck, verdict: BodyVerdict, again_ms: int) -> None:
         """Marks the body as garbage, or keeps it and queues its shard for repair if that is missing.
 
-        The next check is due after `again_ms`, except that KEEP rechecks after RECHECK_MS and COLLECT never does.
+        The next check is due after `again_ms`, except that KEEP rechecks after RECHECK_MS and COLLECT never does. KEEP
+        ends a check from `add_unreferenced`, because the record of its body is on this drive.
         """
         batch, check = self._commits.batch, due.check
         data_id = DataId(check.data_id)
@@ -278,7 +284,10 @@ class ReferenceChecks:
             batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
         elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN} and place is not None:
             batch.repair[data_id, place.position] = RowKey(check.owner)
-        self._postpone(CheckKind.OWN, due, verdict, again_ms)
+        if verdict is BodyVerdict.KEEP and check.is_from_search:
+            self._replace(CheckKind.OWN, due, None, 0)
+        else:
+            self._postpone(CheckKind.OWN, due, verdict, again_ms)
 
     def finish_shared(self, due: DueCheck, verdict: BodyVerdict, again_ms: int) -> None:
         """Deletes a SHARED check whose subject was removed (COLLECT), or postpones it as `apply_verdict` does."""
@@ -312,32 +321,3 @@ class ReferenceChecks:
 
 def _read_outgoing(after: DataId, index: IndexReads) -> Sequence[bytes]:
     return index.checks_after(int(CheckKind.OUTGOING), after, CHECKS_AT_A_TIME)
-
-
-def _find_unreferenced(
-    after: DataId, last: DataId, holdings: Holdings, index: IndexReads
-) -> Mapping[DataId, tuple[RowKey, int | None]]:
-    """Returns the bodies without a check that no chosen local row references, with their owners and known sets."""
-    found = index.unchecked_bodies(after, last)
-    referred = set[DataId]()
-    for row, head in index.heads(list(set(found.values()))).items():
-        if head is not None and head.flags & CHOSEN:
-            with suppress(msgspec.DecodeError):  # the references of a corrupt row are unknown
-                state = decode_state(head.state)
-                referred |= record_data(state)
-                if state.spilled is not None:
-                    referred |= _spilled_data(index, row, max(found))
-    left = {data_id: owner for data_id, owner in found.items() if data_id not in referred}
-    sets = sets_of_rows(index, holdings, list(set(left.values())))
-    return {data_id: (owner, sets.get(owner)) for data_id, owner in left.items()}
-
-
-def _spilled_data(index: IndexReads, owner: RowKey, newest: DataId) -> set[DataId]:
-    """Returns the data that a key's spill registers reference, starting from versions slightly newer than `newest`.
-
-    Only a limited number of registers is read. A reference that this misses merely causes a quorum read.
-    """
-    ballot = Ballot(data_id_hlc(newest) + _SOON_MS, 0, 0)
-    rows = index.scan(*spills_from(owner, ballot.pack()), _SPILLS_READ)
-    states = [decode_state(row.encoded) for row in rows if row.flags & CHOSEN]
-    return {data_id for state in states for data_id in record_data(state)}

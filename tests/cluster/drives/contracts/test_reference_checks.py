@@ -9,6 +9,7 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import DataId
 from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import CheckKind
+from cluster.engine.rows import unreferenced
 from cluster.register.anti_entropy import (
     FIRST_ROW,
     CheckPage,
@@ -19,7 +20,7 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.keys import object_row
 from cluster.register.messages import Accepted, Done, Fence
-from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck, first_check
+from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck, unreferenced_check
 from tests.support.drives.benches import (
     BUCKET,
     ROW,
@@ -162,9 +163,14 @@ async def test_a_postponed_check_becomes_due_again(bench):
         assert await own_checks(bench) == []
 
 
+@pytest.fixture(autouse=True)
+def examine_new_shards_at_once(monkeypatch):
+    monkeypatch.setattr(unreferenced, "_COMMIT_SECONDS", 0.0)
+
+
 async def search(bench, count):
     """Makes the drive search for unreferenced bodies, and expects the given number of checks."""
-    await checks_of(bench).add_unreferenced(DataId(bytes(16)), DataId(b"\xff" * 16))
+    await bench.drive._rows.search_unreferenced()
 
     async def is_searched():
         return len(await own_checks(bench)) == count
@@ -172,27 +178,36 @@ async def search(bench, count):
     await until(is_searched)
 
 
-async def test_an_old_body_that_no_record_names_gets_a_check(bench, monkeypatch):
+@pytest.mark.parametrize("crashes", [False, True])
+async def test_a_body_that_no_chosen_record_names_is_checked_and_counted(bench, crashes):
     ballot = at(bench, 1)
-    orphan, young, kept, undecided = header(1), *(header(n, ballot) for n in (2, 3, 4))
+    old, young, kept, undecided = header(1), *(header(n, ballot) for n in (2, 3, 4))
+    unreferenced_ids = [shard.data_id for shard in (old, young, undecided)]
+
+    async def expect_checks():
+        await search(bench, 3)
+        expected = [unreferenced_check(data_id, ROW, 0, 0, None) for data_id in unreferenced_ids]
+        assert sorted(await own_checks(bench), key=lambda found: found.data_id) == expected
+        assert await checks_of(bench).count_unreferenced_bytes() == 3 * sum(map(len, SMALL))
+
     async with bench.open() as drive:
-        for shard in (orphan, young, kept, undecided):
+        await search(bench, 0)  # the pass after the opening
+        for shard in (old, young, kept, undecided):
             await stage(drive, shard, SMALL)
         await expect(drive, accept(ballot, stored(ballot, kept)), Accepted)
         await expect(drive, learn(ballot), Done)
         await expect(drive, accept(ballot, stored(ballot, undecided), OTHER), Accepted)
         rows = ListRows(kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=9, epoch=1)
         await expect(drive, rows, RowPage)  # chosen flags are durable by then
-        await search(bench, 1)
-        (found,) = await own_checks(bench)
-        assert found == first_check(orphan.data_id, ROW, 0, positions=1)
-        monkeypatch.setattr(checks_of(bench)._clock, "hybrid_ms", lambda: ballot.hlc + 10**9)
-        await search(bench, 3)
+        if not crashes:
+            await expect_checks()
         bench.crash()
     async with bench.open() as drive:
+        await expect_checks()
+        await settle(bench, BodyVerdict.KEEP)
+        assert await checks_of(bench).count_unreferenced_bytes() == 0
         request = ListChecks(after=DataId(bytes(16)), limit=10, epoch=1)
-        found = [check.data_id for check in (await expect(drive, request, CheckPage)).checks]
-        assert found == [shard.data_id for shard in (orphan, young, undecided)]
+        assert not (await expect(drive, request, CheckPage)).checks
 
 
 @pytest.mark.parametrize("verdict", [BodyVerdict.UNNAMED, BodyVerdict.LATER])

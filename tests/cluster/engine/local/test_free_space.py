@@ -23,6 +23,15 @@ def test_a_repaired_shard_may_take_more_of_the_reserve_than_records_do():
     assert out_of_space.reserve(GIB // 2 - 1, for_repair=True)
 
 
+def test_announced_bytes_take_no_space_from_other_buckets():
+    space = free_space(3 * GIB)
+    assert space.reserve_announced(GIB, "hostile")
+    assert not space.reserve_announced(1, "hostile")
+    assert not space.reserve_announced(GIB + 1, "other")
+    assert space.reserve_announced(GIB, "other")
+    assert space.reserve(GIB)
+
+
 def test_repaired_shards_leave_space_for_their_commits():
     space = free_space(GIB // 2 + (1 << 20))
     assert sum(space.reserve(1000, for_repair=True) for _ in range(1000)) == 16

@@ -83,6 +83,7 @@ class MemoryDrive:
     """See cluster.drives.drive.Drive. `nursery` must outlive the drive."""
 
     inflow = None
+    garbage = None  # quotas do not shorten its grace period
     cost = 0.0
 
     def __init__(
@@ -482,7 +483,8 @@ class MemoryDrive:
     async def collect(self) -> None:
         """Removes superseded shards whose grace period is over, and searches for unreferenced bodies."""
         await self._rows.cleanup.look_for_strays(list(self.disk.index.shards.values()))
-        await self.reference_checks.add_unreferenced(*_ALL_BODIES)
+        await self._rows.search_unreferenced()
+        await self._registers.rows.unreferenced.search_old(*_ALL_BODIES)
 
         async def unlink(shards: Sequence[tuple[DataId, int]]) -> None:
             for key in shards:

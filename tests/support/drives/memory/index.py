@@ -326,7 +326,20 @@ class MemoryIndex:
             data_id: shard.owner
             for (data_id, _), shard in self.shards.items()
             if after < data_id <= last and (CheckKind.OWN, data_id) not in self.checks
+            if data_id not in self.garbage
         }
+
+    def checked_bytes(self, until_ms: int, above_rank: bytes) -> int:
+        """See IndexReads."""
+        doubted = {
+            data_id
+            for (kind, data_id), check in self.checks.items()
+            if kind == CheckKind.OWN and check.due_ms <= until_ms and check.rank > above_rank
+        }
+        doubted -= self.garbage.keys()
+        return sum(
+            shard.payload_bytes for shard in self.shards.values() if shard.data_id in doubted
+        )
 
     def hints_after(
         self, after: RowKey, stop: RowKey | None, limit: int
