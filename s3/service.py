@@ -17,6 +17,7 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.base.listening import address_group
 from cluster.base.path_sizes import MAX_CACHED_BUCKET_BYTES
+from cluster.base.requesters import Requester, on_behalf_of
 from cluster.objects.model import Bucket
 from s3.answered import RequestTrace
 from s3.authorization.access import RequestAccess
@@ -338,11 +339,13 @@ class S3Service:
                 raise
 
         is_short = body.length is not None and body.length <= MAX_CACHED_BUCKET_BYTES
+        cached = None
         if is_short and operation.name in self._use_cached_bucket and is_bucket_name(target.bucket):
             cached = context.objects.cached_bucket(target.bucket)
+        with on_behalf_of(_requester_of(identity, head, route)):
             if cached is not None:
                 return await run_on_cached_bucket(cached, body, new_access, run)
-        return await run(new_access(None), body)
+            return await run(new_access(None), body)
 
     def _find_operation(self, route: Route, identity: Identity) -> S3Operation[Any]:
         if route.operation == NOT_IMPLEMENTED:
@@ -409,6 +412,13 @@ class S3Service:
             verified = sigv4.verify(sent, signed, secret=secret, region=settings.region, now=now)
         assert known is not None  # verify has refused an unknown key
         return verified, known
+
+
+def _requester_of(identity: Identity, head: RequestHead, route: Route) -> Requester:
+    """Returns the requester. All keys and sessions of a user or a role count as one, since their number is free."""
+    user = f"role:{identity.role}" if identity.role else identity.user_id
+    address = address_group(head.remote)
+    return Requester(f"{identity.owner_id}/{user}", address, route.bucket or "", route.key or b"")
 
 
 def _require_version_4(head: RequestHead, unsigned: frozenset[str]) -> None:

@@ -1,244 +1,179 @@
-"""Admission control for uploads: a process works on as many as it can finish soon, and the others wait (ADR 103).
+"""What the uploads of a process may hold, and when they must wait (ADR 103).
 
-Each running upload is charged for the bytes that its client sends at a time, so slow clients keep nobody waiting.
-The limit of the charges follows the rate at which the drives have lately stored data (Little's law). The queue is
-served by self-clocked fair queueing (Golestani, 1994): small uploads overtake large ones, but only for some time.
+An upload is charged for its incomplete stripe, and for the buffers with which the drives are working. It costs nothing
+else while it waits for its client. The limit of those buffers follows the rate at which the drives have lately stored
+data (Little's law), so that a process works on no more than it can finish soon.
 """
 
-import bisect
 import math
-from collections.abc import Callable
-from operator import attrgetter
+from functools import partial
 from typing import Self
 
-import attrs
 import trio
 
 from cluster.base.errors import OverloadedError
 from cluster.base.estimates import DecayingSum
+from cluster.base.fair_budget import MAX_WAIT_SECONDS, FairBudget
 from cluster.base.meters import GaugeMeter
 from cluster.base.path_sizes import SMALL_WORK
+from cluster.base.requesters import Requester, current_requester
+from cluster.objects.buffers import BufferPool, Lease
 
-MAX_WAITING = 1024
-# An upload that has not begun by then is refused, before its client gives up. The AWS SDKs wait for 60 seconds.
-MAX_WAIT_SECONDS = 50.0
-_REFUSING_SECONDS = 40.0  # while some upload has waited for so long, new ones are refused at once
-_OVERTAKEN_SECONDS = 10.0  # after this wait, smaller uploads no longer overtake a large one
 _WORK_SECONDS = 2.0  # the admitted bytes should take about this long to store
-_LEAST_SHARE = 1 / 5  # of the highest limit, which applies to an idle or a very slow store
-# On a full link every client seems slow. It counts in full if its shards are in transit for this share of the time.
-_BUSY_SHARE = 1 / 4
-_SLOW_SHARE = 1 / 8  # of a full charge; an upload that needs less is never made to wait again
-_WEIGH_SECONDS = 0.25
-_MAX_DISCOUNT = 128
+_LEAST_SHARE = 0.3  # of the highest limit, which applies to an idle or a very slow store
 _SMALL_BYTES = 8 << 20  # the highest limit for small bodies
-# A long upload lets others run after this much, so that they need not wait for its end.
-_SLICE_BYTES, _SLICE_SECONDS = 16 << 20, 5.0
+# An upload that has begun goes ahead of its client's other uploads for this much, so that it ends soon.
+_TURN_BYTES = 16 << 20
+_TURN_SECONDS = 5.0
+# A connection to a peer has 1,024 streams. The rest is left to reads, and to bodies that are written at once.
+_STREAMS = 896
+# In the buffer pool, all uploads count as two keys of one bucket, and so they always leave room for downloads.
+_LARGE_UPLOADS = Requester("uploads", key=b"large")
+_SMALL_UPLOADS = Requester("uploads", key=b"small")
 
 _WAITING = GaugeMeter("uploads_waiting", "Uploads that wait because the node is at its capacity.")
 
 
-@attrs.define(eq=False)
-class Ticket:
-    """The state of one upload in its UploadQueue. Charges are in bytes."""
+class _Work(FairBudget):
+    """The bytes with which the drives are working, which are at most `most`."""
 
-    queue: "UploadQueue"
-    size: int = 0  # its charge if the client is fast
-    charge: int = 0  # 0 while it waits
-    least: int = 0  # its lowest charge in this slice
-    was_slow: bool = False
-    slice_bytes: int = 0  # what is left of the slice
-    slice_ends_at: float = 0.0
-    _busy_seconds: Callable[[], float] = lambda: 0.0
-    _read_at: float = 0.0
-    _reading: float = 0.0  # of `_busy_seconds`
-    _busy: float = 0.0  # this and the next are sums that decay over _WORK_SECONDS
-    _elapsed: float = _WEIGH_SECONDS
+    def __init__(self, most: int, pool_requester: Requester) -> None:
+        super().__init__(self._find_limit)
+        self.pool_requester = pool_requester
+        self._most = most
+        self._stored = DecayingSum(_WORK_SECONDS)
+
+    def note_stored(self, size: int) -> None:
+        self._stored.add(size, trio.current_time())
+        self.grant_waiting()
+
+    def _find_limit(self) -> int:
+        stored = self._stored.read(trio.current_time())
+        return int(min(self._most, max(stored, _LEAST_SHARE * self._most)))
+
+
+class Admission:
+    """The budgets of all uploads of a process.
+
+    Incomplete stripes may take as many bytes again as the pool has. Bodies of up to 64 KiB have their own budget of
+    work, so that a lock file or a manifest never waits behind bulk uploads.
+    """
+
+    def __init__(self, pool: BufferPool) -> None:
+        self.pool = pool
+        self.incomplete = FairBudget(lambda: pool.budget)
+        self.streams = FairBudget(lambda: _STREAMS)
+        self.waiting = 0  # uploads that wait for a turn
+        self._large = _Work(pool.budget * 2 // 3, _LARGE_UPLOADS)  # parity needs the rest
+        self._small = _Work(_SMALL_BYTES, _SMALL_UPLOADS)
+
+    def open_ticket(self, size: int | None) -> "Ticket":
+        """Returns the ticket for the current requester's upload of `size` bytes, which is None if unknown."""
+        is_small = size is not None and size <= SMALL_WORK
+        return Ticket(self, self._small if is_small else self._large)
+
+
+class Ticket:
+    """What one upload holds. The end of its `with` block releases all but its leases.
+
+    Until the upload has begun, which is with its first lease, the methods that wait can raise OverloadedError.
+    """
+
+    def __init__(self, admission: Admission, work: _Work) -> None:
+        self._admission = admission
+        self._work = work
+        self._requester = current_requester()
+        self._held: dict[FairBudget, int] = {}
+        self._patience = MAX_WAIT_SECONDS
+        self._turn_bytes = 0  # that are left
+        self._turn_ends_at = 0.0
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.queue.release(self)
+        for budget, size in self._held.items():
+            budget.release(self._requester, size)
 
-    def follow(self, busy_seconds: Callable[[], float]) -> None:
-        """Sets the source of the total time that the drives have spent on the upload."""
-        self._busy_seconds = busy_seconds
-        self.skip()
+    async def hold_incomplete(self, size: int, stripe: int) -> None:
+        """Waits until the upload may hold `size` bytes of a stripe of `stripe` bytes, and releases any beyond them.
 
-    def skip(self) -> None:
-        """Leaves the time since the last call of `weigh` out of the measurement."""
-        self._read_at, self._reading = trio.current_time(), self._busy_seconds()
+        The second half of the budget is given out only in whole stripes. Otherwise it could fill up with stripes of
+        which none can be completed.
+        """
+        budget = self._admission.incomplete
+        held = self._held.get(budget, 0)
+        if budget.used - held + size > self._admission.pool.budget // 2:
+            size = stripe
+        if size > held:
+            await self._acquire(budget, size - held)
+        else:
+            budget.release(self._requester, held - size)
+        self._held[budget] = size
 
-    def weigh(self) -> int:
-        """Returns the least charge, which grows with the share of the time in which the drives work for the upload."""
-        since, before = self._read_at, self._reading
-        self.skip()
-        kept = math.exp((since - self._read_at) / _WORK_SECONDS)
-        self._busy = kept * self._busy + max(0.0, self._reading - before)
-        self._elapsed = kept * self._elapsed + self._read_at - since
-        weight = min(1.0, self._busy / self._elapsed / _BUSY_SHARE)
-        return int(self.size * weight) if weight > _SLOW_SHARE else 0
+    def release_incomplete(self) -> None:
+        """Records that all bytes that have arrived are in a lease."""
+        budget = self._admission.incomplete
+        budget.release(self._requester, self._held.pop(budget, 0))
 
+    def hold_streams(self, count: int) -> None:
+        """Takes `count` streams to each peer for the rest of the upload, or raises OverloadedError.
 
-@attrs.define(eq=False)
-class _Waiter:
-    ticket: Ticket
-    size: int
-    finish: int  # its virtual time
-    admitted: trio.Event = attrs.field(factory=trio.Event)
+        It does not wait, because slow clients may keep their streams for hours.
+        """
+        budget = self._admission.streams
+        if budget not in self._held:
+            if not budget.try_acquire(self._requester, count):
+                raise OverloadedError("too many long uploads are under way")
+            self._held[budget] = count
 
+    async def admit_inline(self, size: int) -> None:
+        """Waits until the drives may work on a body of `size` bytes that needs no buffer."""
+        await self._acquire(self._work, size)
+        self._held[self._work] = size
 
-class UploadQueue:
-    """A queue of uploads. Their charges are limited to at most `most` bytes."""
+    async def lease(self, size: int, beside: int, *, charge: int) -> Lease:
+        """Waits until the drives may work on `charge` bytes, and then for a buffer. See Lease for its sizes."""
+        work = self._work
+        pool = self._admission.pool
+        had_turn = self._has_turn
+        await self._acquire(work, charge)
+        try:
+            await pool.reserve(work.pool_requester, size + beside, seconds=self._patience)
+        except BaseException:
+            work.release(self._requester, charge)
+            raise
+        self._patience = math.inf
+        if not had_turn:
+            self._turn_bytes = _TURN_BYTES
+            self._turn_ends_at = trio.current_time() + _TURN_SECONDS
+        self._turn_bytes -= size
+        return Lease(pool, size, beside, partial(self._end_lease, size + beside, charge))
 
-    def __init__(self, most: int) -> None:
-        self._most = most
-        self._charged = 0
-        self._served = DecayingSum(_WORK_SECONDS)  # bytes
-        self._queue: list[_Waiter] = []  # by virtual time
-        self._since: dict[_Waiter, float] = {}  # the same waiters, oldest first
-        self._virtual_time = 0
-        # Divides the first charge of a new upload. It grows while clients prove slow, so a crowd passes quickly.
-        self._discount = 1
-        self._arrivals: dict[Ticket, float] = {}  # of the uploads that have yet to begin, in order
+    def note_stored(self, size: int) -> None:
+        """Records that the drives have written `size` bytes of the body, which raises the limit for all uploads."""
+        self._work.note_stored(size)
 
     @property
-    def waiting(self) -> int:
-        """The number of uploads in the queue."""
-        return len(self._queue)
+    def _has_turn(self) -> bool:
+        return self._turn_bytes > 0 and trio.current_time() < self._turn_ends_at
 
-    def check(self) -> None:
-        """Raises OverloadedError if the queue is too long for another upload."""
-        if self._arrivals:
-            waited = trio.current_time() - next(iter(self._arrivals.values()))
-            if self.waiting >= MAX_WAITING or waited >= _REFUSING_SECONDS:
-                raise self._refuse()
+    def _end_lease(self, reserved: int, charge: int) -> None:
+        self._admission.pool.unreserve(self._work.pool_requester, reserved)
+        self._work.release(self._requester, charge)
 
-    def open_ticket(self) -> Ticket:
-        """Returns the ticket of a new upload. It makes room for others at the end of its `with` block."""
-        return Ticket(self)
-
-    async def admit(self, ticket: Ticket, size: int) -> None:
-        """Waits until an upload may begin, with `size` bytes at a time. Raises OverloadedError."""
-        ticket.size = size
-        if not self._queue and self._fits(size):
-            self._discount = 1
-            self._begin_slice(ticket, size)
+    async def _acquire(self, budget: FairBudget, size: int) -> None:
+        if self._has_turn:
+            await budget.acquire(self._requester, size, goes_first=True)
             return
-        if self.waiting >= MAX_WAITING:
-            raise self._refuse()
-        self._arrivals[ticket] = trio.current_time()
-        try:
-            with trio.move_on_after(MAX_WAIT_SECONDS):
-                await self._wait(ticket, size, self._virtual_time + size)
-                return
-        finally:
-            del self._arrivals[ticket]
-        raise self._refuse()
-
-    async def resume(self, ticket: Ticket, size: int, *, is_last: bool) -> None:
-        """Waits until an admitted upload may receive its next `size` bytes, which is 0 for a slow client.
-
-        It is never refused. The last bytes do not go to the back of the queue, because their client may have sent them
-        and expects an answer. An upload whose client has only seemed slow waits for room ahead of all others.
-        The caller must hold no buffer.
-        """
-        charge = min(ticket.size, max(size, ticket.weigh()))
-        if not charge and not ticket.was_slow:
-            ticket.was_slow, self._discount = True, min(2 * self._discount, _MAX_DISCOUNT)
-        elif charge == ticket.size:
-            self._discount = 1
-        is_over = ticket.slice_bytes <= 0 or trio.current_time() >= ticket.slice_ends_at
-        has_room = self._fits(charge - ticket.charge)
-        is_fast = charge > _SLOW_SHARE * ticket.size
-        if is_fast and charge > 2 * ticket.least and not has_room:
-            await self._wait(ticket, charge, self._virtual_time)
-        elif is_fast and is_over and not is_last and (self._queue or not has_room):
-            await self._wait(ticket, charge, self._virtual_time + charge)
-        else:
-            self._set_charge(ticket, charge)
-        ticket.slice_bytes -= size
-
-    def reweigh(self, ticket: Ticket) -> float:
-        """Lowers the charge of an upload that waits for its client. Returns the seconds until that is due again."""
-        self._set_charge(ticket, min(ticket.charge, ticket.weigh()))
-        return _WEIGH_SECONDS if ticket.charge else math.inf
-
-    def release(self, ticket: Ticket) -> None:
-        """Removes the charge of an upload until it resumes."""
-        self._set_charge(ticket, 0)
-
-    def note_served(self, size: int) -> None:
-        """Records that `size` bytes of some upload have been written, which raises the limit."""
-        self._served.add(size, trio.current_time())
-        self._admit_waiting()
-
-    def _fits(self, size: int) -> bool:
-        total = self._charged + size
-        if not self._charged or total <= _LEAST_SHARE * self._most:
-            return True
-        return total <= min(self._served.read(trio.current_time()), self._most)
-
-    async def _wait(self, ticket: Ticket, size: int, finish: int) -> None:
-        waiter = _Waiter(ticket, size, finish)
-        bisect.insort(self._queue, waiter, key=attrgetter("finish"))
-        self._since[waiter] = trio.current_time()
-        self._set_charge(ticket, 0)
+        if budget.try_acquire(self._requester, size):
+            return
+        began = trio.current_time()
+        self._admission.waiting += 1
         _WAITING.add(1)
         try:
-            await waiter.admitted.wait()
+            await budget.acquire(self._requester, size, seconds=self._patience)
         finally:
+            self._admission.waiting -= 1
             _WAITING.add(-1)
-            if not waiter.admitted.is_set():
-                self._remove(waiter)
-
-    def _remove(self, waiter: _Waiter) -> None:
-        self._queue.remove(waiter)
-        del self._since[waiter]
-
-    def _set_charge(self, ticket: Ticket, size: int) -> None:
-        self._charged += size - ticket.charge
-        ticket.charge, ticket.least = size, min(size, ticket.least)
-        self._admit_waiting()
-
-    def _admit_waiting(self) -> None:
-        while self._queue:
-            oldest, since = next(iter(self._since.items()))
-            is_overdue = trio.current_time() - since >= _OVERTAKEN_SECONDS
-            waiter = oldest if is_overdue else self._queue[0]
-            size = waiter.size // (self._discount if waiter.ticket in self._arrivals else 1)
-            if not self._fits(size):
-                break
-            self._virtual_time = self._queue[0].finish
-            self._remove(waiter)
-            self._begin_slice(waiter.ticket, size)
-            waiter.admitted.set()
-
-    def _begin_slice(self, ticket: Ticket, size: int) -> None:
-        self._charged += size
-        ticket.charge, ticket.least, ticket.slice_bytes = size, size, _SLICE_BYTES
-        ticket.slice_ends_at = trio.current_time() + _SLICE_SECONDS
-        ticket.skip()
-
-    def _refuse(self) -> OverloadedError:
-        return OverloadedError(f"{self.waiting} uploads are waiting for this node")
-
-
-class UploadQueues:
-    """The queues of a process whose buffers hold `most` bytes of uploads.
-
-    Bodies of up to 64 KiB have their own, so that a lock file or a manifest never waits behind bulk uploads.
-    """
-
-    def __init__(self, most: int) -> None:
-        self.large, self.small = UploadQueue(most), UploadQueue(_SMALL_BYTES)
-
-    @property
-    def waiting(self) -> int:
-        """The number of uploads in both queues."""
-        return self.large.waiting + self.small.waiting
-
-    def queue_for(self, size: int | None) -> UploadQueue:
-        """Returns the queue for a body of `size` bytes, which is None if unknown."""
-        return self.large if size is None or size > SMALL_WORK else self.small
+        self._patience = max(0.0, self._patience - (trio.current_time() - began))

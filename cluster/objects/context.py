@@ -15,7 +15,7 @@ from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
 from cluster.layout.version_1_0 import home_set
 from cluster.metadata.register_client import RegisterClient, RegisterRef
-from cluster.objects.admission import UploadQueues
+from cluster.objects.admission import Admission
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.full_drives import FullDrives
@@ -49,9 +49,8 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     settings: ObjectSettings
     buckets: Buckets
     buffers: BufferPool
-    slow_uploads: BufferPool  # for incomplete stripes of slow uploads; as large as `buffers`
     read_times: ReadTimes
-    uploads: UploadQueues
+    uploads: Admission
     write_monitor: WriteMonitor
     slow_downloads: SlowDownloads
     full_drives: FullDrives

@@ -20,7 +20,7 @@ from cluster.layout.partitions import SYSTEM
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.usage import read_usage
 from cluster.objects import multipart
-from cluster.objects.admission import UploadQueues
+from cluster.objects.admission import Admission
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE, Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
@@ -86,13 +86,13 @@ class ObjectStore:
 
         records = RecordCache(registers.read, settings.record_cache_bytes, counters_of)
         self._buckets = Buckets(registers, runtime, layout, records)
+        buffers = BufferPool(settings.buffer_budget, nursery)
         self.context = StoreContext(
             registers=registers, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
             node_id=node_id, nursery=nursery, settings=settings, buckets=self._buckets,
-            buffers=BufferPool(settings.buffer_budget),
-            slow_uploads=BufferPool(settings.buffer_budget),
+            buffers=buffers,
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
-            uploads=UploadQueues(settings.buffer_budget * 2 // 3),  # parity needs the rest
+            uploads=Admission(buffers),
             slow_downloads=SlowDownloads(nursery),
             write_monitor=WriteMonitor(nursery, runtime.emit, settings.lag_seconds),
             full_drives=FullDrives(),
@@ -113,7 +113,6 @@ class ObjectStore:
         """Frees the cached records and the unused buffers."""
         self.context.records.clear()
         self.context.buffers.drop_free_buffers()
-        self.context.slow_uploads.drop_free_buffers()
 
     async def _run(
         self,

@@ -70,7 +70,7 @@ class _RefusedError(Exception):
 class ServingSettings:
     """The limits on incoming RPCs."""
 
-    max_calls: int = 1024  # concurrent RPCs from all peers together
+    max_calls: int = 1024  # concurrent RPCs from all peers together; see `_is_counted`
     max_operations: int = 8192  # unanswered register operations per stream
 
 
@@ -146,10 +146,7 @@ class DriveServer:
         if isinstance(request, rpc.Submit):
             await self._serve_registers(peer, caller, request)
             return
-        is_counted = (
-            peer != self._node
-            # RPCs from this node's own gateways are already bounded by the limit on client connections.
-        )
+        is_counted = self._is_counted(peer, request)
         self._active_calls += is_counted
         try:
             with trio.move_on_after(message.header.timeout_ms / 1000):
@@ -211,13 +208,21 @@ class DriveServer:
             self.gateway_starts += not guard.knows(header.start)
         if not guard.is_new(header.start, header.number):
             return CallRefused(Refusal.REPEATED, "duplicate RPC")
-        is_limited = peer != self._node and not isinstance(message.request, (rpc.Submit, rpc.Ping))
-        if is_limited and self._active_calls >= self._settings.max_calls:
+        is_full = self._active_calls >= self._settings.max_calls
+        if is_full and self._is_counted(peer, message.request):
             return CallRefused(Refusal.OVERLOADED, f"{self._active_calls} calls are under way")
         if header.epoch > self._epoch():
             self._on_newer(peer)
         _SERVED.add(1, (type(message.request).__name__,))
         return None
+
+    def _is_counted(self, peer: NodeId, request: object) -> bool:
+        """Returns whether `max_calls` applies to an RPC.
+
+        Those of this node's own gateways are bounded by the limit on client connections. A shard stays open for as long
+        as its client likes, so its sender limits the number, and divides it among the clients (ADR 103).
+        """
+        return peer != self._node and not isinstance(request, (rpc.Submit, rpc.Ping, rpc.OpenStage))
 
     def _header(self, request: Header) -> Header:
         return make_header(

@@ -68,7 +68,7 @@ def test_slow_clients_make_progress_concurrently():
         assert trio.current_time() - begun < 3 * alone
         for number in range(clients):
             await read(store, bucket, b"slow%d" % number, size)
-        assert store.context.buffers.used == store.context.slow_uploads.used == 0
+        assert store.context.buffers.used == store.context.uploads.incomplete.used == 0
 
     run(work, attrs.evolve(SETTINGS, buffer_budget=8 * MI))
 

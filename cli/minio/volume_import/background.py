@@ -22,7 +22,7 @@ from cli.minio.volume_import.state import ImportPhase
 from cli.minio.volume_import.sweep import sweep_keys
 from cli.output.text import format_size, plural
 from cluster.base.errors import ClusterError, ConfigError
-from cluster.objects.buffers import as_background_work
+from cluster.base.requesters import BACKGROUND, on_behalf_of
 
 _RETRY_SECONDS = 5.0
 _RETRY_FACTOR, _MAX_RETRY_SECONDS = 10, 600.0  # of the time that a move has taken before it stalled
@@ -60,7 +60,7 @@ class BackgroundImport:
         while not self._has_ended:
             self._is_due = trio.Event()
             try:
-                with as_background_work():
+                with on_behalf_of(BACKGROUND):
                     pause = await self._take_step()
             except (ClusterError, OSError) as error:
                 self._stall(str(error) or type(error).__name__)

@@ -22,6 +22,7 @@ from cli.migrate.volume.versions import VolumeVersion
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.records import is_original_of
 from cluster.base.errors import NotImportedError
+from cluster.base.requesters import current_requester
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Reader
 from cluster.register.records import Version
@@ -129,6 +130,7 @@ class OriginalReader:
         self._at, self._stop, self._size = span.start, span.stop, sum(data.part_sizes)
         self._given: list[memoryview] = []
         self._unsent: list[memoryview] = []
+        self._requester = current_requester()
         self._reserved = 0
         self._loaded: trio.Event | None = None  # while a block is being read
         self._scope = trio.CancelScope()
@@ -141,7 +143,8 @@ class OriginalReader:
             self._release()
             if self._at >= self._stop:
                 return None
-            await self._pool.reserve(size := min(self._size, MINIO_BLOCK_BYTES))
+            size = min(self._size, MINIO_BLOCK_BYTES)
+            await self._pool.reserve(self._requester, size)
             self._reserved, self._loaded, self._scope = size, trio.Event(), trio.CancelScope()
             self._nursery.start_soon(self._load, self._loaded)
         if self._loaded is not None:
@@ -169,7 +172,7 @@ class OriginalReader:
     def _release(self) -> None:
         self._at -= sum(map(len, self._unsent))
         self._given.clear()
-        self._pool.unreserve(self._reserved)
+        self._pool.unreserve(self._requester, self._reserved)
         self._unsent, self._reserved = [], 0
 
     async def _load(self, loaded: trio.Event) -> None:

@@ -21,6 +21,7 @@ import xxhash
 
 from cluster.base.errors import StorageFullError
 from cluster.base.ids import DriveId, RowKey
+from cluster.base.requesters import BACKGROUND, on_behalf_of
 from cluster.drives.contention import ClientWaits
 from cluster.drives.drive import DriveError
 from cluster.drives.throttle import BackgroundSwitch, Priority, weigh_piece
@@ -33,8 +34,6 @@ from cluster.healing.repair.shards import RoundPacing
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Layout
-from cluster.objects.admission import UploadQueues
-from cluster.objects.buffers import as_background_work
 from cluster.objects.context import StoreContext
 from cluster.register.holdings import DriveRole
 from cluster.register.keys import AFTER_SYSTEM, is_part, owner_row, part_upload
@@ -94,10 +93,8 @@ class Recoder:
         settings: HealingSettings,
         switch: BackgroundSwitch,
     ) -> None:
-        # The recoder reads and writes as clients do. It must neither yield to its own waits, nor queue behind all
-        # of their uploads.
-        uploads = UploadQueues(context.settings.buffer_budget // 2)
-        self._context = msgspec.structs.replace(context, waits=ClientWaits(), uploads=uploads)
+        # The recoder reads and writes as clients do. It must not yield to its own waits.
+        self._context = msgspec.structs.replace(context, waits=ClientWaits())
         self._context.waits.in_cluster = context.waits.in_cluster
         self._own, self._settings, self._switch = own, settings, switch
         self._reported: set[RowKey] = set()
@@ -209,7 +206,7 @@ class Recoder:
             size = min(one.size, layout.chunk)
             async with memory.hold(size), self._switch.recodings.hold(weigh_piece(size)):
                 if self._context.layout().code_since == layout.code_since:
-                    with as_background_work():
+                    with on_behalf_of(BACKGROUND):
                         await self._recode_row(scan, one)
 
         await for_each(sorted(share, key=lambda one: one.ballot), settings.at_once, recode)

@@ -21,6 +21,7 @@ from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.estimates import DecayingSum, Patience
 from cluster.base.ids import DataId, DriveId, PartitionId, RowKey
 from cluster.base.path_sizes import SMALL_WORK
+from cluster.base.requesters import BACKGROUND
 from cluster.base.supervision import run_for_each, run_together
 from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.succeeding_drive import SucceedingDrive
@@ -33,7 +34,6 @@ from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader, digest_root
 from cluster.healing.repair.damaged_body import DamagedBody
 from cluster.layout.document import Layout
-from cluster.objects.buffers import as_background_work
 from cluster.objects.context import StoreContext
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.read.get import cut_piece
@@ -164,9 +164,8 @@ class Rebuilder:
             async with self._admissions[throttle]:
                 await held.enter_async_context(throttle.repair_slot(size, size / piece.part.k))
                 await held.enter_async_context(self._memory.hold(size))
-                with as_background_work():
-                    await buffers.reserve(size)
-                held.callback(buffers.unreserve, size)
+                await buffers.reserve(BACKGROUND, size)
+                held.callback(buffers.unreserve, BACKGROUND, size)
             yield
 
     async def _rebuild_chunk(self, body: _Body, piece: Piece) -> None:

@@ -16,13 +16,15 @@ from cluster.base.errors import (
     SupersededError,
     UnavailableError,
 )
+from cluster.base.fair_budget import MAX_WAIT_SECONDS
 from cluster.base.ids import DataId
 from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_WORK
+from cluster.base.requesters import Requester, current_requester
 from cluster.drives.distance import predict_rate
 from cluster.drives.drive import Drive
 from cluster.erasure.geometry import Geometry
 from cluster.metadata.register_client import RegisterRef
-from cluster.objects.buffers import BufferPool, ClientWindow
+from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Object, Reader
 from cluster.objects.part_index import (
@@ -34,6 +36,7 @@ from cluster.objects.part_index import (
 )
 from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, decode_small
+from cluster.objects.read.client_window import ClientWindow
 from cluster.objects.read.external import ExternalObject
 from cluster.objects.read.fallback import FallbackReader
 from cluster.objects.read.tiered import ColdObject, open_copy
@@ -67,7 +70,9 @@ async def find_object(
     if version_id:
         version_id = await resolve_version(context.registers, ref, version_id)
     # Shards that come with the record count against the memory budget only once they are opened.
-    shards = for_reading and version_id is None and not context.buffers.is_short
+    shards = (
+        for_reading and version_id is None and not context.buffers.is_short(current_requester())
+    )
     for _ in range(_MAX_READS):
         reading = await context.records.read_object(ref, shards=shards)
         ref = ref.validated()
@@ -310,6 +315,7 @@ class PartsReader:
         """
         self._shards = shards
         self._context, self._ref, self._shared = context, ref, shared
+        self._requester = current_requester()
         self._pieces = pieces[::-1]
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
         self._ahead: deque[_Run] = deque()  # being read, in order
@@ -326,11 +332,16 @@ class PartsReader:
         self._digests: tuple[bytes, bytes | None] = (b"", None)
 
     async def load_first(self) -> None:
-        """Reads and verifies the first chunk, or only the first stripe if other requests are waiting for memory."""
-        if self._context.buffers.is_short:
-            self._window.start_small()
+        """Reads and verifies the first chunk, or only the first stripe if it has to wait for memory.
+
+        Raises OverloadedError if that wait is too long.
+        """
         try:
-            await (await self._begin()).load()
+            run = self._try_begin()
+            if run is None:
+                self._window.start_small()
+                run = await self._begin(MAX_WAIT_SECONDS)
+            await run.load()
             await self._finish()
             self._offer()
         except BaseException:
@@ -389,7 +400,7 @@ class PartsReader:
         self._given.clear()  # the caller must not hold these buffers while it waits for the next ones
         held, self._held = self._held, None
         if held is not None:
-            held.free(self._context.buffers)
+            held.free(self._context.buffers, self._requester)
 
     def _offer(self) -> None:
         since = max(self._offered_from, trio.current_time() + self._keep_seconds)
@@ -410,17 +421,24 @@ class PartsReader:
             run = self._ahead.pop()
             run.scope.cancel()
             self._pieces.append(run.piece)
-            run.free(self._context.buffers)
+            run.free(self._context.buffers, self._requester)
 
     def _update_window(self) -> None:
         if self._waited:
             self._window.update(self._window.stripes, self._waited)
             self._waited = 0.0
 
-    async def _begin(self) -> "_Run":
-        """Reserves memory for the next run."""
+    async def _begin(self, seconds: float = math.inf) -> "_Run":
+        """Reserves memory for the next run. Raises OverloadedError after `seconds`."""
         piece, rest = self._split_next()
-        await self._context.buffers.reserve(piece.held_bytes)
+        await self._context.buffers.reserve(self._requester, piece.held_bytes, seconds=seconds)
+        return self._add_run(piece, rest)
+
+    def _try_begin(self) -> "_Run | None":
+        """Like `_begin`, but returns None instead of waiting."""
+        piece, rest = self._split_next()
+        if not self._context.buffers.try_reserve(self._requester, piece.held_bytes):
+            return None
         return self._add_run(piece, rest)
 
     def _split_next(self) -> tuple[Piece, Piece | None]:
@@ -453,12 +471,11 @@ class PartsReader:
         self._keep_seconds = _KEEP_FACTOR * run.seconds * is_limited
 
     def _read_ahead(self) -> None:
-        pool = self._context.buffers
         while self._pieces and self._wants_more(self._pieces[-1].part):
-            piece, rest = self._split_next()
-            if not pool.try_reserve(piece.held_bytes):
+            run = self._try_begin()
+            if run is None:
                 break
-            self._context.nursery.start_soon(self._add_run(piece, rest).load)
+            self._context.nursery.start_soon(run.load)
         if self._ahead:
             self._offer()
 
@@ -561,9 +578,9 @@ class _Run:
         self._loaded = _Loaded([], loaded.pooled)  # unpooled buffers are freed with their last user
         return loaded.buffers
 
-    def free(self, pool: BufferPool) -> None:
+    def free(self, pool: BufferPool, requester: Requester) -> None:
         """Returns the memory to the pool. The buffers must not be used afterwards."""
         pooled, self._loaded = self._loaded.pooled, _Loaded([])
-        pool.unreserve(self.piece.held_bytes)
+        pool.unreserve(requester, self.piece.held_bytes)
         if pooled is not None:
             pool.recycle(pooled)

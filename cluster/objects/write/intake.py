@@ -1,19 +1,20 @@
-"""Receives the body of a PUT without tying up pooled buffers for slow clients.
+"""Receives the body of a PUT, and holds memory only for a client that sends.
 
-A fast client's bytes are read directly into pooled buffers. A slow client gets a buffer only after a whole stripe has
-arrived.
+The intake collects one stripe, in memory that grows as the bytes arrive. Only then does it lease a buffer, which it
+fills with what the client sends within `client_seconds`. The whole stripes in it go to the drives, and the rest begins
+the next stripe. A buffer has room for as many stripes as the client has lately sent in that time.
 """
 
 import msgspec
 import trio
 
 from cluster.objects.admission import Ticket
-from cluster.objects.buffers import ClientWindow, Lease
-from cluster.objects.context import StoreContext
+from cluster.objects.buffers import Lease
 from cluster.objects.model import Source
 
-_STRIPES_UNDER_PRESSURE = 4  # single stripes would cost each drive one RPC per 64 KiB
-_SLOW_READ_BYTES = 8192  # the least size of a read, whose buffer is held while the client is idle
+_FIRST_STRIPES = 16  # for a client whose first stripe has arrived in time
+_LEAST_READ_BYTES = 8192  # this much is held while the client is idle
+_READ_GROWTH = 8  # after a read that has filled its buffer
 
 
 class Received(msgspec.Struct, frozen=True):
@@ -25,108 +26,86 @@ class Received(msgspec.Struct, frozen=True):
 
 
 class Intake:
-    """The stream of one body, cut into whole stripes.
-
-    `head` holds the bytes that were already read from `source`. The incomplete stripes of slow clients are charged to
-    the separate pool `slow_uploads`, so that fast clients never wait for them.
-    """
+    """The stream of one body, cut into whole stripes. `head` holds the bytes that were already read from `source`."""
 
     def __init__(
-        self, context: StoreContext, ticket: Ticket, source: Source, head: bytes | bytearray
+        self, ticket: Ticket, source: Source, head: bytes | bytearray, client_seconds: float
     ) -> None:
-        self._buffers, self._slow_uploads = context.buffers, context.slow_uploads
-        self._uploads, self._ticket, self._source = ticket.queue, ticket, source
-        self._has_begun = False
+        self._ticket = ticket
+        self._source = source
+        self._client_seconds = client_seconds
         self._rest = bytearray(head)  # received but not yet returned
-        self._left = (source.size_hint or 0) - len(head)  # announced bytes that have yet to arrive
+        # The announced bytes that have yet to arrive.
+        self._left = None if source.size_hint is None else source.size_hint - len(head)
         self._is_ended = False
-        self._is_slow = False  # the client did not send a whole stripe in time
+        self._stripes = _FIRST_STRIPES  # that the client is expected to send in time
+        self._read_bytes = _LEAST_READ_BYTES
 
     def put_back(self, data: bytes) -> None:
         """Pushes back the most recently returned bytes, so that `receive` returns them again."""
         self._rest[:0] = data
 
-    async def receive(self, stripe: int, parity: int, window: ClientWindow) -> Received:
-        """Receives as many stripes of `stripe` bytes as the client sends within `window.seconds`.
+    async def receive(self, stripe: int, parity: int, most: int) -> Received:
+        """Receives from one to `most` stripes of `stripe` bytes, or the end of the body.
 
-        The lease includes `parity` extra bytes for each stripe. A long upload may first have to let others run.
+        The lease includes `parity` extra bytes for each stripe. Raises the errors of the source and of the ticket.
         """
-        while True:
-            if self._has_begun:
-                size = 0 if self._is_slow else window.stripes * stripe
-                is_last = self._source.size_hint is not None and self._left <= window.most * stripe
-                await self._uploads.resume(self._ticket, size, is_last=is_last)
-            self._has_begun = True
-            spent = await self._collect(stripe) if self._is_slow else 0.0
-            lease = await self._lease(stripe, parity, 1 if self._is_slow else window.stripes)
-            try:
-                filled = await self._fill(lease.buffer, stripe, window, spent)
-            except BaseException:
-                lease.release()
-                raise
-            if filled or self._is_ended:
-                return Received(lease, filled, self._is_ended and not self._rest)
+        await self._collect(stripe)
+        stripes = 1 if self._is_ended else min(most, self._stripes)
+        size = stripes * stripe
+        expected = size if self._left is None else len(self._rest) + max(0, self._left)
+        lease = await self._ticket.lease(size, stripes * parity, charge=min(size, expected))
+        try:
+            filled = await self._fill(lease.buffer, stripe)
+        except BaseException:
             lease.release()
+            raise
+        if filled < size:
+            self._stripes = filled // stripe
+        elif stripes == self._stripes:
+            self._stripes *= 2
+        if not self._rest:
+            self._ticket.release_incomplete()
+        return Received(lease, filled, is_last=self._is_ended and not self._rest)
 
-    async def _lease(self, stripe: int, parity: int, stripes: int) -> Lease:
-        """Leases `stripes` stripes if they are available at once, or waits for fewer so that all uploads progress."""
-        pool = self._buffers
-        lease = pool.try_lease(stripes * stripe, stripes * parity)
-        if lease is not None:
-            return lease
-        stripes = min(stripes, _STRIPES_UNDER_PRESSURE)
-        return await pool.lease(stripes * stripe, stripes * parity)
+    async def _collect(self, stripe: int) -> None:
+        """Waits until a whole stripe has arrived, or the body has ended."""
+        seconds = 0.0
+        while len(self._rest) < stripe and not self._is_ended:
+            size = min(stripe - len(self._rest), self._read_bytes)
+            if self._left is not None:
+                size = min(size, max(1, self._left))
+            await self._ticket.hold_incomplete(len(self._rest) + size, stripe)
+            piece = memoryview(bytearray(size))
+            began = trio.current_time()
+            count = await self._read(piece)
+            seconds += trio.current_time() - began
+            self._rest += piece[:count]
+            self._read_bytes = max(_LEAST_READ_BYTES, _READ_GROWTH * count if count == size else 0)
+        if seconds > self._client_seconds:
+            self._stripes = 1
 
-    async def _fill(
-        self, buffer: memoryview, stripe: int, window: ClientWindow, spent: float
-    ) -> int:
-        """Fills the buffer until the client's time limit, of which `spent` seconds are already used.
-
-        Returns the number of bytes, rounded down to whole stripes unless the body has ended.
-        """
+    async def _fill(self, buffer: memoryview, stripe: int) -> int:
+        """Fills the buffer until the client's time is over. Returns the bytes in whole stripes, or up to the end."""
         # If the stripes have become smaller since the last call, more may be waiting than the buffer holds.
         filled = min(len(self._rest), len(buffer))
         buffer[:filled] = self._rest[:filled]
         del self._rest[:filled]
-        began = trio.current_time() - spent
-        with trio.move_on_at(began + window.seconds):
+        with trio.move_on_after(self._client_seconds):
             while filled < len(buffer) and not self._is_ended:
                 filled += await self._read(buffer[filled:])
-            if not self._left and not self._is_ended:
+            if self._left == 0 and not self._is_ended:
                 # Read past the announced size, so that this buffer can be marked as the last.
                 extra = memoryview(bytearray(1))
-                self._rest += extra[: await self._read(extra)]
-        if self._is_ended:
-            return filled
-        whole = filled // stripe * stripe
+                count = await self._read(extra)
+                self._rest += extra[:count]
+        whole = filled if self._is_ended else filled // stripe * stripe
         self._rest[:0] = buffer[whole:filled]
-        seconds = trio.current_time() - began
-        window.update(whole // stripe, seconds)
-        self._is_slow = not whole or (seconds > window.seconds and window.stripes == 1)
         return whole
 
     async def _read(self, buffer: memoryview) -> int:
-        got = await self._source.readinto(buffer)
-        self._is_ended = not got
-        self._left -= got
-        return got
-
-    async def _collect(self, stripe: int) -> float:
-        """Waits for a whole stripe, allocating memory only as bytes arrive. Returns the seconds that this took."""
-        if not self._slow_uploads.try_reserve(stripe):
-            self._uploads.release(self._ticket)
-            await self._slow_uploads.reserve(stripe)
-        try:
-            began = trio.current_time()
-            while len(self._rest) < stripe and not self._is_ended:
-                with trio.move_on_after(self._uploads.reweigh(self._ticket)):
-                    await self._read_up_to(stripe)
-            return trio.current_time() - began
-        finally:
-            self._slow_uploads.unreserve(stripe)
-
-    async def _read_up_to(self, stripe: int) -> None:
-        while len(self._rest) < stripe and not self._is_ended:
-            size = min(stripe - len(self._rest), max(len(self._rest) // 2, _SLOW_READ_BYTES))
-            piece = memoryview(bytearray(size))
-            self._rest += piece[: await self._read(piece)]
+        count = await self._source.readinto(buffer)
+        self._is_ended = not count
+        if self._left is not None:
+            self._left -= count
+        return count

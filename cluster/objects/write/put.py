@@ -59,8 +59,6 @@ async def put_body(
     The client sends its body only once. If the bucket is fenced during the upload, only the commit is therefore
     retried, in the bucket's new versioning mode.
     """
-    if request.same_as is None:
-        context.uploads.queue_for(request.source.size_hint).check()
     ref = context.key_ref(bucket, key)
     if upload_id is not None:
         ref = replace(ref, row=part_row(bucket.bucket_id, upload_id, number, key))
@@ -190,14 +188,15 @@ class _Put:
 
     async def commit_inline(self, bucket: Bucket, received: _Received) -> Version:
         """Commits a body that travels with its record, and therefore waits for admission only now."""
-        context, queue = self._context, self._context.uploads.small
-        with context.waits, queue.open_ticket() as ticket:
-            await queue.admit(ticket, received.version.size)
+        context = self._context
+        size = received.version.size
+        with context.waits, context.uploads.open_ticket(size) as ticket:
+            await ticket.admit_inline(size)
             self.early = _if_fresh(self.early)
             version = await context.buckets.retry_after_fence(
                 bucket, partial(self._commit, received)
             )
-            queue.note_served(ticket.size)
+            ticket.note_stored(size)
             return version
 
     async def _commit(self, received: _Received, bucket: Bucket) -> Version:

@@ -6,6 +6,7 @@ than D shards remain (I4), the body is read back from them and stored again with
 also fails if a drive fills up later, because that shard could not be repaired.
 """
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import QuorumError, StorageFullError
+from cluster.base.ids import PartitionId
 from cluster.base.path_sizes import MEDIUM_WORK, SMALL_WORK
 from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob
@@ -28,7 +30,7 @@ from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.partitions import Code
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.admission import Ticket
-from cluster.objects.buffers import ClientWindow, Lease
+from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Digest, PutRequest
 from cluster.objects.read.source import body_source
@@ -81,9 +83,7 @@ async def store_shards(
         on_closing: Called when all blocks are queued, but not yet durable.
         on_received: Called just before that, with the size and the summary. If it raises, the shards are dropped.
     """
-    size, chunk = request.source.size_hint, context.layout().chunk
-    with context.uploads.queue_for(size).open_ticket() as ticket:
-        await ticket.queue.admit(ticket, chunk if size is None else min(size, chunk))
+    with context.uploads.open_ticket(request.source.size_hint) as ticket:
         upload = _Upload(context, ref, request, number, ticket, on_closing, on_received)
         notice, lacks_shards = context.stop_notices.begin_upload(), False
         try:
@@ -134,14 +134,15 @@ async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySu
     partition = context.partition_for(ref.set_id, ref.row)
     choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
     target = choice.first()
-    intake = Intake(context, upload.ticket, request.source, head)
+    intake = Intake(upload.ticket, request.source, head, context.settings.client_seconds)
     stripe = target.k * layout.block
-    # A body that fits into a chunk is received in full before any drive is asked.
+    # A body that fits into a chunk is received in full before any drive is asked, if its client is fast.
     stripes = -(-size // stripe) if size and size <= layout.chunk else 1
-    window = ClientWindow(stripes, context.settings.client_seconds)
-    first = await intake.receive(stripe, target.code.m * layout.block, window)
+    first = await intake.receive(stripe, target.code.m * layout.block, stripes)
     size = first.filled if first.is_last else size
     try:
+        if not first.is_last:
+            upload.ticket.hold_streams(_count_streams(context, partition))
         while True:
             body = _Body(upload, choice, target, _choose_codec(layout, target, upload, size))
             try:
@@ -159,6 +160,13 @@ async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySu
     with body.staging:
         await body.add_rest(intake)
         return await body.finish()
+
+
+def _count_streams(context: StoreContext, partition: PartitionId) -> int:
+    """Returns the most shards of a body that go to one other node. Each keeps a stream open until the body ends."""
+    positions = context.layout().partition(partition).positions
+    shards = Counter(position.node for position in positions if position.node != context.node_id)
+    return max(shards.values(), default=0)
 
 
 def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | None) -> str:
@@ -196,8 +204,7 @@ class _Body:
         self._digests: list[bytes] = []
         self._size = 0
         self._ref, self._target = ref, target
-        self.staging = Staging(context, upload.ticket.queue, choice, target, self._header)
-        upload.ticket.follow(self.staging.measure_busy)
+        self.staging = Staging(context, upload.ticket, choice, target, self._header)
 
     async def store_first(self, first: Received) -> bytes:
         """Writes the first stripes to the drives. Returns the remaining bytes, which do not fill a stripe."""
@@ -242,13 +249,10 @@ class _Body:
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
         """Receives each chunk while the chunk before it is stored."""
         parity = self._header.m * self._header.block
-        window = ClientWindow(self._stripes_per_chunk, self._context.settings.client_seconds)
-        if self._upload.ticket.charge < self._upload.ticket.size:  # the client is probably slow
-            window.start_small()
         async with send:
             is_last = False
             while not is_last:
-                chunk = await intake.receive(self._stripe, parity, window)
+                chunk = await intake.receive(self._stripe, parity, self._stripes_per_chunk)
                 is_last = chunk.is_last
                 if not chunk.filled:
                     chunk.lease.release()

@@ -15,7 +15,7 @@ from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, Blob, DriveBusyError, DriveError, DriveFullError
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.quorum import Quorum, durable_shards
-from cluster.objects.admission import UploadQueue
+from cluster.objects.admission import Ticket
 from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.slow_drives import BusyTime, find_laggards
@@ -43,13 +43,14 @@ class Staging:
     def __init__(
         self,
         context: StoreContext,
-        queue: UploadQueue,
+        ticket: Ticket,
         choice: TargetChoice,
         target: Target,
         header: ShardHeader,
     ) -> None:
         self._context, self._choice, self._target, self._header = context, choice, target, header
-        self._queue, self._monitor = queue, context.write_monitor
+        self._ticket = ticket
+        self._monitor = context.write_monitor
         self._needed = target.needed
         self._can_restart = True  # the caller still has all of the data
         self._size_hint = 0  # of a shard
@@ -125,11 +126,6 @@ class Staging:
         self._monitor.watch(self)
         await self._wait(lambda: not self._active & ~self._durable)
         return self._durable
-
-    def measure_busy(self) -> float:
-        """Returns the seconds that the slowest drive has spent on this body so far."""
-        now = trio.current_time()
-        return max((one.own_clock.read(now) for one in self._shards), default=0.0)
 
     @property
     def failed(self) -> Target:
@@ -238,7 +234,7 @@ class Staging:
                     if self._on_trial and (shard.is_durable or shard.written >= _TRIAL_CHUNKS):
                         self._end_trial(shard, has_kept_up=True)
                     if size and not self._active & ~self._written and self._is_hindmost(shard):
-                        self._queue.note_served(size * header.k)
+                        self._ticket.note_stored(size * header.k)
                     self._note_change()
         except DriveFullError:
             self._note_full(shard.position)

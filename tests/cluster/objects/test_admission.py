@@ -1,137 +1,191 @@
-"""Tests the queue of uploads in virtual time."""
+"""Tests the admission and the intake of uploads in virtual time, with drives that take a fixed time for each buffer."""
 
+import math
+
+import attrs
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
 from cluster.base.errors import OverloadedError
+from cluster.base.fair_budget import MAX_WAIT_SECONDS
 from cluster.base.meters import METERS
-from cluster.objects.admission import MAX_WAIT_SECONDS, MAX_WAITING, UploadQueue
+from cluster.base.requesters import Requester, on_behalf_of
+from cluster.base.supervision import Background
+from cluster.objects.admission import Admission
+from cluster.objects.buffers import BufferPool
+from cluster.objects.write.intake import Intake
 
-CHUNK = 4 << 20
+KI, MI = 1 << 10, 1 << 20
+STRIPE, PARITY, CHUNK = 256 * KI, 128 * KI, 4 * MI
+BUDGET = 64 * MI
+URL = Requester("application", "proxy", "inbox", b"one")
+OTHER_URL = URL._replace(key=b"other")
+OTHER_CLIENT = URL._replace(address="elsewhere")
+
+
+@attrs.define
+class Client:
+    """A body of which `burst` bytes arrive at once, and then `rate` bytes a second, in ten steps."""
+
+    size_hint: int
+    burst: float = math.inf
+    rate: int = 0
+    _sent: int = 0
+    _began: float = attrs.field(factory=trio.current_time)
+
+    async def readinto(self, buffer):
+        await trio.lowlevel.checkpoint()
+        while self._sent < self.size_hint:
+            steps = int(10 * (trio.current_time() - self._began))
+            arrived = min(self.size_hint, self.burst + steps * self.rate // 10)
+            if arrived > self._sent:
+                count = min(len(buffer), arrived - self._sent)
+                self._sent += count
+                return count
+            await trio.sleep(0.101 if self.rate else math.inf)
+        return 0
 
 
 class Uploads:
-    """Uploads whose chunks take a fixed time, in a queue that admits from two to ten of them."""
+    """The uploads of one process."""
 
-    def __init__(self):
-        self.queue = UploadQueue(10 * CHUNK)
-        self.running = self.most = self.refused = 0
+    def __init__(self, nursery):
+        self.nursery = nursery
+        self.pool = BufferPool(BUDGET, Background(nursery, pytest.fail))
+        self.admission = Admission(self.pool)
+        self.writing = self.most_writing = self.refused = 0
 
-    async def run(self, seconds, chunks=1, size=CHUNK, is_slow=False):
-        """Returns how long the upload has waited to begin."""
-        begun = trio.current_time()
-        with self.queue.open_ticket() as ticket:
-            try:
-                await self.queue.admit(ticket, size)
-            except OverloadedError:
-                self.refused += 1
-                return None
-            waited = trio.current_time() - begun
-            for left in reversed(range(chunks)):
-                self.running += 1
-                self.most = max(self.most, self.running)
-                await trio.sleep(seconds)
-                self.running -= 1
-                self.queue.note_served(0 if is_slow else size)
-                if left:
-                    await self.queue.resume(ticket, 0 if is_slow else size, is_last=left == 1)
-        return waited
+    async def run(self, requester, client, write_seconds=0.0):
+        """Returns the seconds that the upload has taken, or None if it was refused."""
+        began = trio.current_time()
+        try:
+            with on_behalf_of(requester), self.admission.open_ticket(client.size_hint) as ticket:
+                intake = Intake(ticket, client, b"", client_seconds=0.25)
+                while not await self._store_next(ticket, intake, write_seconds):
+                    pass
+        except OverloadedError:
+            self.refused += 1
+            return None
+        return trio.current_time() - began
 
-    async def start(self, nursery, count, *arguments):
-        for _ in range(count):
-            nursery.start_soon(self.run, *arguments)
+    async def _store_next(self, ticket, intake, seconds):
+        received = await intake.receive(STRIPE, PARITY, CHUNK // STRIPE)
+        self.writing += 1
+        self.most_writing = max(self.most_writing, self.writing)
+        try:
+            await trio.sleep(seconds)
+        finally:
+            self.writing -= 1
+            received.lease.release()
+        ticket.note_stored(received.filled)
+        return received.is_last
+
+    async def start(self, count, client, write_seconds=0.0, *, nursery=None, has_keys=True):
+        """Starts uploads from the client of URL, each for a key of its own unless `has_keys` is false."""
+        for number in range(count):
+            requester = URL._replace(key=b"%d" % number) if has_keys else URL
+            (nursery or self.nursery).start_soon(
+                self.run, requester, attrs.evolve(client), write_seconds
+            )
         await wait_all_tasks_blocked()
 
 
 @pytest.fixture
-def uploads():
-    return Uploads()
+async def uploads(nursery):
+    return Uploads(nursery)
 
 
-@pytest.mark.parametrize(("seconds", "most"), [(0.01, 10), (4, 2)])
+@pytest.mark.parametrize(("seconds", "most"), [(0.01, 8), (4, 2)])
 async def test_the_number_of_running_uploads_follows_the_speed_of_the_drives(
     autojump_clock, uploads, seconds, most
 ):
     async with trio.open_nursery() as nursery:
-        await uploads.start(nursery, 24, seconds)
-    assert (uploads.most, uploads.refused, uploads.queue.waiting) == (most, 0, 0)
+        await uploads.start(24, Client(CHUNK), seconds, nursery=nursery)
+    assert (uploads.most_writing, uploads.refused, uploads.admission.waiting) == (most, 0, 0)
+    assert uploads.pool.used == uploads.admission.incomplete.used == 0
 
 
-async def test_a_small_upload_overtakes_large_ones(autojump_clock, uploads, nursery):
-    await uploads.start(nursery, 20, 4)
-    assert await uploads.run(0, size=CHUNK // 8) <= 4
+async def test_stalled_uploads_hold_only_what_has_arrived(autojump_clock, uploads):
+    await uploads.start(1000, Client(CHUNK, burst=5 * KI))
+    assert uploads.pool.used == 0
+    assert uploads.admission.incomplete.used == 1000 * (5 + 8) * KI
+    assert await uploads.run(OTHER_URL, Client(CHUNK)) == 0
 
 
-async def test_small_uploads_do_not_starve_a_large_one(autojump_clock, uploads, nursery):
-    async def upload_small():
-        while True:
-            await uploads.run(4, size=CHUNK // 16)
+@pytest.mark.parametrize("burst", [STRIPE - 1, STRIPE, 2 * STRIPE - 1])
+@pytest.mark.parametrize(("has_keys", "bystander"), [(False, OTHER_URL), (True, OTHER_CLIENT)])
+async def test_uploads_that_stall_near_the_end_of_a_stripe_delay_no_other(
+    autojump_clock, uploads, burst, has_keys, bystander
+):
+    await uploads.start(300, Client(100 * MI, burst=burst), has_keys=has_keys)
+    for _ in range(2):
+        assert await uploads.run(bystander, Client(MI, burst=0, rate=MI // 2)) < 2.4
+        assert uploads.admission.incomplete.used < BUDGET
+        await trio.sleep(40)
 
-    for _ in range(60):
-        nursery.start_soon(upload_small)
-    await trio.sleep(1)
-    assert await uploads.run(0) <= 15
+
+async def test_more_slow_uploads_than_fit_into_the_memory_all_finish(autojump_clock, uploads):
+    async with trio.open_nursery() as nursery:
+        await uploads.start(400, Client(2 * STRIPE, burst=200 * KI, rate=STRIPE), nursery=nursery)
+    assert uploads.refused == 0
+
+
+async def test_a_client_that_slows_down_gets_a_smaller_buffer(autojump_clock, uploads):
+    await uploads.start(1, Client(100 * MI, burst=8 * MI, rate=100 * KI), 1000)
+    assert uploads.pool.used == 6 * MI
+    await trio.sleep(2001)
+    await uploads.start(1, Client(100 * MI, burst=0, rate=100 * KI), 1000)
+    before = uploads.pool.used
+    await trio.sleep(5)
+    assert uploads.pool.used - before == STRIPE + PARITY
+
+
+async def test_uploads_to_hung_drives_leave_room_for_a_download(autojump_clock, uploads):
+    with uploads.admission.open_ticket(None) as ticket:
+        ticket.note_stored(10 * BUDGET)
+    for number in range(40):
+        for size in (CHUNK, 5 * KI):
+            user = Requester(str(number))
+            uploads.nursery.start_soon(uploads.run, user, Client(size), math.inf)
+    await wait_all_tasks_blocked()
+    assert uploads.pool.used > BUDGET // 2
+    assert uploads.pool.try_reserve(URL, CHUNK)
+
+
+async def test_another_client_does_not_wait_for_the_line(autojump_clock, uploads):
+    await uploads.start(20, Client(CHUNK), 4)
+    assert await uploads.run(OTHER_CLIENT, Client(CHUNK)) <= 4
+
+
+async def test_a_small_body_does_not_wait_behind_large_ones(autojump_clock, uploads):
+    await uploads.start(20, Client(CHUNK), 4)
+    assert await uploads.run(OTHER_URL, Client(64 * KI)) == 0
 
 
 async def test_long_uploads_let_others_run_and_are_never_refused(autojump_clock, uploads):
     async with trio.open_nursery() as nursery:
-        await uploads.start(nursery, 4, 4, 100)
-        assert await uploads.run(4) <= 16
-    assert (uploads.most, uploads.refused) == (2, 0)
+        await uploads.start(4, Client(30 * CHUNK), 4, nursery=nursery)
+        assert await uploads.run(OTHER_URL, Client(CHUNK), 4) <= 20
+    assert (uploads.most_writing, uploads.refused) == (2, 0)
 
 
-async def test_a_crowd_of_slow_clients_keeps_nobody_waiting(autojump_clock, uploads, nursery):
-    await uploads.start(nursery, 200, 0.25, 100, CHUNK, True)
-    assert await uploads.run(0) <= 1
-
-
-async def test_a_full_queue_refuses_at_once_and_empties_when_its_clients_leave(
-    autojump_clock, uploads
-):
-    async with trio.open_nursery() as nursery:
-        await uploads.start(nursery, 2 + MAX_WAITING + 5, 100)
-        assert (uploads.queue.waiting, uploads.refused) == (MAX_WAITING, 5)
-        assert METERS["uploads_waiting"].series[()] == [MAX_WAITING]
-        with pytest.raises(OverloadedError):
-            uploads.queue.check()
-        nursery.cancel_scope.cancel()
-    uploads.queue.check()
-    assert await uploads.run(0, size=10 * CHUNK) == 0
-
-
-async def test_an_upload_is_refused_before_its_client_gives_up(autojump_clock, uploads, nursery):
-    await uploads.start(nursery, 3, 100)
-    uploads.queue.check()
+async def test_an_upload_is_refused_before_its_client_gives_up(autojump_clock, uploads):
+    await uploads.start(3, Client(CHUNK), 100)
     await trio.sleep(MAX_WAIT_SECONDS - 1)
-    with pytest.raises(OverloadedError):
-        uploads.queue.check()
+    assert (uploads.refused, uploads.admission.waiting) == (0, 1)
+    assert METERS["uploads_waiting"].series[()] == [1]
     await trio.sleep(2)
-    assert uploads.refused == 1
+    assert (uploads.refused, uploads.admission.waiting) == (1, 0)
 
 
-async def test_a_slow_client_counts_only_while_the_drives_work_for_it(autojump_clock, uploads):
-    queue = uploads.queue
-    with queue.open_ticket() as ticket:
-        await queue.admit(ticket, CHUNK)
-        ticket.follow(lambda: min(trio.current_time(), 1000))
-        for _ in range(1000):
-            await trio.sleep(1)
-            await queue.resume(ticket, 0, is_last=False)
-        assert ticket.charge == CHUNK
-        with trio.fail_after(10):
-            while ticket.charge:  # noqa: ASYNC110 - as an upload does while its client is silent
-                await trio.sleep(min(1, queue.reweigh(ticket)))
+async def test_long_uploads_leave_streams_to_other_clients(autojump_clock, uploads):
+    def begin(requester):
+        with on_behalf_of(requester):
+            uploads.admission.open_ticket(None).hold_streams(2)
 
-
-async def test_the_last_bytes_of_a_client_that_seemed_slow_wait_for_room_but_not_for_the_queue(
-    autojump_clock, uploads, nursery
-):
-    queue = uploads.queue
-    with queue.open_ticket() as ticket:
-        await queue.admit(ticket, CHUNK)
-        await queue.resume(ticket, 0, is_last=False)
-        await uploads.start(nursery, 20, 4)
-        await queue.resume(ticket, CHUNK, is_last=True)
-        assert trio.current_time() == 4
-        assert queue.waiting > 10
+    for _ in range(336):
+        begin(URL)
+    with pytest.raises(OverloadedError):
+        begin(URL)
+    begin(OTHER_URL)

@@ -65,7 +65,7 @@ async def test_a_fast_client_gets_a_buffer_of_a_whole_chunk(tmp_path: Path) -> N
         bucket = await local.store.create_bucket("bucket", "me", b"")
         source = Paced(size=3 * 16 * STRIPE, pause=0)
         await local.store.put(bucket, b"fast", request_of(source))
-        assert max(source.asked) == 4 * MI
+        assert max(source.asked) == 4 * MI - STRIPE  # the first stripe has arrived before
         assert await read_all(local.store, bucket, b"fast") == bytes(source.size)
 
 
@@ -131,15 +131,16 @@ async def test_more_puts_than_buffers_wait_for_each_other(tmp_path: Path) -> Non
 
 @attrs.define
 class Stalling(Bytes):
-    """A body whose second read lasts until it is cancelled."""
+    """A body that pauses after `pause_at` bytes, until that read is cancelled."""
 
-    reads: int = 0
+    pause_at: int | None = None
 
     async def readinto(self, buffer: memoryview) -> int:
-        self.reads += 1
-        if self.reads == 2:
+        if self.pause_at == self.at:
+            self.pause_at = None
             await trio.sleep_forever()
-        return await super().readinto(buffer)
+        most = len(buffer) if self.pause_at is None else self.pause_at - self.at
+        return await super().readinto(buffer[:most])
 
 
 @pytest.mark.parametrize("size", [2 * STRIPE, 3 * STRIPE])
@@ -147,10 +148,10 @@ async def test_a_slow_body_is_coded_again_with_smaller_stripes(tmp_path: Path, s
     def wrap(position: int, drive: Drive) -> Drive:
         return FaultyDrive(drive, "filling" if position == 0 else "fine")
 
-    settings = ObjectSettings(client_seconds=0.05)
+    settings = ObjectSettings(client_seconds=1)
     async with open_store(tmp_path, settings=settings, wrap=wrap) as local:
         bucket, data = await local.store.create_bucket("bucket", "me", b""), noise(size)
-        source = Stalling(data, step=2 * STRIPE - 5000, reads=-1)  # the first read is for the head
+        source = Stalling(data, pause_at=2 * STRIPE - 5000)
         version = await local.store.put(bucket, b"key", request_of(source))
         assert version.parts[0].k == 3
         assert await read_all(local.store, bucket, b"key") == data

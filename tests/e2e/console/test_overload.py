@@ -7,7 +7,7 @@ import resource
 import pytest
 from playwright.sync_api import expect
 
-from cluster.objects.admission import MAX_WAITING
+from cluster.base.fair_budget import MAX_WAITING_KEYS
 from tests.support.console.driver import ADMIN_LISTENER
 from tests.support.e2e.client import ask, client_of
 from tests.support.e2e.node import running_node
@@ -32,7 +32,7 @@ def inject(node, fault, drives):
         assert result.returncode == 0, result.stderr
 
 
-def test_a_full_queue_refuses_before_the_body_and_finishes_what_it_holds(node, page):
+def test_a_full_queue_refuses_at_once_and_finishes_what_it_holds(node, page):
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     drives = node.status()["drives"][:3]
@@ -40,14 +40,13 @@ def test_a_full_queue_refuses_before_the_body_and_finishes_what_it_holds(node, p
     with contextlib.ExitStack() as stack:
         uploads = [
             stack.enter_context(client_of(node)).begin("PUT", f"/load/{number}", BODY, len(BODY))
-            for number in range(MAX_WAITING + 200)
+            for number in range(MAX_WAITING_KEYS + 200)
         ]
 
         def find_refusal():
-            headers = {"Expect": "100-continue", "Content-Length": str(len(BODY))}
             with client_of(node) as client, contextlib.suppress(TimeoutError):
                 client.connection.timeout = 1
-                return client.ask("PUT", "/load/never-sent", headers=headers)[2]
+                return client.ask("PUT", "/load/refused", BODY)[2]
 
         assert b"<Code>SlowDown<" in block_until(find_refusal)
         assert "at capacity" in node.storectl("cluster", "status").stdout

@@ -1,0 +1,184 @@
+"""Divides a limited quantity, such as memory, so that no requester can keep it from the others (ADR 103).
+
+Two rules apply to each *group* of requests: those of one user, those of the user from one address, those for one bucket
+from there, and those for one key in it.
+
+- **A group may hold only a multiple of what it leaves free**, so a newcomer finds room at once, however long the others
+  keep theirs. These are the dynamic thresholds of Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
+- **Groups that wait take turns**, however many requests each has.
+"""
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+
+import attrs
+import trio
+
+from cluster.base.errors import OverloadedError
+from cluster.base.requesters import Requester
+
+# A request that has not begun by then is refused, before its client gives up. The AWS SDKs wait for 60 seconds.
+MAX_WAIT_SECONDS = 50.0
+# It is refused at once if its client already waits for so many keys of the bucket.
+MAX_WAITING_KEYS = 1024
+
+# The leading fields of a Requester. The empty group is everybody.
+_Group = tuple[Hashable, ...]
+_USER, _ADDRESS, _BUCKET, _KEY = 1, 2, 3, 4  # the lengths of groups
+# The multiples of the first rule. Alone, a key can get 3/4 of the limit, a bucket 6/7, and a user 24/25.
+_MULTIPLES = {_USER: 24, _ADDRESS: 12, _BUCKET: 6, _KEY: 3}
+
+
+@attrs.define(eq=False)
+class _Claim:
+    requester: Requester
+    size: int
+    granted: trio.Event = attrs.field(factory=trio.Event)
+
+    def list_places(self) -> list[tuple[_Group, Hashable]]:
+        """Returns each line in which the claim stands, from the outermost, with the member that represents it there."""
+        path = (*self.requester, self)
+        return [(path[:length], member) for length, member in enumerate(path)]
+
+
+class FairBudget:
+    """A semaphore whose units are divided among requesters.
+
+    `limit` returns the number of units. Call `grant_waiting` when that has risen. A request for more than the limit is
+    granted when nothing else is held.
+    """
+
+    def __init__(self, limit: Callable[[], int]) -> None:
+        self._limit = limit
+        self.used = 0
+        self._held: dict[_Group, int] = {}
+        # For each group with claims, its waiting members in the order of their turns. Those of a key are the claims.
+        self._lines: dict[_Group, OrderedDict[Hashable, None]] = {}
+
+    @property
+    def has_waiters(self) -> bool:
+        """Whether any request waits."""
+        return bool(self._lines)
+
+    def is_waiting(self, requester: Requester) -> bool:
+        """Returns whether the client of this requester waits for any key of its bucket."""
+        return requester[:_BUCKET] in self._lines
+
+    def try_acquire(self, requester: Requester, size: int) -> bool:
+        """Takes `size` units if that needs no wait, and returns whether it did."""
+        if self._lines:
+            claim = _Claim(requester, size)
+            self._enter(claim, goes_first=False)
+            if not claim.granted.is_set():
+                self._leave(claim)
+            return claim.granted.is_set()
+        left = self._limit() - self.used - size
+        for length in _MULTIPLES:
+            if not self._may_grow(requester[:length], size, left):
+                return False
+        if left < 0 and self.used:
+            return False
+        self._add(requester, size)
+        return True
+
+    async def acquire(
+        self,
+        requester: Requester,
+        size: int,
+        *,
+        seconds: float = math.inf,
+        goes_first: bool = False,
+    ) -> None:
+        """Waits for `size` units. It is not a checkpoint if they are available at once.
+
+        Args:
+            requester: Who is charged until `release`.
+            size: The number of units.
+            seconds: How long a request that has not begun may wait. Other requests are never refused.
+            goes_first: Whether the request goes ahead of its client's other requests for the same bucket.
+
+        Raises:
+            OverloadedError: The time is over, or MAX_WAITING_KEYS is reached.
+        """
+        if not self._lines and self.try_acquire(requester, size):
+            return
+        claim = _Claim(requester, size)
+        self._enter(claim, goes_first=goes_first)
+        if claim.granted.is_set():
+            return
+        if seconds < math.inf and len(self._lines[requester[:_BUCKET]]) > MAX_WAITING_KEYS:
+            self._withdraw(claim)
+            raise OverloadedError(f"{MAX_WAITING_KEYS} requests of this client are waiting")
+        try:
+            with trio.move_on_after(seconds):
+                await claim.granted.wait()
+        except BaseException:
+            self._withdraw(claim)
+            raise
+        if not claim.granted.is_set():
+            self._withdraw(claim)
+            raise OverloadedError("the request could not begin, because the node is too busy")
+
+    def release(self, requester: Requester, size: int) -> None:
+        """Returns units that the requester holds."""
+        self._add(requester, -size)
+        self.grant_waiting()
+
+    def grant_waiting(self) -> None:
+        """Serves the waiting requests for which there is room. One that has the turn is not overtaken."""
+        while self._lines:
+            free = self._limit() - self.used
+            claim = self._find_next((), free)
+            if claim is None or (claim.size > free and self.used):
+                return
+            for group, member in claim.list_places():
+                self._lines[group].move_to_end(member)
+            self._leave(claim)
+            self._add(claim.requester, claim.size)
+            claim.granted.set()
+
+    def _find_next(self, group: _Group, free: int) -> _Claim | None:
+        """Returns the claim that has the turn in a group, or None if the group or all its members hold too much."""
+        for member in self._lines[group]:
+            claim = (
+                member if isinstance(member, _Claim) else self._find_next((*group, member), free)
+            )
+            if claim is not None:
+                return claim if self._may_grow(group, claim.size, free - claim.size) else None
+        return None
+
+    def _may_grow(self, group: _Group, size: int, left: int) -> bool:
+        held = self._held.get(group)
+        return held is None or held + size <= _MULTIPLES[len(group)] * left
+
+    def _add(self, requester: Requester, size: int) -> None:
+        self.used += size
+        for length in _MULTIPLES:
+            group = requester[:length]
+            held = self._held.pop(group, 0) + size
+            assert held >= 0
+            if held:
+                self._held[group] = held
+
+    def _enter(self, claim: _Claim, *, goes_first: bool) -> None:
+        for group, member in claim.list_places():
+            line = self._lines.setdefault(group, OrderedDict())
+            line.setdefault(member)
+            if goes_first and len(group) >= _BUCKET:
+                line.move_to_end(member, last=False)
+        self.grant_waiting()
+
+    def _withdraw(self, claim: _Claim) -> None:
+        if claim.granted.is_set():
+            self._add(claim.requester, -claim.size)
+        else:
+            self._leave(claim)
+        self.grant_waiting()
+
+    def _leave(self, claim: _Claim) -> None:
+        for group, member in reversed(claim.list_places()):
+            del self._lines[group][member]
+            if self._lines[group]:
+                return
+            del self._lines[group]
