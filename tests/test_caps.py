@@ -18,14 +18,14 @@ PACKAGES = ("cli", "cluster", "ext", "s3")
 MECHANISMS = ROOT / "docs/internals/mechanisms.md"
 CAPS = {
     "documented tasks": 61,
-    "documented queues": 15,
+    "documented queues": 14,
     "documented caches": 16,
     "documented timers": 22,
     "loops of tasks": 77,
     "threads": 9,
     "tickers": 2,
     "channels": 8,
-    "classes of queues": 7,
+    "classes of queues": 6,
     "classes of caches": 3,
     "commands": 221,
     "settings": 72,

@@ -25,6 +25,9 @@ _SMALL_BYTES = 8 << 20  # the highest limit for small bodies
 # An upload that has begun goes ahead of its client's other uploads for this much, so that it ends soon.
 _TURN_BYTES = 16 << 20
 _TURN_SECONDS = 5.0
+# An upload counts with a whole chunk if the drives have needed so long for its last buffer. On a full link every client
+# is slow, and many transfers of a few stripes each would only lose each other's packets.
+_BUSY_SECONDS = 0.05
 # A connection to a peer has 1,024 streams. The rest is left to reads, and to bodies that are written at once.
 _STREAMS = 896
 # In the buffer pool, all uploads count as two keys of one bucket, and so they always leave room for downloads.
@@ -87,6 +90,7 @@ class Ticket:
         self._patience = MAX_WAIT_SECONDS
         self._turn_bytes = 0  # that are left
         self._turn_ends_at = 0.0
+        self.are_drives_busy = False
 
     def __enter__(self) -> Self:
         return self
@@ -150,8 +154,9 @@ class Ticket:
         self._turn_bytes -= size
         return Lease(pool, size, beside, partial(self._end_lease, size + beside, charge))
 
-    def note_stored(self, size: int) -> None:
-        """Records that the drives have written `size` bytes of the body, which raises the limit for all uploads."""
+    def note_stored(self, size: int, seconds: float = 0.0) -> None:
+        """Records that the drives have written `size` bytes of the body in `seconds`, which raises the limit."""
+        self.are_drives_busy = seconds > _BUSY_SECONDS
         self._work.note_stored(size)
 
     @property

@@ -37,7 +37,6 @@ from cluster.transport.links import (
     Links,
     LinkStatus,
 )
-from cluster.transport.mux.frames import STREAM_WINDOW
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.stream import PeerStream
 from cluster.transport.quic.listener import QuicListener
@@ -47,10 +46,6 @@ from cluster.transport.tls.identity import PeerCredentials
 from cluster.transport.tls.keyring import Keyring
 
 _RETURN_SECONDS = 10.0  # how often the preferred protocol is tried again after a fallback
-# A longer stream waits for a new dedicated connection, because the multiplexer would limit it to one window for each
-# round trip.
-_LONG_STREAM_BYTES = 4 * STREAM_WINDOW
-_DIAL_PATIENCE_SECONDS = 0.5  # then it uses the multiplexer after all
 _SPARE_STREAMS = 4  # that shards leave free, so that slow uploads cannot block register operations
 
 
@@ -124,7 +119,7 @@ class PeerTransport:
             await trio.lowlevel.checkpoint()
             raise PeerDownError("the node is stopping")
         if size > MULTIPLEXED_SHARD_BYTES and not self.is_cut_off:
-            stream = self._pool.take(peer) or await self._add_dedicated(peer, size)
+            stream = self._pool.take(peer) or await self._add_dedicated(peer)
             if stream is not None:
                 return stream
         link = self._links.find((peer, traffic)) or await self._dial((peer, traffic))
@@ -313,30 +308,32 @@ class PeerTransport:
 
     # -- dedicated connections
 
-    async def _add_dedicated(self, peer: NodeId, size: int) -> DedicatedStream | None:
-        """Dials another connection if shards travel over TCP. Only a long stream waits for it, and returns it."""
+    async def _add_dedicated(self, peer: NodeId) -> DedicatedStream | None:
+        """Waits for another connection if shards travel over TCP, and the limits allow one.
+
+        The multiplexer would limit shards to one window for each round trip, and the queries of GETs would have to wait
+        behind them.
+        """
         if self._links.find((peer, Traffic.SHARDS)) is None:
             await self._dial((peer, Traffic.SHARDS))
         entry, address = self._links.find_entry(peer, Traffic.SHARDS), self._peers.address_of(peer)
         if entry is None or entry.medium is not Medium.TCP or not address:
             return None
-        if not self._dialler.may_use_tcp or not self._pool.begin_dial(peer):
+        if not self._dialler.may_use_tcp:
             return None
-        done = trio.Event()
-        self._background.start_soon(self._dial_dedicated, peer, address, done)
-        if size <= _LONG_STREAM_BYTES:
-            return None
-        with trio.move_on_after(_DIAL_PATIENCE_SECONDS):
-            await done.wait()
-        return self._pool.take(peer)
+        while (stream := self._pool.take(peer)) is None:
+            if self._pool.begin_dial(peer):
+                self._background.start_soon(self._dial_dedicated, peer, address)
+            if not await self._pool.wait_for_dial(peer):
+                return None
+        return stream
 
-    async def _dial_dedicated(self, peer: NodeId, address: str, done: trio.Event) -> None:
+    async def _dial_dedicated(self, peer: NodeId, address: str) -> None:
         stream, on_end = None, partial(self._pool.put, peer)
         try:
             stream = await self._dialler.dial_dedicated(peer, address, on_end)
         finally:
             self._pool.end_dial(peer, stream)
-            done.set()
             if self._is_closed:
                 self._pool.sweep(self._why_unlinked)
 

@@ -73,7 +73,7 @@ class ConnectionBody:
         if self._chunked:
             return await self._read_chunked(buffer)
         connection, part = self._connection, buffer[: self._left]
-        count = connection.take_received(part) or await connection.receive_into(part, self._left)
+        count = connection.take_received(part) or await connection.receive_into(part, len(part))
         if not count:
             raise BodyError("the client closed the connection before the end of the body")
         self._left -= count

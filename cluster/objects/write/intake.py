@@ -53,8 +53,10 @@ class Intake:
         await self._collect(stripe)
         stripes = 1 if self._is_ended else min(most, self._stripes)
         size = stripes * stripe
-        expected = size if self._left is None else len(self._rest) + max(0, self._left)
-        lease = await self._ticket.lease(size, stripes * parity, charge=min(size, expected))
+        charge = most * stripe if self._ticket.are_drives_busy else size
+        if self._left is not None:
+            charge = min(charge, len(self._rest) + max(0, self._left))
+        lease = await self._ticket.lease(size, stripes * parity, charge=charge)
         try:
             filled = await self._fill(lease.buffer, stripe)
         except BaseException:

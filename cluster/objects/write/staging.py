@@ -226,6 +226,7 @@ class Staging:
         try:
             with shard.scope:
                 while not self._durable & bit:
+                    busy_before = shard.own_clock.read(trio.current_time())
                     size = await shard.write_next()
                     self._stalled_seconds = 0.0
                     self._written |= bit
@@ -234,7 +235,8 @@ class Staging:
                     if self._on_trial and (shard.is_durable or shard.written >= _TRIAL_CHUNKS):
                         self._end_trial(shard, has_kept_up=True)
                     if size and not self._active & ~self._written and self._is_hindmost(shard):
-                        self._ticket.note_stored(size * header.k)
+                        seconds = shard.own_clock.read(trio.current_time()) - busy_before
+                        self._ticket.note_stored(size * header.k, seconds)
                     self._note_change()
         except DriveFullError:
             self._note_full(shard.position)

@@ -1,6 +1,6 @@
 """Keeps the dedicated connections of a process, and limits their number.
 
-They are an addition to the multiplexed connection for shards, which carries every RPC that finds no idle one. They end
+They are an addition to the multiplexed connection for shards, which carries every RPC that can get none. They end
 with that connection, so its keepalive, the failure detector and the removal of a node apply to them, too.
 """
 
@@ -19,6 +19,8 @@ MAX_DIALLED: Final = 128
 MAX_ACCEPTED: Final = 256
 MAX_DIALS: Final = 4  # concurrent ones to a peer, which limits the handshakes from one address
 IDLE_SECONDS: Final = 30.0
+# If no dial to a peer succeeds for so long, as behind a firewall that drops them, nobody waits for one any more.
+DIAL_PATIENCE_SECONDS: Final = 5.0
 _RETRY_SECONDS: Final = 5.0  # after a dial has failed
 
 
@@ -27,6 +29,8 @@ class _Peer:
     streams: set[DedicatedStream] = attrs.field(factory=set)
     idle: list[DedicatedStream] = attrs.field(factory=list)  # most recently used last
     dials: int = 0
+    dial_ended: trio.Event = attrs.field(factory=trio.Event)
+    awaited_until: float = 0.0
     retry_at: float = 0.0
 
 
@@ -67,6 +71,8 @@ class DedicatedPool:
         is_full = total >= MAX_DIALLED or len(peer.streams) + peer.dials >= MAX_PER_PEER
         if is_full or peer.dials >= MAX_DIALS or trio.current_time() < peer.retry_at:
             return False
+        if not peer.dials:
+            peer.awaited_until = trio.current_time() + DIAL_PATIENCE_SECONDS
         peer.dials += 1
         return True
 
@@ -74,10 +80,22 @@ class DedicatedPool:
         """Records the result of a dial, which is None if it has failed."""
         peer = self._peers[node]
         peer.dials -= 1
+        peer.dial_ended.set()
+        peer.dial_ended = trio.Event()
         if stream is None:
             peer.retry_at = trio.current_time() + _RETRY_SECONDS
         else:
+            peer.awaited_until = trio.current_time() + DIAL_PATIENCE_SECONDS
             self.put(node, stream)
+
+    async def wait_for_dial(self, node: NodeId) -> bool:
+        """Waits for the end of a dial to the peer. Returns False if none is under way, or they take too long."""
+        peer = self._peers[node]
+        ended = peer.dial_ended
+        if peer.dials:
+            with trio.move_on_at(peer.awaited_until):
+                await ended.wait()
+        return ended.is_set()
 
     def poll_progress(self, node: NodeId, now: float) -> float:
         """Returns the latest result of Progress.poll among the connections to and from a node."""

@@ -78,7 +78,7 @@ class Uploads:
         finally:
             self.writing -= 1
             received.lease.release()
-        ticket.note_stored(received.filled)
+        ticket.note_stored(received.filled, seconds)
         return received.is_last
 
     async def start(self, count, client, write_seconds=0.0, *, nursery=None, has_keys=True):
@@ -131,14 +131,27 @@ async def test_more_slow_uploads_than_fit_into_the_memory_all_finish(autojump_cl
     assert uploads.refused == 0
 
 
-async def test_a_client_that_slows_down_gets_a_smaller_buffer(autojump_clock, uploads):
-    await uploads.start(1, Client(100 * MI, burst=8 * MI, rate=100 * KI), 1000)
-    assert uploads.pool.used == 6 * MI
-    await trio.sleep(2001)
-    await uploads.start(1, Client(100 * MI, burst=0, rate=100 * KI), 1000)
-    before = uploads.pool.used
+async def test_the_buffer_follows_the_speed_of_the_client(autojump_clock, uploads):
+    sizes = []
+    with uploads.admission.open_ticket(None) as ticket:
+        client = Client(100 * MI, burst=CHUNK + 3 * STRIPE, rate=STRIPE // 2)
+        intake = Intake(ticket, client, b"", client_seconds=0.25)
+        for _ in range(4):
+            received = await intake.receive(STRIPE, PARITY, CHUNK // STRIPE)
+            sizes.append((len(received.lease.buffer) // STRIPE, received.filled // STRIPE))
+            received.lease.release()
+    assert sizes == [(16, 16), (16, 3), (1, 1), (1, 1)]
+
+
+@pytest.mark.parametrize(("seconds", "is_limited"), [(0.04, False), (1, True)])
+async def test_slow_clients_count_in_full_only_while_the_drives_are_busy(
+    autojump_clock, uploads, seconds, is_limited
+):
+    await uploads.start(20, Client(100 * MI, burst=0, rate=STRIPE), seconds)
     await trio.sleep(5)
-    assert uploads.pool.used - before == STRIPE + PARITY
+    uploads.most_writing = 0
+    await trio.sleep(5)
+    assert (uploads.most_writing <= 2) == is_limited
 
 
 async def test_uploads_to_hung_drives_leave_room_for_a_download(autojump_clock, uploads):

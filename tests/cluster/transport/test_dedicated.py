@@ -14,7 +14,7 @@ from cluster.drives.drive import DriveError, DriveFullError, ShardMissingError
 from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import CallerIdentity, RemoteNode
 from cluster.rpc.server import DriveServer
-from cluster.transport import acceptor, dialling, peer_transport
+from cluster.transport import acceptor, dialling
 from cluster.transport.base import Traffic
 from cluster.transport.dedicated import pool
 from cluster.transport.dedicated.stream import DedicatedStream
@@ -33,7 +33,7 @@ LENGTHS = [len(block) for block in BLOCKS]
 @pytest.fixture(autouse=True)
 def patient_dials(monkeypatch):
     """The machine may be busy."""
-    monkeypatch.setattr(peer_transport, "_DIAL_PATIENCE_SECONDS", 60.0)
+    monkeypatch.setattr(pool, "DIAL_PATIENCE_SECONDS", 60.0)
     monkeypatch.setattr(dialling, "DIAL_SECONDS", 60.0)
 
 
@@ -163,6 +163,27 @@ async def test_beyond_the_limits_streams_are_multiplexed(monkeypatch, limit):
     async with open_nodes() as nodes:
         ends = [await nodes.connect(Traffic.SHARDS, LONG) for _ in range(4)]
         assert [isinstance(ours, DedicatedStream) for ours, _ in ends] == [True, True, False, False]
+
+
+@in_time
+async def test_a_burst_of_shards_stays_off_the_connection_that_carries_queries():
+    streams = []
+
+    async def open_stream():
+        streams.append(await nodes.one.open_stream(TWO, Traffic.SHARDS, 64 << 10))
+
+    async with open_nodes() as nodes, trio.open_nursery() as nursery:
+        for _ in range(3 * pool.MAX_DIALS):
+            nursery.start_soon(open_stream)
+    assert {type(stream) for stream in streams} == {DedicatedStream}
+
+
+async def test_dials_that_hang_are_awaited_only_once(autojump_clock):
+    connections = pool.DedicatedPool(is_gateway=False)
+    for _ in range(2):
+        assert connections.begin_dial(TWO)
+        assert not await connections.wait_for_dial(TWO)
+        assert trio.current_time() == pool.DIAL_PATIENCE_SECONDS
 
 
 @in_time

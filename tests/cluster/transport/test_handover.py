@@ -6,8 +6,9 @@ from contextlib import asynccontextmanager, closing
 import pytest
 import trio
 
-from cluster.transport import dialling, peer_transport
+from cluster.transport import dialling
 from cluster.transport.base import PeerRefusedError, Traffic
+from cluster.transport.dedicated import pool
 from cluster.transport.dedicated.handover import DEDICATED_SERVER_NAME, SocketHandover
 from cluster.transport.tls.stream import TlsStream
 from tests.support.transport.calls import in_time
@@ -40,7 +41,7 @@ async def nodes_with_gateway():
 
 @in_time
 async def test_a_gateway_serves_a_dedicated_connection_until_the_multiplexed_one_ends(monkeypatch):
-    monkeypatch.setattr(peer_transport, "_DIAL_PATIENCE_SECONDS", 60.0)
+    monkeypatch.setattr(pool, "DIAL_PATIENCE_SECONDS", 60.0)
     monkeypatch.setattr(dialling, "DIAL_SECONDS", 60.0)
     async with nodes_with_gateway() as (nodes, gateway):
         stream = await nodes.one.open_stream(TWO, Traffic.SHARDS, 1 << 30)
