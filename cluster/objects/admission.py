@@ -99,8 +99,8 @@ class Ticket:
         for budget, size in self._held.items():
             budget.release(self._requester, size)
 
-    async def hold_incomplete(self, size: int, stripe: int) -> None:
-        """Waits until the upload may hold `size` bytes of a stripe of `stripe` bytes, and releases any beyond them.
+    async def hold_incomplete(self, size: int, whole: int) -> None:
+        """Waits until the upload may hold `size` of the `whole` bytes that it collects, and releases any others.
 
         The second half of the budget is given out only in whole stripes. Otherwise it could fill up with stripes of
         which none can be completed.
@@ -108,7 +108,7 @@ class Ticket:
         budget = self._admission.incomplete
         held = self._held.get(budget, 0)
         if budget.used - held + size > self._admission.pool.budget // 2:
-            size = stripe
+            size = whole
         if size > held:
             await self._acquire(budget, size - held)
         else:

@@ -332,15 +332,14 @@ class PartsReader:
         self._digests: tuple[bytes, bytes | None] = (b"", None)
 
     async def load_first(self) -> None:
-        """Reads and verifies the first chunk, or only the first stripe if it has to wait for memory.
+        """Reads and verifies the first chunk, or only the first stripe if the client is waiting for memory.
 
-        Raises OverloadedError if that wait is too long.
+        Raises OverloadedError if it gets none in time.
         """
+        if self._context.buffers.is_short(self._requester):
+            self._window.start_small()
         try:
-            run = self._try_begin()
-            if run is None:
-                self._window.start_small()
-                run = await self._begin(MAX_WAIT_SECONDS)
+            run = await self._begin(MAX_WAIT_SECONDS)
             await run.load()
             await self._finish()
             self._offer()
@@ -434,13 +433,6 @@ class PartsReader:
         await self._context.buffers.reserve(self._requester, piece.held_bytes, seconds=seconds)
         return self._add_run(piece, rest)
 
-    def _try_begin(self) -> "_Run | None":
-        """Like `_begin`, but returns None instead of waiting."""
-        piece, rest = self._split_next()
-        if not self._context.buffers.try_reserve(self._requester, piece.held_bytes):
-            return None
-        return self._add_run(piece, rest)
-
     def _split_next(self) -> tuple[Piece, Piece | None]:
         """Splits off as many stripes as both the client and the network transfer in `client_seconds`."""
         piece = self._pieces[-1]
@@ -472,10 +464,10 @@ class PartsReader:
 
     def _read_ahead(self) -> None:
         while self._pieces and self._wants_more(self._pieces[-1].part):
-            run = self._try_begin()
-            if run is None:
+            piece, rest = self._split_next()
+            if not self._context.buffers.try_reserve(self._requester, piece.held_bytes):
                 break
-            self._context.nursery.start_soon(run.load)
+            self._context.nursery.start_soon(self._add_run(piece, rest).load)
         if self._ahead:
             self._offer()
 

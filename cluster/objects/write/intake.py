@@ -2,7 +2,8 @@
 
 The intake collects one stripe, in memory that grows as the bytes arrive. Only then does it lease a buffer, which it
 fills with what the client sends within `client_seconds`. The whole stripes in it go to the drives, and the rest begins
-the next stripe. A buffer has room for as many stripes as the client has lately sent in that time.
+the next stripe. A buffer is at most four times as large as what the client has just sent, and a slow client's has one
+stripe.
 """
 
 import msgspec
@@ -12,7 +13,9 @@ from cluster.objects.admission import Ticket
 from cluster.objects.buffers import Lease
 from cluster.objects.model import Source
 
-_FIRST_STRIPES = 16  # for a client whose first stripe has arrived in time
+# A client that stalls keeps this multiple of its bytes for `client_seconds`. Storing them raises the limit of admission
+# by more than that, so no number of such clients keeps others waiting while the drives are idle.
+_GROWTH = 4
 _LEAST_READ_BYTES = 8192  # this much is held while the client is idle
 _READ_GROWTH = 8  # after a read that has filled its buffer
 
@@ -38,7 +41,8 @@ class Intake:
         # The announced bytes that have yet to arrive.
         self._left = None if source.size_hint is None else source.size_hint - len(head)
         self._is_ended = False
-        self._stripes = _FIRST_STRIPES  # that the client is expected to send in time
+        self._has_begun = False
+        self._stripes = _GROWTH  # the most for the next buffer
         self._read_bytes = _LEAST_READ_BYTES
 
     def put_back(self, data: bytes) -> None:
@@ -50,7 +54,14 @@ class Intake:
 
         The lease includes `parity` extra bytes for each stripe. Raises the errors of the source and of the ticket.
         """
-        await self._collect(stripe)
+        if await self._collect(stripe) > self._client_seconds:
+            self._stripes = 1
+        elif not self._has_begun and most > _GROWTH:
+            # A body of one buffer is much cheaper to store, so the client may earn that buffer now.
+            with trio.move_on_after(self._client_seconds):
+                await self._collect(most * stripe // _GROWTH)
+            self._stripes = _GROWTH * len(self._rest) // stripe
+        self._has_begun = True
         stripes = 1 if self._is_ended else min(most, self._stripes)
         size = stripes * stripe
         charge = most * stripe if self._ticket.are_drives_busy else size
@@ -62,30 +73,28 @@ class Intake:
         except BaseException:
             lease.release()
             raise
-        if filled < size:
-            self._stripes = filled // stripe
-        elif stripes == self._stripes:
-            self._stripes *= 2
+        self._stripes = filled // stripe
+        if filled == size:
+            self._stripes *= _GROWTH
         if not self._rest:
             self._ticket.release_incomplete()
         return Received(lease, filled, is_last=self._is_ended and not self._rest)
 
-    async def _collect(self, stripe: int) -> None:
-        """Waits until a whole stripe has arrived, or the body has ended."""
+    async def _collect(self, wanted: int) -> float:
+        """Waits for `wanted` bytes, or the end of the body. Returns the seconds that the client has taken."""
         seconds = 0.0
-        while len(self._rest) < stripe and not self._is_ended:
-            size = min(stripe - len(self._rest), self._read_bytes)
+        while len(self._rest) < wanted and not self._is_ended:
+            size = min(wanted - len(self._rest), self._read_bytes)
             if self._left is not None:
                 size = min(size, max(1, self._left))
-            await self._ticket.hold_incomplete(len(self._rest) + size, stripe)
+            await self._ticket.hold_incomplete(len(self._rest) + size, wanted)
             piece = memoryview(bytearray(size))
             began = trio.current_time()
             count = await self._read(piece)
             seconds += trio.current_time() - began
             self._rest += piece[:count]
             self._read_bytes = max(_LEAST_READ_BYTES, _READ_GROWTH * count if count == size else 0)
-        if seconds > self._client_seconds:
-            self._stripes = 1
+        return seconds
 
     async def _fill(self, buffer: memoryview, stripe: int) -> int:
         """Fills the buffer until the client's time is over. Returns the bytes in whole stripes, or up to the end."""

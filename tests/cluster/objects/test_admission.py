@@ -125,6 +125,16 @@ async def test_uploads_that_stall_near_the_end_of_a_stripe_delay_no_other(
         await trio.sleep(40)
 
 
+async def test_a_stream_of_uploads_that_stall_after_a_burst_does_not_delay_their_own_client(
+    autojump_clock, uploads
+):
+    for number in range(200):
+        client = Client(CHUNK, burst=STRIPE * (1 + number % 4))
+        uploads.nursery.start_soon(uploads.run, URL._replace(key=b"%d" % number), client)
+        await trio.sleep(0.05)
+    assert await uploads.run(OTHER_URL, Client(MI)) < 0.25
+
+
 async def test_more_slow_uploads_than_fit_into_the_memory_all_finish(autojump_clock, uploads):
     async with trio.open_nursery() as nursery:
         await uploads.start(400, Client(2 * STRIPE, burst=200 * KI, rate=STRIPE), nursery=nursery)
