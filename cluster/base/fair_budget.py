@@ -74,11 +74,13 @@ class FairBudget:
                 self._leave(claim)
             return claim.granted.is_set()
         left = self._limit() - self.used - size
-        for length in _MULTIPLES:
-            if not self._may_grow(requester[:length], size, left):
+        is_ample = self.used + size <= _MULTIPLES[_KEY] * left  # even if one key held all of it
+        if not is_ample:
+            groups = (requester[:length] for length in _MULTIPLES)
+            if not all(self._may_grow(group, size, left) for group in groups):
                 return False
-        if left < 0 and self.used:
-            return False
+            if left < 0 and self.used:
+                return False
         self._add(requester, size)
         return True
 
