@@ -55,7 +55,7 @@ class _Work(FairBudget):
         return int(min(self._most, max(stored, _LEAST_SHARE * self._most)))
 
 
-class Admission:
+class UploadBudgets:
     """The budgets of all uploads of a process.
 
     Incomplete stripes may take as many bytes again as the pool has. Bodies of up to 64 KiB have their own budget of
@@ -82,8 +82,8 @@ class Ticket:
     Until the upload has begun, which is with its first lease, the methods that wait can raise OverloadedError.
     """
 
-    def __init__(self, admission: Admission, work: _Work) -> None:
-        self._admission = admission
+    def __init__(self, budgets: UploadBudgets, work: _Work) -> None:
+        self._budgets = budgets
         self._work = work
         self._requester = current_requester()
         self._held: dict[FairBudget, int] = {}
@@ -105,9 +105,9 @@ class Ticket:
         The second half of the budget is given out only in whole stripes. Otherwise it could fill up with stripes of
         which none can be completed.
         """
-        budget = self._admission.incomplete
+        budget = self._budgets.incomplete
         held = self._held.get(budget, 0)
-        if budget.used - held + size > self._admission.pool.budget // 2:
+        if budget.used - held + size > self._budgets.pool.budget // 2:
             size = whole
         if size > held:
             await self._acquire(budget, size - held)
@@ -117,7 +117,7 @@ class Ticket:
 
     def release_incomplete(self) -> None:
         """Records that all bytes that have arrived are in a lease."""
-        budget = self._admission.incomplete
+        budget = self._budgets.incomplete
         budget.release(self._requester, self._held.pop(budget, 0))
 
     def hold_streams(self, count: int) -> None:
@@ -125,7 +125,7 @@ class Ticket:
 
         It does not wait, because slow clients may keep their streams for hours.
         """
-        budget = self._admission.streams
+        budget = self._budgets.streams
         if budget not in self._held:
             if not budget.try_acquire(self._requester, count):
                 raise OverloadedError("too many long uploads are under way")
@@ -139,7 +139,7 @@ class Ticket:
     async def lease(self, size: int, beside: int, *, charge: int) -> Lease:
         """Waits until the drives may work on `charge` bytes, and then for a buffer. See Lease for its sizes."""
         work = self._work
-        pool = self._admission.pool
+        pool = self._budgets.pool
         had_turn = self._has_turn
         await self._acquire(work, charge)
         try:
@@ -164,7 +164,7 @@ class Ticket:
         return self._turn_bytes > 0 and trio.current_time() < self._turn_ends_at
 
     def _end_lease(self, reserved: int, charge: int) -> None:
-        self._admission.pool.unreserve(self._work.pool_requester, reserved)
+        self._budgets.pool.unreserve(self._work.pool_requester, reserved)
         self._work.release(self._requester, charge)
 
     async def _acquire(self, budget: FairBudget, size: int) -> None:
@@ -174,11 +174,11 @@ class Ticket:
         if budget.try_acquire(self._requester, size):
             return
         began = trio.current_time()
-        self._admission.waiting += 1
+        self._budgets.waiting += 1
         _WAITING.add(1)
         try:
             await budget.acquire(self._requester, size, seconds=self._patience)
         finally:
-            self._admission.waiting -= 1
+            self._budgets.waiting -= 1
             _WAITING.add(-1)
         self._patience = max(0.0, self._patience - (trio.current_time() - began))

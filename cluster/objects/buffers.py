@@ -34,7 +34,8 @@ class BufferPool:
         self._free: dict[int, list[memoryview]] = {}  # by size, least recently used first
         self._kept = 0  # total bytes in `_free`
         self._offers: dict[object, _Offer] = {}  # by holder, oldest first
-        self._offered: trio.Event | None = None  # None unless `_reclaim` is running
+        self._is_reclaiming = False
+        self._changed = trio.Event()  # wakes `_reclaim`
 
     @property
     def used(self) -> int:
@@ -53,14 +54,14 @@ class BufferPool:
         assert size <= self.budget
         if self.try_reserve(requester, size):
             return
-        if self._offered is None:
-            self._offered = trio.Event()
+        if not self._is_reclaiming:
+            self._is_reclaiming = True
             self._nursery.start_soon(self._reclaim)
         try:
             await self._reserved.acquire(requester, size, seconds=seconds)
         finally:
-            if self._offered is not None and not self._reserved.has_waiters:
-                self._offered.set()  # ends `_reclaim`
+            if not self._reserved.has_waiters:
+                self._changed.set()
         self._make_room(size)
 
     def try_reserve(self, requester: Requester, size: int) -> bool:
@@ -107,8 +108,7 @@ class BufferPool:
             since: The Trio time from which the memory may be reclaimed.
         """
         self._offers[holder] = since, free
-        if self._offered is not None:
-            self._offered.set()
+        self._changed.set()
 
     def withdraw(self, holder: object) -> None:
         """Cancels the holder's offer, if it has one."""
@@ -131,12 +131,12 @@ class BufferPool:
     async def _reclaim(self) -> None:
         """Takes up offers for as long as requests wait."""
         while self._reserved.has_waiters:
-            self._offered = offered = trio.Event()
+            self._changed = trio.Event()
             retry_at = self._free_oldest()
             if retry_at is not None:
                 with trio.move_on_at(retry_at):
-                    await offered.wait()
-        self._offered = None
+                    await self._changed.wait()
+        self._is_reclaiming = False
 
     def _free_oldest(self) -> float | None:
         """Reclaims the oldest offer that is due and returns None, or returns the time at which to try again."""

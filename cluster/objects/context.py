@@ -15,7 +15,7 @@ from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
 from cluster.layout.version_1_0 import home_set
 from cluster.metadata.register_client import RegisterClient, RegisterRef
-from cluster.objects.admission import Admission
+from cluster.objects.admission import UploadBudgets
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.full_drives import FullDrives
@@ -50,7 +50,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     buckets: Buckets
     buffers: BufferPool
     read_times: ReadTimes
-    uploads: Admission
+    uploads: UploadBudgets
     write_monitor: WriteMonitor
     slow_downloads: SlowDownloads
     full_drives: FullDrives

@@ -20,7 +20,7 @@ from cluster.layout.partitions import SYSTEM
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.usage import read_usage
 from cluster.objects import multipart
-from cluster.objects.admission import Admission
+from cluster.objects.admission import UploadBudgets
 from cluster.objects.buckets.catalog import BUCKETS_AT_ONCE, Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
@@ -92,7 +92,7 @@ class ObjectStore:
             node_id=node_id, nursery=nursery, settings=settings, buckets=self._buckets,
             buffers=buffers,
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
-            uploads=Admission(buffers),
+            uploads=UploadBudgets(buffers),
             slow_downloads=SlowDownloads(nursery),
             write_monitor=WriteMonitor(nursery, runtime.emit, settings.lag_seconds),
             full_drives=FullDrives(),

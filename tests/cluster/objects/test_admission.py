@@ -12,7 +12,7 @@ from cluster.base.fair_budget import MAX_WAIT_SECONDS
 from cluster.base.meters import METERS
 from cluster.base.requesters import Requester, on_behalf_of
 from cluster.base.supervision import Background
-from cluster.objects.admission import Admission
+from cluster.objects.admission import UploadBudgets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.write.intake import Intake
 
@@ -53,7 +53,7 @@ class Uploads:
     def __init__(self, nursery):
         self.nursery = nursery
         self.pool = BufferPool(BUDGET, Background(nursery, pytest.fail))
-        self.admission = Admission(self.pool)
+        self.admission = UploadBudgets(self.pool)
         self.writing = self.most_writing = self.refused = 0
 
     async def run(self, requester, client, write_seconds=0.0):
