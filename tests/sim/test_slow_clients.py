@@ -6,12 +6,18 @@ import attrs
 import pytest
 import trio
 
+from cluster.base.requesters import Requester, on_behalf_of
 from cluster.objects.read.source import object_source
 from tests.sim.reading import read
 from tests.sim.slow_clients import KI, MI, PAUSE, SETTINGS, Slow, run, take_slowly
 from tests.support.sim.content import content, put_request
 
 pytestmark = pytest.mark.sim
+
+
+def phone(number):
+    """Returns one of the clients that use the presigned URLs of an application."""
+    return Requester("application", f"address {number}")
 
 
 async def timed_requests(store, bucket, size):
@@ -38,8 +44,9 @@ def test_slow_clients_do_not_delay_others(burst):
         async with trio.open_nursery() as nursery:
             for number in range(clients):
                 slow = put_request((1, size), Random(1), source=Slow(bytes(size), burst, 20 * KI))
-                nursery.start_soon(store.put, bucket, b"slow%d" % number, slow)
-                nursery.start_soon(take_slowly, store, bucket, size, 20 * KI)
+                with on_behalf_of(phone(number)):
+                    nursery.start_soon(store.put, bucket, b"slow%d" % number, slow)
+                    nursery.start_soon(take_slowly, store, bucket, size, 20 * KI)
             await trio.sleep(0.1)
             # The clients have not been classified as slow yet.
             assert await timed_requests(store, bucket, size) < usual + 1.5
@@ -62,8 +69,9 @@ def test_slow_clients_make_progress_concurrently():
                 slow = put_request(
                     (1, size), Random(1), source=Slow(content((1, size)), 0, 100 * KI)
                 )
-                nursery.start_soon(store.put, bucket, b"slow%d" % number, slow)
-                nursery.start_soon(take_slowly, store, bucket, size, 100 * KI)
+                with on_behalf_of(phone(number)):
+                    nursery.start_soon(store.put, bucket, b"slow%d" % number, slow)
+                    nursery.start_soon(take_slowly, store, bucket, size, 100 * KI)
         alone = PAUSE * size / (100 * KI)
         assert trio.current_time() - begun < 3 * alone
         for number in range(clients):
