@@ -81,9 +81,13 @@ class GarbageCollector:
         settings = self._settings
         if self._space.is_short:
             return min(settings.read_grace_ms, settings.short_grace_ms)
-        if self._throttle.switch.is_paused and self._may_be_copied():
+        if self._is_paused_for_copy:
             return settings.read_grace_ms + max(0, self._wall_ms() - self._unpaused_ms)
         return settings.read_grace_ms
+
+    @property
+    def _is_paused_for_copy(self) -> bool:
+        return self._throttle.switch.is_paused and self._may_be_copied()
 
     async def free_space_for(self, size: int, *, in_index: bool) -> None:
         """Removes garbage that nobody reads until a shard of `size` bytes fits (ADR 119). Raises as `run`."""
@@ -125,7 +129,7 @@ class GarbageCollector:
 
     async def needs_limits(self) -> bool:
         """See LimitedCollector."""
-        if not self._rows.may_have_garbage:
+        if not self._rows.may_have_garbage or self._is_paused_for_copy:
             return False
         return self._limited.has_excess or await self._rows.has_garbage(self._limited_until_ms)
 

@@ -17,6 +17,8 @@ from random import Random
 
 import pytest
 
+from cli.client import send_request
+from cluster.admin.api.buckets import SetBucketQuota
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 from cluster.engine.index.whole_tables import check_whole
 from cluster.engine.local.journal.entries import JOURNAL_FILE, SALT_BYTES
@@ -358,6 +360,7 @@ def test_a_copy_that_outlasts_the_grace_period_has_each_key_or_names_it(
     original_shards = list_shards(node)
     pause, _, resume = (line.split()[1:] for line in PAUSED_BACK_UP.splitlines())
     if is_paused:
+        send_request(node.state, SetBucketQuota("data", bytes=300_000))  # which limits garbage
         run(node, *pause)
     rsync(f"{node.root}/./drive1/{first}")
 
@@ -368,7 +371,8 @@ def test_a_copy_that_outlasts_the_grace_period_has_each_key_or_names_it(
     block_until(lambda: journal.read_bytes()[:SALT_BYTES] != salt)
     replace_all()
     if is_paused:
-        time.sleep(DriveSettings().collect_seconds + 1)  # no event shows that nothing was collected
+        # No event shows that nothing was collected.
+        time.sleep(2 * DriveSettings().collect_seconds + 1)
     else:
         block_until(lambda: original_shards.isdisjoint(list_shards(node)))
     rsync(f"--exclude=/drive1/{first}", f"{node.root}/./")
