@@ -58,6 +58,8 @@ _WARNINGS = frozenset({
     "MinioImportStalled",
     "StateFileDamaged", "StateFileNotStored", "JoinFileDamaged", "MinioImportFinding", "RegistrationLate",
 })  # fmt: skip
+# A client can cause any number of these.
+_CAUSED_BY_CLIENTS = frozenset({"request", "SlowClientDisconnected"})
 # With a reason, these are warnings.
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "EvictionsChanged", "PeerChanged"})
 
@@ -126,7 +128,7 @@ class Log:
 
     def _write(self, what: str, facts: dict[str, Any]) -> None:
         if LOG_LEVELS.index(_level_of(what, facts)) >= LOG_LEVELS.index(self._least):
-            self._lines.put(self._text(what, facts))
+            self._lines.put(self._text(what, facts), is_expendable=what in _CAUSED_BY_CLIENTS)
 
     def _text(self, what: str, facts: dict[str, Any]) -> str:
         facts = facts | self._common | {"level": _level_of(what, facts)}

@@ -34,10 +34,14 @@ class LineWriter:
         self._thread = threading.Thread(target=self._run, name="log", daemon=True)
         self._thread.start()
 
-    def put(self, text: str) -> None:
-        """Queues whole lines. It is thread-safe, and never blocks or raises."""
+    def put(self, text: str, *, is_expendable: bool = False) -> None:
+        """Queues whole lines. It is thread-safe, and never blocks or raises.
+
+        Expendable lines are dropped once the queue is half full, so that a flood of them displaces no others.
+        """
+        capacity = self._capacity // 2 if is_expendable else self._capacity
         with self._changed:
-            if self._size + len(text) > self._capacity:
+            if self._size + len(text) > capacity:
                 self._dropped += text.count("\n")
                 return
             self._waiting.append(text)

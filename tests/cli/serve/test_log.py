@@ -142,6 +142,23 @@ def test_a_full_disk_tears_one_line_and_none_after_it(tmp_path):
     assert (first, torn, sorted(others)) == ("whole", "torn", ["1 lost", "next"])
 
 
+def test_lines_that_clients_cause_displace_no_events_of_the_node():
+    source, sink = os.pipe()
+    log = Log(as_json=False, requests="errors", fd=sink)
+    for _ in range(3000):  # nobody reads yet
+        log.line("SlowClientDisconnected", path="x" * 1000)
+    log.line("DriveTakenOut", reason="y" * 2000)
+    pieces = []
+    reader = threading.Thread(target=read_all, args=(source, pieces))
+    reader.start()
+    log.close()
+    os.close(sink)
+    reader.join()
+    os.close(source)
+    assert b"log_lines_lost" in b"".join(pieces)
+    assert b"DriveTakenOut" in b"".join(pieces)
+
+
 def test_a_stop_does_not_wait_for_a_reader_that_stalls():
     source, sink = os.pipe()
     writer = LineWriter(sink, "{} lost\n".format)
