@@ -6,8 +6,9 @@ bypass h11, because its writer costs more than the rest of a small GET. Each req
 
 import math
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 
+import h11
 import msgspec
 import trio
 
@@ -54,7 +55,9 @@ class Connection:
         emit: Callable[[object], None],
         resolve: Callable[[RequestHead], RequestHead],
         note_idle: Callable[..., None],
+        admit: Callable[[RequestHead], AbstractContextManager[object]] = nullcontext,
     ) -> None:
+        self._admit = admit  # surrounds each request, or refuses it with HeadError
         self._client, self._handler, self.remote, self._emit = client, handler, remote, emit
         self._resolve = resolve  # finds the client behind a proxy
         self._note_idle = note_idle  # called with this connection and `is_idle` if `busy` changes
@@ -101,6 +104,10 @@ class Connection:
         head, parser = parse_head(raw, self.remote, self._tls)
         self._head = head = self._resolve(head)
         self.is_download = False
+        with self._admit(head):
+            return await self._answer(head, parser)
+
+    async def _answer(self, head: RequestHead, parser: h11.Connection) -> bool:
         body = ConnectionBody(self, head, parser)
         if body.wants_continue and body.is_read:
             # The body is empty, but without "100 Continue" botocore misreads the next response on the connection.
@@ -130,12 +137,14 @@ class Connection:
             raise
         finally:
             response.end(received=body.received, sent=self._sent, is_complete=is_complete)
+        is_streamed = not isinstance(response.body, bytes)
+        response.body = b""  # the client can delay the following steps
         if keep and not body.is_read:
             await body.skip()
         self._begin_phase(busy=False, handling=False)
         if not body.is_read:
             await self._linger()
-        elif not (keep or self.closing or isinstance(response.body, bytes)):
+        elif is_streamed and not (keep or self.closing):
             # Megabytes may still be queued, and the kernel would drop them from a closed socket if the client pauses.
             await self._linger(longest=math.inf, quiet=math.inf, most=MAX_HEAD_BYTES)
         return keep

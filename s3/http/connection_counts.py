@@ -6,6 +6,8 @@ that has died can simply be cleared.
 
 import copy
 import mmap
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 # Addresses are hashed into this many counters, by Python's keyed hash, which forked processes inherit. Two addresses
 # that collide share one limit.
@@ -33,6 +35,18 @@ class ConnectionCounts:
         self._own[hash(address) % _ADDRESS_SLOTS] += change
         self._own[_TOTAL] += change
 
+    @contextmanager
+    def counting_request(self, *names: str) -> Iterator[None]:
+        """Counts a request under each name during the block. The names share the counters of addresses."""
+        slots = [hash(name) % _ADDRESS_SLOTS for name in names]
+        for slot in slots:
+            self._own[slot] += 1
+        try:
+            yield
+        finally:
+            for slot in slots:
+                self._own[slot] -= 1
+
     def add_idle(self, change: int) -> None:
         """Counts a connection of this process that has become idle (1), or is no longer idle (-1)."""
         self._own[_IDLE] += change
@@ -51,7 +65,7 @@ class ConnectionCounts:
         return sum(self._counts[_TOTAL::_STRIDE])
 
     def of_address(self, address: str) -> int:
-        """Returns the number of connections from one address in all processes."""
+        """Returns the number of connections from one address in all processes, or that of requests with one name."""
         return sum(self._counts[hash(address) % _ADDRESS_SLOTS :: _STRIDE])
 
     @property

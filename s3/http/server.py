@@ -7,7 +7,9 @@ whitespace to the clients of long operations.
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
+from urllib.parse import unquote_to_bytes
 
 import attrs
 import msgspec
@@ -20,12 +22,17 @@ from s3.http.certificate import Certificate
 from s3.http.client_socket import ClientSocket
 from s3.http.connection import Connection
 from s3.http.connection_counts import ConnectionCounts
+from s3.http.guard import HeadError
 from s3.http.idle_connections import IdleConnections
 from s3.http.proxies import TrustedProxies
 from s3.http.tls import TlsClientSocket
 from s3.protocol.messages import Handler, RequestHead
 
 _ACCEPTED_AT_ONCE = 32  # before yielding to other tasks
+_PATH_SHARE = 3 / 4  # of the connections of an address, which one path may occupy
+_UNCOUNTED_SHARE = (
+    1 / 8
+)  # of the same; with so few connections, counting requests is not worth its time
 # How long to wait for a process with fewer connections to accept a new one.
 _YIELD_POLLS, _YIELD_SECONDS = 10, 0.001
 
@@ -198,7 +205,9 @@ class HttpServer:
             else TlsClientSocket(sock, self._certificate.context)
         )
         note_idle = partial(self._idle.note, group)
-        connection = Connection(client, self._handler, remote, self._emit, self._resolve, note_idle)
+        connection = Connection(
+            client, self._handler, remote, self._emit, self._resolve, note_idle, self._admit_request
+        )
         note_idle(connection, is_idle=True)
         connection.closing = self._accepting.cancel_called
         self._connections.add(connection)
@@ -208,6 +217,25 @@ class HttpServer:
     def _resolve(self, head: RequestHead) -> RequestHead:
         """Reads the setting for each request, so that a reload also applies to open connections."""
         return self._settings.proxies.resolve(head)
+
+    def _admit_request(self, head: RequestHead) -> AbstractContextManager[None]:
+        """Returns the context of a request. Raises HeadError if its client or its path has too many in progress.
+
+        Unlike a connection, a request shows the client behind a proxy, and tells apart the presigned URLs that are used
+        from one address. The connection of a refused request is idle, so a new one can replace it.
+        """
+        settings = self._settings
+        counts = self._counts
+        limit = min(settings.max_connections, settings.max_connections_per_address)
+        if counts.total <= _UNCOUNTED_SHARE * limit:
+            return nullcontext()
+        if head.remote in settings.proxies:  # the proxy has not named its client
+            limit = settings.max_connections
+        client = f"requests of {address_group(head.remote)}"
+        path = f"{client} for {unquote_to_bytes(head.path)!r}"
+        if counts.of_address(client) >= limit or counts.of_address(path) >= _PATH_SHARE * limit:
+            raise HeadError(503, "SlowDown", "too many requests of this client are in progress")
+        return counts.counting_request(client, path)
 
     async def _run(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
         """Serves one client. An error ends only its connection."""

@@ -664,6 +664,42 @@ async def test_a_connection_is_refused_when_all_others_are_busy(serving):
             assert b"/2" in await until_closed(stream)
 
 
+async def test_one_path_cannot_occupy_all_connections_of_its_address(serving):
+    async with serving(max_connections_per_address=4) as (connect, _, handler):
+        handler.gate = trio.Event()
+        working = [await connect() for _ in range(3)]
+        for stream in working:
+            await stream.send_all(b"GET /2 HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
+        await until(lambda: handler.waiting == 3)
+        refused, _ = await ask(await connect(), b"GET /%32 HTTP/1.1\r\nHost: h\r\n\r\n")
+        assert refused.status_code == 503
+        other = await connect()  # it replaces the refused one, which is still open
+        await other.send_all(b"GET /3 HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
+        await until(lambda: handler.waiting == 4)
+        handler.gate.set()
+        for stream in (*working, other):
+            assert b"HTTP/1.1 200" in await until_closed(stream)
+        served, _ = await ask(await connect(), b"GET /2 HTTP/1.1\r\nHost: h\r\n\r\n")
+        assert served.status_code == 200
+
+
+async def test_the_limit_of_an_address_applies_to_each_client_of_a_trusted_proxy(serving):
+    def head(client, path):
+        return b"GET /%d HTTP/1.1\r\nHost: h\r\nX-Forwarded-For: 192.0.2.%d\r\n\r\n" % (
+            path,
+            client,
+        )
+
+    proxies = TrustedProxies(["127.0.0.1"])
+    async with serving(max_connections_per_address=2, proxies=proxies) as (connect, _, handler):
+        handler.gate = trio.Event()
+        for client, path in (1, 1), (1, 2), (2, 1):
+            await (await connect()).send_all(head(client, path))
+        await until(lambda: handler.waiting == 3)
+        refused, _ = await ask(await connect(), head(1, 3))
+        assert refused.status_code == 503
+
+
 async def test_stop_lets_requests_in_flight_finish_and_closes_idle_connections(serving):
     async with serving() as (connect, server, handler):
         idle, working = await connect(), await connect()
