@@ -71,17 +71,19 @@ class Form:
     async def readinto(self, buffer: memoryview) -> int:
         """Reads bytes of the file, and returns 0 at its end. Raises S3Error, BodyError."""
         if self._unread is not None and not self._unread:
-            piece = await self._next_event()
+            piece = await self._next_event(buffer[:_FILE_READ_BYTES])
             self._unread = memoryview(piece) if isinstance(piece, bytes | bytearray) else None
         if self._unread is None:
             return 0
         count = min(len(self._unread), len(buffer))
         buffer[:count] = self._unread[:count]
-        self._unread = self._unread[count:]
+        self._unread = self._unread[count:] or memoryview(
+            b""
+        )  # an empty slice would keep the piece
         return count
 
-    async def _next_event(self) -> _Event:
-        """Returns the parser's next event, or None at the end of the form."""
+    async def _next_event(self, scratch: memoryview | None = None) -> _Event:
+        """Returns the parser's next event, or None at the end of the form. It may overwrite `scratch`."""
         while True:
             try:
                 return next(self._events)
@@ -93,17 +95,17 @@ class Form:
             except MultipartError:
                 is_cut_off = self._is_at_file and self._is_exhausted
                 raise S3Error("IncompleteBody" if is_cut_off else "MalformedPOSTRequest") from None
-            chunk = await self._read_chunk()
-            self._is_exhausted = not chunk
-            self._events = self._parser.parse(chunk)
+            await self._feed_parser(scratch)
 
-    async def _read_chunk(self) -> bytes:
-        size = _FILE_READ_BYTES
+    async def _feed_parser(self, scratch: memoryview | None) -> None:
+        """Reads into the caller's buffer if that is large enough, so that a stalled upload holds no second one."""
+        if scratch is None or len(scratch) < _FIELD_READ_BYTES:
+            scratch = memoryview(bytearray(_FIELD_READ_BYTES))
         if not self._is_at_file:
-            size = min(_FIELD_READ_BYTES, self._field_bytes_left)
-            if not size:
+            if not self._field_bytes_left:
                 raise S3Error("MaxPostPreDataLengthExceeded")
-        scratch = memoryview(bytearray(size))
+            scratch = scratch[: self._field_bytes_left]
         count = await self._raw.readinto(scratch)
         self._field_bytes_left -= count
-        return bytes(scratch[:count])
+        self._is_exhausted = not count
+        self._events = self._parser.parse(bytes(scratch[:count]))
