@@ -16,6 +16,7 @@ from s3.protocol.messages import ReadVersion, RequestHead, Response
 from s3.protocol.router import NOWHERE, Route
 from s3.protocol.version_ids import VERSION_ID
 from s3.request import ANONYMOUS, Identity
+from s3.shares import DocumentMemory
 
 NO_RESPONSE = 499  # the status that nginx logs for a connection that was closed before its response
 REQUESTS_IN_FLIGHT = GaugeMeter(
@@ -91,8 +92,14 @@ class RequestTrace:
     _read: ReadVersion | None = None
 
     def __init__(
-        self, request_id: str, head: RequestHead, started: float, emit: Callable[[object], None]
+        self,
+        request_id: str,
+        head: RequestHead,
+        started: float,
+        emit: Callable[[object], None],
+        memory: DocumentMemory,
     ) -> None:
+        self.memory = memory  # is released when the request ends
         self.request_id = request_id
         self.headers = head.headers  # later including those that a presigned URL carries
         self._head, self._started, self._emit = head, started, emit
@@ -116,6 +123,7 @@ class RequestTrace:
         head, route, identity = self._head, self.route, self.identity or ANONYMOUS
         seconds = trio.current_time() - self._began
         REQUESTS_IN_FLIGHT.add(-1)
+        self.memory.release()
         first_byte_seconds = self._first_byte_seconds
         self._emit(
             Answered(

@@ -1,17 +1,16 @@
 """The two arguments of every S3 operation: the authenticated request, and the server's shared context."""
 
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
 import attrs
 import msgspec
-import trio
 
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock_trust import ClockVerdict
 from cluster.base.errors import ClusterError
+from cluster.base.fair_budget import MAX_WAIT_SECONDS
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Object, Objects
 from s3.bodies.decoding import SignedBody
@@ -21,12 +20,13 @@ from s3.policies.language import NO_GRANTS, Grants
 from s3.policies.principals import role_arn
 from s3.protocol.messages import Headers, RequestBody, RequestHead
 from s3.protocol.router import QueryString, Route
+from s3.shares import DocumentMemory, Shares, holding
 from s3.signatures.sigv4 import Verified
 
 _T = TypeVar("_T")
 _SILENCE_SECONDS = 2.0
 _SILENCE_FOR_VERSION_ID = 20.0  # seconds; the shortest default read timeout of AWS's SDKs is 30
-_LONG_BYTES = 64 * 1024
+_LONG_BYTES = 4 * 1024  # a thousand elements, which take a few milliseconds to parse
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
@@ -142,7 +142,6 @@ DEFAULT_S3_REGION = "us-east-1"  # S3's default region
 DELEGATED_SCOPE = "delegated"  # stands for the scope of a signature; see s3.delegation
 EXPECTED_OWNER = b"x-amz-expected-bucket-owner"
 EXPECTED_SOURCE_OWNER = b"x-amz-source-expected-bucket-owner"
-LARGE_COPIES, SMALL_COPIES, COPIES_PER_TIER = 4, 16, 16
 
 
 async def _name_as_id(account: str, user: str) -> str | None:
@@ -153,18 +152,9 @@ async def _nothing_registered(_kind: str, _type: type[_T]) -> Mapping[str, _T]:
     return {}
 
 
-def _slots(count: int) -> Callable[[], trio.CapacityLimiter]:
-    return lambda: trio.CapacityLimiter(count)
-
-
 @attrs.frozen(kw_only=True)
 class Context:
-    """The object store and the settings that all operations share.
-
-    A copy holds one of the store's buffers for reading while it waits for another to write into. The limits on
-    concurrent copies prevent the deadlock in which copies hold all buffers and each waits for one more. Copies
-    from a tier read into no such buffer, and have their own limit, so that a tier that hangs delays no other copy.
-    """
+    """The object store and the settings that all operations share."""
 
     objects: Objects
     region: str  # of all buckets; if empty, the region that each client signs for
@@ -185,13 +175,7 @@ class Context:
     actions: Sequence[str] = ()  # the IAM actions of the operations that extensions add
     contributions: Sequence[object] = ()  # what extensions offer to each other
     emit: Callable[[object], None] = lambda _: None  # publishes an event
-    large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))
-    # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
-    long_parses: trio.CapacityLimiter = attrs.field(factory=_slots(1))
-    small_copies: trio.CapacityLimiter = attrs.field(factory=_slots(SMALL_COPIES))
-    tier_copies: defaultdict[str, trio.CapacityLimiter] = attrs.field(
-        factory=lambda: defaultdict(_slots(COPIES_PER_TIER))
-    )
+    shares: Shares = attrs.field(factory=Shares)
     # For encrypted objects with many parts, where these begin in the plaintext.
     encrypted_offsets: SizedCache[Hashable, Sequence[int]] = attrs.field(
         factory=lambda: SizedCache(4 * MIB)
@@ -311,6 +295,7 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
     request_id: str
     target: Need
     access: Access
+    memory: DocumentMemory | None = None  # is charged for a body that is read as a whole
     start_early: Callable[[float, list[tuple[bytes, bytes]]], Awaitable[None]] | None = None
 
     async def keep_client_waiting(
@@ -370,16 +355,26 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
             and self.head.method == "PUT"
         ):
             raise S3Error("MissingContentLength")
-        return SignedBody(self.head, self.raw_body, self.verified, with_checksum=with_checksum)
+        return SignedBody(
+            self.head, self.raw_body, self.verified, with_checksum=with_checksum, memory=self.memory
+        )
 
 
 async def parse_large_body(context: Context, parse: Callable[[bytes], _T], body: bytes) -> _T:
-    """Parses a request body. A large one is parsed in a thread, so that other requests can continue."""
+    """Like `parse_fairly`, but also accepts the documents that the dialect can repair."""
     if context.dialect is not None:
         parse = partial(_parse_in_dialect, context.dialect, parse)
+    return await parse_fairly(context, parse, body)
+
+
+async def parse_fairly(context: Context, parse: Callable[[bytes], _T], body: bytes) -> _T:
+    """Parses a request body. A large one is parsed in a thread, so that other requests can continue.
+
+    Raises the errors of `parse`, or OverloadedError if the thread does not become free in time.
+    """
     if len(body) <= _LONG_BYTES:
         return parse(body)
-    async with context.long_parses:
+    async with holding(context.shares.long_parses, seconds=MAX_WAIT_SECONDS):
         return await context.offload(partial(parse, body))
 
 

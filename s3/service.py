@@ -15,6 +15,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError
+from cluster.base.fair_budget import MAX_WAIT_SECONDS
 from cluster.base.listening import address_group
 from cluster.base.path_sizes import MAX_CACHED_BUCKET_BYTES
 from cluster.base.requesters import Requester, on_behalf_of
@@ -68,6 +69,7 @@ from s3.request import (
     Identity,
     S3Request,
 )
+from s3.shares import COSTLY_OPERATIONS, DocumentMemory, holding
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import session_token_of, with_headers_of_query
 from s3.signatures.sigv4 import UNSIGNED, UNSIGNED_PAYLOAD, Verified
@@ -203,7 +205,8 @@ class S3Service:
 
     def _begin(self, head: RequestHead) -> RequestTrace:
         request_id = f"{self._rng.getrandbits(64):016X}"
-        return RequestTrace(request_id, head, self._context.now(), self._emit)
+        memory = DocumentMemory(self._context.shares.documents)
+        return RequestTrace(request_id, head, self._context.now(), self._emit, memory)
 
     def _finish(self, response: Response, trace: RequestTrace) -> Response:
         """Adds the headers that every response has, and arranges for the event at the end of the response."""
@@ -323,6 +326,7 @@ class S3Service:
             request = S3Request(
                 head=head, route=route, raw_body=body, verified=verified, identity=identity,
                 request_id=trace.request_id, target=target, access=access, start_early=start_early,
+                memory=trace.memory,
             )  # fmt: skip
             try:
                 handler = await operation.authorize(context, request, access)
@@ -332,7 +336,7 @@ class S3Service:
                     trace.is_counted = True
                 if dialect and route.key and route.key.startswith(b"/"):
                     await require_reachable_key(dialect, route, context.objects, access.bucket)
-                return await handler()
+                return await self._call_handler(handler, operation.name, head, trace.memory)
             except ClusterError as error:
                 if access.must_conceal(error, target):
                     raise S3Error("AccessDenied") from None
@@ -346,6 +350,24 @@ class S3Service:
             if cached is not None:
                 return await run_on_cached_bucket(cached, body, new_access, run)
             return await run(new_access(None), body)
+
+    async def _call_handler(
+        self,
+        handler: Callable[[], Awaitable[Response]],
+        name: str,
+        head: RequestHead,
+        memory: DocumentMemory,
+    ) -> Response:
+        """Runs an authorized operation within its requester's shares. Raises OverloadedError beyond them."""
+        if name in COSTLY_OPERATIONS:
+            async with holding(self._context.shares.costly_operations, seconds=MAX_WAIT_SECONDS):
+                response = await handler()
+        else:
+            response = await handler()
+        # The result of a change cannot be refused any more, but it is proportional to the request.
+        if head.method == "GET" and isinstance(response.body, bytes):
+            memory.grow_to(len(response.body))
+        return response
 
     def _find_operation(self, route: Route, identity: Identity) -> S3Operation[Any]:
         if route.operation == NOT_IMPLEMENTED:

@@ -13,6 +13,8 @@ from starlette.types import Receive, Scope, Send
 
 from cluster.admin.api.base import API_PREFIX, AdminError
 from cluster.base.errors import ClusterError
+from cluster.base.fair_budget import FairBudget
+from cluster.base.requesters import Requester
 from ext.admin_api.application import json_response
 from ext.site import AdminSite, WebCaller
 from s3.archive import Archive
@@ -22,6 +24,7 @@ from s3.errors import S3Error
 from s3.http.connection import ResponseBroken
 from s3.protocol.messages import BodyError, RequestHead
 from s3.request import Identity
+from s3.shares import fixed_budget
 
 _MAX_ARCHIVES = 4  # at a time, since each keeps the names of its members in memory
 _DISCARD_SECONDS = 30.0
@@ -29,7 +32,7 @@ _DISCARD_SECONDS = 30.0
 
 def s3_routes(site: AdminSite) -> list[Route]:
     """Returns the routes. They need no admin action, because the caller's S3 permissions decide."""
-    path, archives = f"{API_PREFIX}/s3", trio.CapacityLimiter(_MAX_ARCHIVES)
+    path, archives = f"{API_PREFIX}/s3", fixed_budget(_MAX_ARCHIVES)
     return [
         Route(path, _Streaming(partial(_run, site)), methods=["GET", "PUT", "POST", "DELETE"]),
         Route(
@@ -100,14 +103,12 @@ async def _run(site: AdminSite, request: Request, send: Send) -> None:
         await stream.end()
 
 
-async def _plan_archive(site: AdminSite, slots: trio.CapacityLimiter, request: Request) -> Response:
+async def _plan_archive(site: AdminSite, slots: FairBudget, request: Request) -> Response:
     async with _open_archive(site, slots, request) as (archive, _):
         return json_response({"objects": len(archive)})
 
 
-async def _send_archive(
-    site: AdminSite, slots: trio.CapacityLimiter, request: Request, send: Send
-) -> None:
+async def _send_archive(site: AdminSite, slots: FairBudget, request: Request, send: Send) -> None:
     async with _open_archive(site, slots, request) as (archive, head):
         name = archive.prefix.rstrip("/").rpartition("/")[2] or archive.bucket
         stream = _ResponseStream(send, 200, download_headers(f"{name}.zip", "application/zip"))
@@ -119,16 +120,15 @@ async def _send_archive(
 
 @asynccontextmanager
 async def _open_archive(
-    site: AdminSite, slots: trio.CapacityLimiter, request: Request
+    site: AdminSite, slots: FairBudget, request: Request
 ) -> AsyncIterator[tuple[Archive, RequestHead]]:
     """Lists the members that a request names, and holds one of the slots for the archive."""
     caller = await site.authenticate(request)
     query = dict(caller.head.parameters)
-    if not slots.available_tokens:
-        raise AdminError(
-            503, f"this node is sending {_MAX_ARCHIVES} archives already: try again later"
-        )
-    async with slots:
+    requester = Requester(caller.credential.identity.arn)
+    if not slots.try_acquire(requester, 1):
+        raise AdminError(503, "this node is sending too many archives already: try again later")
+    try:
         archive = Archive(
             site.s3,
             _s3_caller(site, request, caller),
@@ -142,6 +142,8 @@ async def _open_archive(
         except S3Error as error:
             raise AdminError(error.status, error.message) from error
         yield archive, caller.head
+    finally:
+        slots.release(requester, 1)
 
 
 def _s3_caller(site: AdminSite, request: Request, caller: WebCaller) -> S3Caller:

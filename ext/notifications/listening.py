@@ -6,6 +6,8 @@ import msgspec
 import trio
 
 from cluster.admin.api.base import AdminCaller, AdminError
+from cluster.base.fair_budget import FairBudget
+from cluster.base.requesters import current_requester
 from cluster.layout.levels import SECOND_LEVEL
 from ext.notifications.api import ObjectEvent, WatchBucket, WatchPage
 from ext.notifications.events import event_record
@@ -16,6 +18,7 @@ from s3.operations import BUCKET, S3Operation
 from s3.protocol.messages import Response
 from s3.protocol.names import check_key
 from s3.request import Context, Credential, Need, Parsed, S3Request, find_bucket
+from s3.shares import fixed_budget
 from s3.signatures.presigned import session_token_of
 
 _MAX_LISTENERS = 32  # of one process, since each polls all nodes
@@ -24,7 +27,7 @@ _PING_SECONDS = 5.0  # also how soon a client that has left is noticed
 
 def listen_operation(find_site: Callable[[], Awaitable[S3PortSite]]) -> S3Operation[Parsed]:
     """Returns the operation. `find_site` returns the S3 port of the process that runs it."""
-    slots = trio.CapacityLimiter(_MAX_LISTENERS)
+    slots = fixed_budget(_MAX_LISTENERS)
 
     async def listen(context: Context, request: S3Request) -> Response:
         # gRPC's Watch passes its session token on. The admin interfaces remove that header.
@@ -85,19 +88,19 @@ class EventStream:
         )
         self._watch = BucketWatch(site.execute, caller, watch)
         self._secret = ""  # with which the request was signed
-        self._slots: trio.CapacityLimiter | None = None
+        self._requester = current_requester()
+        self._slots: FairBudget | None = None
         self._ping_at = trio.current_time() + _PING_SECONDS
 
-    async def begin(self, slots: trio.CapacityLimiter) -> None:
+    async def begin(self, slots: FairBudget) -> None:
         """Begins the watch, and takes a slot until `aclose`. Raises S3Error or UnavailableError."""
         self._secret = (await self._find_credential()).secret
         try:
             await self._watch.next()
-            slots.acquire_on_behalf_of_nowait(self)
         except AdminError as error:
             raise S3Error("ServiceUnavailable", reason=str(error)) from error
-        except trio.WouldBlock:
-            raise S3Error("SlowDown", "Too many clients are listening for events.") from None
+        if not slots.try_acquire(self._requester, 1):
+            raise S3Error("SlowDown", "Too many clients are listening for events.")
         self._slots = slots
 
     async def next(self) -> Sequence[memoryview] | None:
@@ -132,7 +135,7 @@ class EventStream:
         """See Reader."""
         slots, self._slots = self._slots, None
         if slots is not None:
-            slots.release_on_behalf_of(self)
+            slots.release(self._requester, 1)
 
     def _record_of(self, event: ObjectEvent) -> dict[str, object]:
         """Unlike AWS, MinIO's clients expect the prefix of the event's name, and a key that is not encoded."""

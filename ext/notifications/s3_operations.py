@@ -1,6 +1,7 @@
 """PutBucketNotificationConfiguration and GetBucketNotificationConfiguration."""
 
 from collections.abc import Sequence
+from functools import partial
 
 from cluster.base.errors import UnavailableError
 from cluster.layout.levels import SECOND_LEVEL
@@ -22,7 +23,7 @@ from s3.operations import BUCKET, S3Operation
 from s3.protocol.messages import Response
 from s3.protocol.unsupported import BODY_CHECKSUMS
 from s3.protocol.xml import xml_response
-from s3.request import Context, Parsed, S3Request, find_bucket
+from s3.request import Context, Parsed, S3Request, find_bucket, parse_fairly
 
 _MAX_BODY_BYTES = 64 * 1024
 
@@ -50,7 +51,8 @@ async def write_notification_rules(
 
 async def _put_configuration(context: Context, request: S3Request) -> Response:
     dialects = context.contributed(EventDialect)
-    rules = parse_notification_rules(await request.body().read_all(_MAX_BODY_BYTES), dialects)
+    body = await request.body().read_all(_MAX_BODY_BYTES)
+    rules = await parse_fairly(context, partial(parse_notification_rules, dialects=dialects), body)
     bucket = await find_bucket(request)
     targets = await context.find_registered(TARGETS.name, TARGETS.settings)
     for rule in rules:

@@ -10,7 +10,7 @@ from s3.operations import BUCKET, S3Operation
 from s3.ops.updates import write_settings
 from s3.protocol.messages import Response
 from s3.protocol.xml import xml_response
-from s3.request import Context, S3Request, find_bucket
+from s3.request import Context, S3Request, find_bucket, parse_fairly
 
 WEBSITE = ExtensionSetting("website", Website)
 _MAX_DOCUMENT_BYTES = 64 * 1024
@@ -24,7 +24,8 @@ async def _get(_context: Context, request: S3Request) -> Response:
 
 
 async def _put(context: Context, request: S3Request) -> Response:
-    website = parse_website(await request.body().read_all(_MAX_DOCUMENT_BYTES))
+    body = await request.body().read_all(_MAX_DOCUMENT_BYTES)
+    website = await parse_fairly(context, parse_website, body)
     return await write_settings(context, request, WEBSITE.set_to(website), 200)
 
 

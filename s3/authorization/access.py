@@ -6,6 +6,7 @@ works on the same bucket record that authorized it, and a secondary check cannot
 
 import math
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 import trio
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import ARN, Statements, bucket_arn, object_arn
 from s3.protocol.names import is_bucket_name
 from s3.request import Context, Identity, Need
+from s3.shares import wait_for_turn
 
 # A body that has arrived within this time is committed without reading the buckets again.
 _FRESH_SECONDS = 0.25
@@ -43,6 +45,7 @@ _BY_OBJECT_ACL = {
     "s3:GetObjectAttributes": "READ", "s3:GetObjectVersionAttributes": "READ",
 }  # fmt: skip
 _LISTED_PARENTS = 4  # directories above a missing key, for each of which the policies are evaluated
+_CHEAP_POLICY_COST = 512  # about a millisecond, even for the longest headers
 _NO_STATEMENTS = Statements()
 _UNREAD = ObjectMeta()  # until `check_version` has seen a version, it counts as the bucket owner's
 _MISSING = b""  # the attributes of a version that does not exist, which has neither tags nor an ACL
@@ -157,8 +160,9 @@ class RequestAccess:
 
     async def _may(self, need: Need, *, optimistic: bool = False, anywhere: bool = False) -> bool:
         """Decides on a permission. The version is read only if its tags or its ACL can make a difference."""
-        if not self._of_account:
-            await self.look_up(need.bucket)
+        bucket = None if self._of_account else await self.look_up(need.bucket)
+        if self._count_cost(bucket) > _CHEAP_POLICY_COST:
+            await wait_for_turn()
         attributes = None
         if need.existing:
             # Another account may own the version. The handler checks that for the operation's own action. Other
@@ -173,6 +177,16 @@ class RequestAccess:
             self._decide(need, attributes, optimistic=optimistic, anywhere=anywhere)
             is Decision.ALLOW
         )
+
+    def _count_cost(self, bucket: Bucket | NotFoundError | None) -> int:
+        """Returns the cost of the policies that tenants can write: those of the bucket, the key and the session."""
+        cost = 0
+        for limit in self._facts.identity.grants.limits:
+            cost += limit.cost
+        if isinstance(bucket, Bucket) and bucket.attributes:
+            with suppress(S3Error):  # `_decide` handles a policy that cannot be read
+                cost += bucket_statements(bucket.name, bucket.attributes).cost
+        return cost
 
     async def look_up(self, name: str) -> Bucket | NotFoundError:
         """Returns the bucket on which decisions are based, or the error if there is none. Raises UnavailableError."""

@@ -27,6 +27,7 @@ _MAX_LINE_BYTES = 4096
 # AWS allows only the last chunk to be under 8 KiB. We accept a limited number, since each one costs CPU time.
 _SMALL_CHUNK_BYTES = 8192
 _MAX_SMALL_CHUNKS = 1024
+_SMALL_CHUNKS_AT_ONCE = 32
 _SIGNED_LINE = re.compile(rb"([0-9a-fA-F]{1,16});chunk-signature=([0-9a-f]{64})")
 _PLAIN_LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;[!-~]*)?")
 
@@ -105,10 +106,13 @@ class ChunkDecoder:
         self._small_chunks = 0
         self.trailers: dict[bytes, bytes] = {}
 
-    def decode(self, raw: memoryview) -> int:
-        """Decodes the next bytes in place: moves their data to the front, and returns its length. Raises S3Error."""
-        at = size = 0
-        while at < len(raw):
+    def decode(self, raw: memoryview, at: int = 0, size: int = 0) -> tuple[int, int]:
+        """Decodes the bytes from `at` on in place, and appends their data to the first `size` bytes. Raises S3Error.
+
+        Returns the new values of `at` and `size`. It stops early after a few small chunks, which bounds its duration.
+        """
+        most_small_chunks = self._small_chunks + _SMALL_CHUNKS_AT_ONCE
+        while at < len(raw) and self._small_chunks < most_small_chunks:
             if self._left:
                 count = min(self._left, len(raw) - at)
                 if size < at:
@@ -118,7 +122,7 @@ class ChunkDecoder:
                 at += count
             else:
                 at += self._add_to_line(bytes(raw[at : at + _MAX_LINE_BYTES]))
-        return size
+        return at, size
 
     def finish(self) -> None:
         """Raises S3Error unless the body is complete. The final empty line is optional, since some clients omit it."""

@@ -9,6 +9,7 @@ import hmac
 import re
 
 import msgspec
+import trio
 
 from s3.bodies import aws_chunked
 from s3.bodies.aws_chunked import ChunkDecoder
@@ -25,11 +26,13 @@ from s3.protocol.checksums import (
     parse_value,
 )
 from s3.protocol.messages import RequestBody, RequestHead
+from s3.shares import DocumentMemory, wait_for_turn
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 
 MAX_PUT_BYTES = 5 << 30
 _HEX = re.compile(r"[0-9a-f]{64}")
-_SCRATCH_BYTES = 64 * 1024
+_SCRATCH_BYTES = 16 * 1024
+_QUICK_BYTES = 1024  # a document of this size takes less time to parse than the rest of its request
 _MIN_READ_BYTES = 8 * 1024  # the smallest read from an aws-chunked body
 
 
@@ -51,7 +54,9 @@ class SignedBody:
         verified: Verified,
         *,
         with_checksum: bool = True,
+        memory: DocumentMemory | None = None,
     ) -> None:
+        self._memory = memory
         self._raw, self._verified = raw, verified
         self._wanted = announced_checksum(head.headers) if with_checksum else None
         self._named = named_algorithm(head.headers) if with_checksum else None
@@ -152,7 +157,7 @@ class SignedBody:
             if not count:
                 decoder.finish()
                 return 0
-            size = decoder.decode(target[:count])
+            size = await _decode_in_turns(decoder, target[:count])
             if size and target is buffer:
                 return size
             self._decoded = target[:size]
@@ -205,7 +210,12 @@ class SignedBody:
         return VerifiedBody(size, md5, (algorithm, computed))
 
     async def read_all(self, limit: int) -> bytes:
-        """Reads and verifies a small body, such as XML. Raises S3Error if it is invalid or exceeds `limit` bytes."""
+        """Reads and verifies a small body, such as XML, and waits for the caller's turn to parse it.
+
+        Raises:
+            S3Error: The body is invalid, or exceeds `limit` bytes.
+            OverloadedError: The requester has used up its share of the memory for documents.
+        """
         if self.size_hint is not None and self.size_hint > limit:
             raise S3Error("MaxMessageLengthExceeded", MaxMessageLengthBytes=limit)
         data = bytearray()
@@ -214,6 +224,10 @@ class SignedBody:
             data += buffer[:count]
             if len(data) > limit:
                 raise S3Error("MaxMessageLengthExceeded", MaxMessageLengthBytes=limit)
+            if self._memory is not None:
+                self._memory.grow_to(len(data))
+        if len(data) > _QUICK_BYTES:
+            await wait_for_turn()
         for digest in self.digests:
             digest.update(data)
         self.verify(len(data))
@@ -225,6 +239,16 @@ class SignedBody:
         return self._content_md5 is not None or (
             self._wanted is not None and not self._is_unannounced
         )
+
+
+async def _decode_in_turns(decoder: ChunkDecoder, raw: memoryview) -> int:
+    """Decodes the bytes in place, and returns the length of their data."""
+    at, size = decoder.decode(raw)
+    while at < len(raw):
+        with trio.CancelScope(shield=True):  # a cancelled read must not lose bytes
+            await wait_for_turn()
+        at, size = decoder.decode(raw, at, size)
+    return size
 
 
 def _decoded_length(head: RequestHead) -> int | None:

@@ -6,12 +6,13 @@ A body with Content-Length is received directly into the caller's buffer. h11 pa
 from typing import Protocol
 
 import h11
-import trio
 
 from s3.protocol.messages import BodyError, EarlyStart, RequestHead
+from s3.shares import wait_for_turn
 
 _MAX_DRAIN_BYTES = 64 * 1024
-_EVENTS_PER_CHECKPOINT = 64  # one read of the socket can bring ten thousand tiny chunks
+_SKIP_BYTES = 8 * 1024  # at a time, so that a body that never arrives costs little memory
+_EVENTS_PER_TURN = 64  # one read of the socket can bring ten thousand tiny chunks
 
 
 class _Connection(Protocol):
@@ -59,7 +60,7 @@ class ConnectionBody:
 
     async def skip(self) -> None:
         """Reads and discards the rest of the body."""
-        scratch = memoryview(bytearray(self._left))
+        scratch = memoryview(bytearray(min(self._left, _SKIP_BYTES)))
         while await self.readinto(scratch):
             pass
 
@@ -84,8 +85,8 @@ class ConnectionBody:
     async def _read_chunked(self, buffer: memoryview) -> int:
         while not self._chunk:
             self._events += 1
-            if not self._events % _EVENTS_PER_CHECKPOINT:
-                await trio.lowlevel.checkpoint()
+            if not self._events % _EVENTS_PER_TURN:
+                await wait_for_turn()
             try:
                 event = self._parser.next_event()
             except h11.RemoteProtocolError as error:

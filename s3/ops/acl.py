@@ -35,9 +35,10 @@ from s3.protocol.documents import parse_document
 from s3.protocol.messages import Response
 from s3.protocol.version_ids import version_headers
 from s3.protocol.xml import element, xml_response
-from s3.request import Context, Parsed, S3Request, find_bucket
+from s3.request import Context, Parsed, S3Request, find_bucket, parse_fairly
 
 _MAX_BODY_BYTES = 64 * 1024
+_MAX_OWNERSHIP_BYTES = 4096
 
 
 async def get_bucket_acl(context: Context, request: S3Request) -> Response:
@@ -74,11 +75,13 @@ class PutAcl(Parsed, frozen=True):
     owner: str | None
 
 
-async def parse_put_acl(_context: Context, request: S3Request) -> PutAcl:
+async def parse_put_acl(context: Context, request: S3Request) -> PutAcl:
     """Parses the new ACL, which is either in the headers or in the body. Raises S3Error."""
     acl, owner = acl_of_headers(request.headers), None
     if acl is None:
-        acl, owner = parse_acl(await request.body().read_all(_MAX_BODY_BYTES))
+        body = await request.body().read_all(_MAX_BODY_BYTES)
+        parsed = await parse_fairly(context, parse_acl, body)
+        acl, owner = parsed
     elif request.raw_body.length != 0 and await request.body().read_all(_MAX_BODY_BYTES):
         raise S3Error("UnexpectedContent", "An ACL must be either in the headers or in the body.")
     arguments = acl_arguments(acl, request.headers.get(b"x-amz-acl"), request.identity.owner)
@@ -139,9 +142,8 @@ class PutOwnership(Parsed, frozen=True):
 
 async def parse_put_ownership(_context: Context, request: S3Request) -> PutOwnership:
     """Parses PutBucketOwnershipControls. Raises S3Error."""
-    rules = parse_document(await request.body().read_all(_MAX_BODY_BYTES), "OwnershipControls").all(
-        "Rule"
-    )
+    body = await request.body().read_all(_MAX_OWNERSHIP_BYTES)
+    rules = parse_document(body, "OwnershipControls").all("Rule")
     ownership = rules[0].get("ObjectOwnership") if len(rules) == 1 else None
     if ownership not in OWNERSHIPS:
         raise S3Error("MalformedXML")

@@ -15,7 +15,7 @@ from s3.ops.updates import write_settings
 from s3.protocol.documents import parse_document
 from s3.protocol.messages import Response
 from s3.protocol.xml import element, xml_response
-from s3.request import Context, S3Request, find_bucket, parse_large_body
+from s3.request import Context, S3Request, find_bucket, parse_fairly, parse_large_body
 
 _MAX_VERSIONING_BYTES = 4096
 _STATUS = {Versioning.ENABLED: "Enabled", Versioning.SUSPENDED: "Suspended"}
@@ -94,7 +94,8 @@ async def get_bucket_cors(_context: Context, request: S3Request) -> Response:
 
 async def put_bucket_cors(context: Context, request: S3Request) -> Response:
     """PutBucketCors."""
-    rules = parse_cors(await request.body().read_all(_MAX_CORS_BYTES))
+    body = await request.body().read_all(_MAX_CORS_BYTES)
+    rules = await parse_fairly(context, parse_cors, body)
     return await write_settings(context, request, lambda s: replace(s, cors=rules), 200)
 
 

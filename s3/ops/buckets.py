@@ -21,7 +21,16 @@ from s3.protocol.documents import parse_boolean, parse_document
 from s3.protocol.messages import Response
 from s3.protocol.names import check_bucket_name
 from s3.protocol.xml import XML_TYPE, element, timestamp, xml_response
-from s3.request import DEFAULT_S3_REGION, Context, Need, Parsed, S3Request, find_bucket, parse_count
+from s3.request import (
+    DEFAULT_S3_REGION,
+    Context,
+    Need,
+    Parsed,
+    S3Request,
+    find_bucket,
+    parse_count,
+    parse_fairly,
+)
 
 _MAX_CONFIGURATION_BYTES = 64 * 1024
 _LOCK = b"x-amz-bucket-object-lock-enabled"
@@ -137,7 +146,8 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
         raise S3Error("InvalidBucketAclWithObjectOwnership")
     if request.raw_body.length != 0:
         body = await request.body().read_all(_MAX_CONFIGURATION_BYTES)
-        settings = _with_configuration(settings, body, context.region)
+        parse = partial(_with_configuration, settings, region=context.region)
+        settings = await parse_fairly(context, parse, body)
     named = {"s3:locationconstraint": settings.location, "s3:x-amz-object-ownership": ownership}
     arguments = {key: value for key, value in named.items() if value}
     if settings.location == DEFAULT_S3_REGION:

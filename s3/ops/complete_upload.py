@@ -49,6 +49,7 @@ from s3.protocol.preconditions import etags, write_conditions
 from s3.protocol.version_ids import new_version_headers
 from s3.protocol.xml import element, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_large_body
+from s3.shares import holding
 
 MIN_PART_BYTES = 5 << 20
 _PARTS_AT_ONCE = 500  # a longer list is processed in a thread
@@ -174,15 +175,16 @@ async def complete_multipart_upload(
     )
     choices = choose() if len(listed) <= _PARTS_AT_ONCE else await context.offload(choose)
     try:
-        version = await context.objects.complete_upload(
-            bucket,
-            request.key,
-            upload,
-            choices,
-            summarize,
-            expect,
-            cause=caused_by_write(CauseName.MULTIPART, request, origin),
-        )
+        async with holding(context.shares.completions):
+            version = await context.objects.complete_upload(
+                bucket,
+                request.key,
+                upload,
+                choices,
+                summarize,
+                expect,
+                cause=caused_by_write(CauseName.MULTIPART, request, origin),
+            )
     except NotFoundError as error:
         if error.kind != "part":
             raise
@@ -200,11 +202,11 @@ async def complete_multipart_upload(
         own = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
         meta = decrypt_checksum(meta, own)
     xml += checksum_xml(meta)
-    headers = *checksum_headers(meta), *encryption_headers(meta)
     return xml_response(
         "CompleteMultipartUploadResult",
         xml,
-        *headers,
+        *checksum_headers(meta),
+        *encryption_headers(meta),
         *new_version_headers(bucket, version),
         *expiry_headers(bucket, request.key, version),
     )

@@ -67,6 +67,7 @@ from s3.protocol.ranges import parse_copy_range
 from s3.protocol.version_ids import new_version_headers, parse_version_id, version_headers
 from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
+from s3.shares import holding
 
 _MAX_STRAY_BYTES = 1024  # read from a copy request's body to check that it is empty
 _CLOSE_SECONDS = 5
@@ -161,10 +162,10 @@ class _Bytes:
 async def _reading(context: Context, found: Object, start: int, stop: int) -> AsyncIterator[Source]:
     """Opens the bytes start..stop-1 as a Source, once the limits on copies allow it."""
     is_small, version = stop - start <= MEDIUM_WORK, found.version
-    slots = context.small_copies if is_small else context.large_copies
+    slots = context.shares.small_copies if is_small else context.shares.large_copies
     if version.tiered is not None and version.is_cold:
-        slots = context.tier_copies[version.tiered.tier]
-    async with slots:
+        slots = context.shares.tier_copies[version.tiered.tier]
+    async with holding(slots):
         if is_small:
             yield _Bytes(await read_body(await found.open(start, stop), stop - start))
             return

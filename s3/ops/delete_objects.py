@@ -6,6 +6,7 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError
+from cluster.base.fair_budget import MAX_WAIT_SECONDS
 from cluster.objects.model import Bucket, Precondition, Version, version_text
 from s3.authorization.arguments import deletion_needs
 from s3.errors import S3Error
@@ -18,6 +19,7 @@ from s3.protocol.preconditions import match, size_condition, time_condition
 from s3.protocol.version_ids import parse_version_id
 from s3.protocol.xml import Element, element, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_large_body
+from s3.shares import holding, wait_for_turn
 
 _MAX_KEYS = 1000
 _MAX_BODY_BYTES = 2 << 20
@@ -93,7 +95,7 @@ async def parse_delete_objects(context: Context, request: S3Request) -> DeleteOb
     slice_ends = 0.0
     for entry in entries:
         if trio.current_time() >= slice_ends:  # a long policy may take milliseconds for each key
-            await trio.lowlevel.checkpoint()
+            await wait_for_turn()
             slice_ends = trio.current_time() + _SLICE_SECONDS
         deletions.append(await _authorize(context, request, entry))
     # One allowed key makes the request count for the bucket's rate limit.
@@ -161,8 +163,12 @@ async def _delete_all(
         for index, deletion in waiting:
             outcomes[index] = await _delete_one(context, request, bucket, deletion)
 
-    async with trio.open_nursery() as nursery:
-        for _ in range(min(_CONCURRENCY, len(allowed))):
+    workers = min(_CONCURRENCY, len(allowed))
+    async with (
+        holding(context.shares.deletions, workers, seconds=MAX_WAIT_SECONDS),
+        trio.open_nursery() as nursery,
+    ):
+        for _ in range(workers):
             nursery.start_soon(work)
     return outcomes
 

@@ -31,9 +31,11 @@ from s3.protocol.messages import Response
 from s3.protocol.version_ids import parse_version_id
 from s3.protocol.xml import element, text, timestamp, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_count
+from s3.shares import wait_for_turn
 
 _MAX_KEYS = 1000
 _PAGE_SECONDS = 5.0  # after which a page is cut short; well below the read timeouts of clients
+_ENTRIES_PER_TURN = 128  # that are formatted before other requests may run
 _TOKEN_PREFIX = b"1:"  # the version of the token format
 
 
@@ -197,7 +199,9 @@ async def _entries(
         else {}
     )
     contents = []
-    for entry in listing.entries:
+    for number, entry in enumerate(listing.entries, 1):
+        if number % _ENTRIES_PER_TURN == 0:
+            await wait_for_turn()
         if not entry.is_prefix:
             optional = restores.get(entry.key, "")
             if params.shows_metadata:
@@ -308,11 +312,12 @@ async def list_object_versions(
     xml += element("IsTruncated", listing.resume is not None)
     stored = (entry.version.etag for entry in listing.entries if entry.version is not None)
     codec = await codec_to_read(context, bucket, stored)
-    rows = [
-        await _row(request, entry, params, bucket, codec)
-        for entry in listing.entries
-        if entry.version is not None
-    ]
+    rows = []
+    for number, entry in enumerate(listing.entries, 1):
+        if number % _ENTRIES_PER_TURN == 0:
+            await wait_for_turn()
+        if entry.version is not None:
+            rows.append(await _row(request, entry, params, bucket, codec))
     rows += [
         f"<CommonPrefixes>{params.element('Prefix', entry.key)}</CommonPrefixes>"
         for entry in listing.entries

@@ -8,6 +8,7 @@ import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, TypeAlias
 
 import attrs
@@ -153,6 +154,11 @@ class Statements(tuple[Statement, ...]):
         del statements  # already stored by tuple.__new__
         self._by_action: dict[str, tuple[Statement, ...]] = {}
 
+    @cached_property
+    def cost(self) -> int:
+        """An upper estimate of the time of one evaluation, in the unit of Pattern.cost."""
+        return _cost_of(self, with_lists=True)
+
     def denials(self) -> "Statements":
         """Returns the statements whose effect is Deny."""
         return Statements(statement for statement in self if not statement.allow)
@@ -276,14 +282,19 @@ def uses_ldap_keys(statements: Sequence[Statement]) -> bool:
     return any(condition.key in LDAP_KEYS for s in statements for condition in s.conditions)
 
 
+def _cost_of(statements: Sequence[Statement], *, with_lists: bool) -> int:
+    cost = sum(pattern.cost for s in statements for pattern in (*s.actions, *s.resources))
+    for condition in (condition for s in statements for condition in s.conditions):
+        cost += condition.cost_for_list(_weight_of(condition.key)) if with_lists else condition.cost
+    return cost
+
+
 def check_cost(statements: Sequence[Statement], *, with_lists: bool = False) -> None:
     """Raises PolicyError if a policy that a tenant has written costs more than MAX_COST.
 
     `with_lists` takes into account that a key may have many values. Policies stored by version 1.1 may exceed that.
     """
-    cost = sum(pattern.cost for s in statements for pattern in (*s.actions, *s.resources))
-    for one in (one for s in statements for one in s.conditions):
-        cost += one.cost_for_list(_weight_of(one.key)) if with_lists else one.cost
+    cost = _cost_of(statements, with_lists=with_lists)
     if cost > MAX_COST:
         raise PolicyError(
             f"the policy is too expensive to evaluate (cost {cost}, limit {MAX_COST}): use fewer variables, "

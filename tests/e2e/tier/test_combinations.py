@@ -13,7 +13,7 @@ from cluster.admin.api.buckets import ListBucketUsage, SetBucketDedup, SetBucket
 from cluster.admin.api.iam import CreateEncryptionKey, RotateEncryptionKey
 from cluster.admin.api.remotes import AddRemote, RemoteSettings
 from cluster.admin.api.tiers import AddTier, RunTransitions, TierLocation
-from s3.request import LARGE_COPIES
+from s3.shares import LARGE_COPIES
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import running_node
 from tests.support.tier.processes import QUICK, ask, list_keys, transition_rule, upload

@@ -130,10 +130,19 @@ def test_a_body_in_tiny_chunks_is_refused_before_it_costs_much() -> None:
     assert signed is not None
     verified = verify(head(), signed, secret=SECRET, region="us-east-1", now=DAY)
     decoder = ChunkDecoder(UNSIGNED_TRAILER, verified, 1 << 20, None)
+
+    def decode_all(data: bytes) -> int:
+        raw = memoryview(bytearray(data))
+        at = size = 0
+        while at < len(raw):
+            at, size = decoder.decode(raw, at, size)
+        assert raw[:size] == b"x" * size
+        return size
+
     few = b"1\r\nx\r\n" * 1000 + b"2000\r\n" + b"x" * 8192 + b"\r\n"
-    assert decoder.decode(memoryview(bytearray(few))) == 9192
+    assert decode_all(few) == 9192
     with pytest.raises(S3Error, match="InvalidChunkSizeError"):
-        decoder.decode(memoryview(bytearray(b"1\r\nx\r\n" * 1000)))
+        decode_all(b"1\r\nx\r\n" * 1000)
 
 
 def test_changing_the_announced_trailer_invalidates_the_signature() -> None:

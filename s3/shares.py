@@ -1,0 +1,122 @@
+"""Divides what the S3 requests of a process share, apart from the memory for object data.
+
+docs/design/shared-resources.md states the resulting guarantees. FairBudget decides how much of each limit one requester
+can have, which is three quarters for one bucket's listings or for one key.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import trio
+
+from cluster.base.errors import OverloadedError
+from cluster.base.fair_budget import FairBudget
+from cluster.base.path_sizes import SMALL_WORK
+from cluster.base.requesters import Requester, current_requester
+
+# Each of these involves many rows or all drives, and has received its body before it runs.
+COSTLY_OPERATIONS = frozenset(
+    {
+        "CreateBucket",
+        "DeleteBucket",
+        "ListBuckets",
+        "ListMultipartUploads",
+        "ListObjects",
+        "ListObjectsV2",
+        "ListObjectVersions",
+        "ListParts",
+    }
+)
+MAX_COSTLY_OPERATIONS = 8  # a drive runs one scan at a time, so more would only wait in its queue
+MAX_DELETIONS = 384  # far below the 4,096 reads that a drive lets wait
+MAX_COMPLETIONS = 64
+MAX_DOCUMENT_MEMORY = 32 << 20
+LARGE_COPIES = 4
+SMALL_COPIES = 16
+COPIES_PER_TIER = 16
+
+_TURNS = trio.lowlevel.RunVar[FairBudget | None]("turns in the event loop", default=None)
+
+
+class Shares:
+    """The limits on the operations that cost much more than the size of their requests suggests.
+
+    A copy holds one of the store's buffers for reading while it waits for another to write into. The limits on
+    concurrent copies prevent the deadlock in which copies hold all buffers and each waits for one more. Copies
+    from a tier read into no such buffer, and have their own limit, so that a tier that hangs delays no other copy.
+    """
+
+    def __init__(self) -> None:
+        self.costly_operations = fixed_budget(MAX_COSTLY_OPERATIONS)
+        self.deletions = fixed_budget(MAX_DELETIONS)  # the keys on which DeleteObjects is working
+        self.completions = fixed_budget(MAX_COMPLETIONS)
+        self.documents = fixed_budget(MAX_DOCUMENT_MEMORY)  # in bytes; see DocumentMemory
+        # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
+        self.long_parses = fixed_budget(1)
+        self.large_copies = fixed_budget(LARGE_COPIES)
+        self.small_copies = fixed_budget(SMALL_COPIES)
+        self.tier_copies = defaultdict[str, FairBudget](lambda: fixed_budget(COPIES_PER_TIER))
+
+
+class DocumentMemory:
+    """The memory that one request holds for an XML or JSON document, until its response has been sent.
+
+    A client can delay the end of its request, and the reading of the response, for minutes. Documents of up to 64 KiB
+    are bounded by the number of connections, and are not charged.
+    """
+
+    _requester: Requester | None = None
+    _size = 0
+
+    def __init__(self, budget: FairBudget) -> None:
+        self._budget = budget
+
+    def grow_to(self, size: int) -> None:
+        """Charges the current requester for a document of `size` bytes. Raises OverloadedError instead of waiting."""
+        if size <= max(SMALL_WORK, self._size):
+            return
+        self._requester = self._requester or current_requester()
+        if not self._budget.try_acquire(self._requester, size - self._size):
+            raise OverloadedError("too many large documents are being transferred")
+        self._size = size
+
+    def release(self) -> None:
+        """Ends the charge."""
+        if self._requester is not None and self._size:
+            self._budget.release(self._requester, self._size)
+            self._size = 0
+
+
+def fixed_budget(limit: int) -> FairBudget:
+    """Returns a budget whose limit never changes."""
+    return FairBudget(lambda: limit)
+
+
+@asynccontextmanager
+async def holding(
+    budget: FairBudget, size: int = 1, *, seconds: float = math.inf
+) -> AsyncIterator[None]:
+    """Holds `size` units for the current requester. Raises OverloadedError if it has waited for `seconds`."""
+    requester = current_requester()
+    await budget.acquire(requester, size, seconds=seconds)
+    try:
+        yield
+    finally:
+        budget.release(requester, size)
+
+
+async def wait_for_turn() -> None:
+    """Lets other tasks run before the caller computes for a millisecond or more.
+
+    After a plain checkpoint, every waiting task would compute in the same iteration of the event loop, so a client with
+    a hundred connections would make each iteration a hundred times as long. Here, only one task continues in an
+    iteration, and requesters take turns.
+    """
+    turns = _TURNS.get()
+    if turns is None:
+        turns = fixed_budget(1)
+        _TURNS.set(turns)
+    async with holding(turns):
+        await trio.lowlevel.checkpoint()
