@@ -33,6 +33,7 @@ from tests.support.minio.cluster import running_minio_cluster
 
 MAX_RATIO = 2  # of the bystander's time to its time on MinIO
 _HEAD_START_SECONDS = 3  # of the hostile caller
+_WARMING_CLIENTS = 4  # so that each worker has loaded its modules, and has connected to its peers
 _KEYS = "application", "application-secret"
 _GET = Request("GET", "photo", MIB)
 _GET_PAUSE_SECONDS = 0.2
@@ -142,7 +143,8 @@ def _measure(kind: str, node, seconds: float, record: Path) -> Service:
     """Runs both callers against one node, and writes the bystander's replies to `record`."""
     target = Target(node.endpoint, node.access_key, node.secret_key)
     create_bucket(node)
-    first_replies = Clients([node], [[attrs.evolve(_GET, method="PUT"), _GET]]).run_all()
+    first_requests = [attrs.evolve(_GET, method="PUT"), _GET]
+    first_replies = Clients([node], [first_requests] * _WARMING_CLIENTS).run_all()
     assert all(reply.outcome == OK for reply in first_replies), first_replies
     reader = Clients([node], [itertools.repeat(_GET)], pause_seconds=_GET_PAUSE_SECONDS)
     uploads = []
