@@ -84,6 +84,7 @@ SAMPLES = {  # arguments for the reads of an index, by their type
     Skip: list(Skip),
     int: [1, 99],
     str: ["hint"],
+    bytes: [b"", b"\xff"],
 }
 
 
