@@ -61,9 +61,9 @@ class FairBudget:
         """Whether any request waits."""
         return bool(self._lines)
 
-    def is_waiting(self, requester: Requester) -> bool:
-        """Returns whether the client of this requester waits for any key of its bucket."""
-        return requester[:_BUCKET] in self._lines
+    def count_waiting(self, requester: Requester) -> int:
+        """Returns for how many keys of its bucket the client of this requester waits."""
+        return len(self._lines.get(requester[:_BUCKET], ()))
 
     def try_acquire(self, requester: Requester, size: int) -> bool:
         """Takes `size` units if that needs no wait, and returns whether it did."""
@@ -109,7 +109,7 @@ class FairBudget:
         self._enter(claim, goes_first=goes_first)
         if claim.granted.is_set():
             return
-        if seconds < math.inf and len(self._lines[requester[:_BUCKET]]) > MAX_WAITING_KEYS:
+        if seconds < math.inf and self.count_waiting(requester) > MAX_WAITING_KEYS:
             self._withdraw(claim)
             raise OverloadedError(f"{MAX_WAITING_KEYS} requests of this client are waiting")
         try:

@@ -13,7 +13,7 @@ import trio
 
 from cluster.base.errors import OverloadedError
 from cluster.base.estimates import DecayingSum
-from cluster.base.fair_budget import MAX_WAIT_SECONDS, FairBudget
+from cluster.base.fair_budget import MAX_WAIT_SECONDS, MAX_WAITING_KEYS, FairBudget
 from cluster.base.meters import GaugeMeter
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.base.requesters import Requester, current_requester
@@ -173,6 +173,10 @@ class Ticket:
             return
         if budget.try_acquire(self._requester, size):
             return
+        lines = self._budgets.incomplete, self._work
+        waiting_keys = sum(line.count_waiting(self._requester) for line in lines)
+        if self._patience < math.inf and waiting_keys >= MAX_WAITING_KEYS:
+            raise OverloadedError(f"{waiting_keys} uploads of this client are waiting")
         began = trio.current_time()
         self._budgets.waiting += 1
         _WAITING.add(1)

@@ -44,7 +44,7 @@ class BufferPool:
 
     def is_short(self, requester: Requester) -> bool:
         """Returns whether the requester's client is already waiting for memory."""
-        return self._reserved.is_waiting(requester)
+        return self._reserved.count_waiting(requester) > 0
 
     async def reserve(self, requester: Requester, size: int, *, seconds: float = math.inf) -> None:
         """Waits until `size` bytes are reserved, without allocating a buffer. Raises as FairBudget.acquire does.
