@@ -67,7 +67,8 @@ def replace_a_drive(remote, cluster):
     third.drive(3).mkdir()
     replaced = remote("drive", "replace", dead["drive"], str(third.drive(3)), "--yes")
     assert "the new drive has all its data" in replaced.stdout, replaced.stderr
-    assert json_output(cluster.nodes[0], "layout", "show")["unused_drives"] == []
+    # The dead drive is listed as unused until its node has reported that it has removed it.
+    block_until(lambda: not json_output(cluster.nodes[0], "layout", "show")["unused_drives"])
     assert "the repair queues are empty" in remote("heal", "status", "--wait").stdout
     refused = remote("node", "retire", str(dead["node"]), "--yes")
     assert refused.returncode == exits.CONFIG
