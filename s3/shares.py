@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from cluster.base.errors import OverloadedError
-from cluster.base.fair_budget import FairBudget
+from cluster.base.fair_budget import FairBudget, fixed_budget
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.base.requesters import Requester, current_requester
 
@@ -87,11 +87,6 @@ class DocumentMemory:
         if self._requester is not None and self._size:
             self._budget.release(self._requester, self._size)
             self._size = 0
-
-
-def fixed_budget(limit: int) -> FairBudget:
-    """Returns a budget whose limit never changes."""
-    return FairBudget(lambda: limit)
 
 
 @asynccontextmanager

@@ -184,3 +184,8 @@ class FairBudget:
             if self._lines[group]:
                 return
             del self._lines[group]
+
+
+def fixed_budget(limit: int) -> FairBudget:
+    """Returns a budget whose limit never changes."""
+    return FairBudget(lambda: limit)

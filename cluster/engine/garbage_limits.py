@@ -9,9 +9,8 @@ import attrs
 from cluster.base.ids import BucketId, DataId
 
 _SLOTS = 64  # into which the grace period is divided for counting the garbage that it keeps
-_LEAST_BYTES = (
-    64 << 10
-)  # that a group counts while it waits for its readers, which bounds the number of such groups
+# A group that waits for its readers counts with at least this size, which bounds the number of such groups.
+_LEAST_BYTES = 64 << 10
 
 
 class GarbageLimit(NamedTuple):

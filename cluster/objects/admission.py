@@ -13,7 +13,7 @@ import trio
 
 from cluster.base.errors import OverloadedError
 from cluster.base.estimates import DecayingSum
-from cluster.base.fair_budget import MAX_WAIT_SECONDS, MAX_WAITING_KEYS, FairBudget
+from cluster.base.fair_budget import MAX_WAIT_SECONDS, MAX_WAITING_KEYS, FairBudget, fixed_budget
 from cluster.base.meters import GaugeMeter
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.base.requesters import Requester, current_requester
@@ -64,8 +64,8 @@ class UploadBudgets:
 
     def __init__(self, pool: BufferPool) -> None:
         self.pool = pool
-        self.incomplete = FairBudget(lambda: pool.budget)
-        self.streams = FairBudget(lambda: _STREAMS)
+        self.incomplete = fixed_budget(pool.budget)
+        self.streams = fixed_budget(_STREAMS)
         self.waiting = 0  # uploads that wait for a turn
         self._large = _Work(pool.budget * 2 // 3, _LARGE_UPLOADS)  # parity needs the rest
         self._small = _Work(_SMALL_BYTES, _SMALL_UPLOADS)

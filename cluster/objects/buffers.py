@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import trio
 
-from cluster.base.fair_budget import FairBudget
+from cluster.base.fair_budget import fixed_budget
 from cluster.base.path_sizes import SMALL_WORK
 from cluster.base.requesters import Requester
 from cluster.base.supervision import Background
@@ -30,7 +30,7 @@ class BufferPool:
     def __init__(self, budget: int, nursery: Background) -> None:
         self.budget = budget
         self._nursery = nursery
-        self._reserved = FairBudget(lambda: budget)
+        self._reserved = fixed_budget(budget)
         self._free: dict[int, list[memoryview]] = {}  # by size, least recently used first
         self._kept = 0  # total bytes in `_free`
         self._offers: dict[object, _Offer] = {}  # by holder, oldest first

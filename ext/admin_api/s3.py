@@ -13,7 +13,7 @@ from starlette.types import Receive, Scope, Send
 
 from cluster.admin.api.base import API_PREFIX, AdminError
 from cluster.base.errors import ClusterError
-from cluster.base.fair_budget import FairBudget
+from cluster.base.fair_budget import FairBudget, fixed_budget
 from cluster.base.requesters import Requester
 from ext.admin_api.application import json_response
 from ext.site import AdminSite, WebCaller
@@ -24,7 +24,6 @@ from s3.errors import S3Error
 from s3.http.connection import ResponseBroken
 from s3.protocol.messages import BodyError, RequestHead
 from s3.request import Identity
-from s3.shares import fixed_budget
 
 _MAX_ARCHIVES = 4  # at a time, since each keeps the names of its members in memory
 _DISCARD_SECONDS = 30.0

@@ -6,7 +6,7 @@ import msgspec
 import trio
 
 from cluster.admin.api.base import AdminCaller, AdminError
-from cluster.base.fair_budget import FairBudget
+from cluster.base.fair_budget import FairBudget, fixed_budget
 from cluster.base.requesters import current_requester
 from cluster.layout.levels import SECOND_LEVEL
 from ext.notifications.api import ObjectEvent, WatchBucket, WatchPage
@@ -18,7 +18,6 @@ from s3.operations import BUCKET, S3Operation
 from s3.protocol.messages import Response
 from s3.protocol.names import check_key
 from s3.request import Context, Credential, Need, Parsed, S3Request, find_bucket
-from s3.shares import fixed_budget
 from s3.signatures.presigned import session_token_of
 
 _MAX_LISTENERS = 32  # of one process, since each polls all nodes

@@ -30,9 +30,8 @@ from s3.protocol.messages import Handler, RequestHead
 
 _ACCEPTED_AT_ONCE = 32  # before yielding to other tasks
 _PATH_SHARE = 3 / 4  # of the connections of an address, which one path may occupy
-_UNCOUNTED_SHARE = (
-    1 / 8
-)  # of the same; with so few connections, counting requests is not worth its time
+# While an address has fewer than this share of its connections, counting its requests is not worth the time.
+_UNCOUNTED_SHARE = 1 / 8
 # How long to wait for a process with fewer connections to accept a new one.
 _YIELD_POLLS, _YIELD_SECONDS = 10, 0.001
 

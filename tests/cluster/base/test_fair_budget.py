@@ -6,7 +6,7 @@ from hypothesis import given, strategies as st
 from trio.testing import wait_all_tasks_blocked
 
 from cluster.base.errors import OverloadedError
-from cluster.base.fair_budget import MAX_WAITING_KEYS, FairBudget
+from cluster.base.fair_budget import MAX_WAITING_KEYS, fixed_budget
 from cluster.base.requesters import Requester
 
 GREEDY = Requester("user", "address", "bucket", b"key")
@@ -28,7 +28,7 @@ def vary(field, number):
     ],
 )
 async def test_a_group_leaves_room_for_its_neighbor(nursery, varied, share, bystander):
-    budget = FairBudget(lambda: 1000)
+    budget = fixed_budget(1000)
     for number in range(1000):
         nursery.start_soon(budget.acquire, vary(varied, number) if varied else GREEDY, 1)
     await wait_all_tasks_blocked()
@@ -58,22 +58,22 @@ async def use_in_turn(budget, requests):
 @pytest.mark.parametrize("field", Requester._fields)
 async def test_requesters_take_turns_however_many_requests_they_have(autojump_clock, field):
     requests = [("g", GREEDY, 1)] * 5 + [("b", vary(field, 1), 1)] * 2
-    assert await use_in_turn(FairBudget(lambda: 1), requests) == "gbgbggg"
+    assert await use_in_turn(fixed_budget(1), requests) == "gbgbggg"
 
 
 async def test_many_keys_give_a_client_no_more_turns(autojump_clock):
     requests = [("g", vary("key", number), 1) for number in range(4)]
     requests += [("b", vary("address", 1), 1)] * 2
-    assert await use_in_turn(FairBudget(lambda: 1), requests) == "gbgbgg"
+    assert await use_in_turn(fixed_budget(1), requests) == "gbgbgg"
 
 
 async def test_a_request_goes_first_only_among_those_of_its_client(autojump_clock):
     requests = [("o", vary("address", 1), 1), ("n", vary("key", 1), 1), ("f", GREEDY, 1, True)]
-    assert await use_in_turn(FairBudget(lambda: 1), requests) == "ofn"
+    assert await use_in_turn(fixed_budget(1), requests) == "ofn"
 
 
 async def test_small_requests_do_not_overtake_a_large_one(nursery):
-    budget = FairBudget(lambda: 100)
+    budget = fixed_budget(100)
     await budget.acquire(GREEDY, 50)
     nursery.start_soon(budget.acquire, vary("user", 1), 60)
     await wait_all_tasks_blocked()
@@ -83,7 +83,7 @@ async def test_small_requests_do_not_overtake_a_large_one(nursery):
 
 
 async def test_a_cancelled_wait_unblocks_the_next(autojump_clock, nursery):
-    budget = FairBudget(lambda: 100)
+    budget = fixed_budget(100)
     await budget.acquire(GREEDY, 50)
     nursery.start_soon(budget.acquire, vary("user", 2), 40)
     with trio.move_on_after(1):
@@ -92,7 +92,7 @@ async def test_a_cancelled_wait_unblocks_the_next(autojump_clock, nursery):
 
 
 async def test_a_grant_that_meets_a_cancellation_is_returned(nursery):
-    budget, scope = FairBudget(lambda: 1), trio.CancelScope()
+    budget, scope = fixed_budget(1), trio.CancelScope()
 
     async def wait():
         with scope:
@@ -108,7 +108,7 @@ async def test_a_grant_that_meets_a_cancellation_is_returned(nursery):
 
 
 async def test_a_request_that_cannot_begin_in_time_is_refused(autojump_clock):
-    budget = FairBudget(lambda: 1)
+    budget = fixed_budget(1)
     await budget.acquire(GREEDY, 1)
     with pytest.raises(OverloadedError):
         await budget.acquire(GREEDY, 1, seconds=7)
@@ -116,7 +116,7 @@ async def test_a_request_that_cannot_begin_in_time_is_refused(autojump_clock):
 
 
 async def test_only_the_client_with_the_long_line_is_refused_at_once(autojump_clock, nursery):
-    budget = FairBudget(lambda: 1)
+    budget = fixed_budget(1)
     for number in range(1 + MAX_WAITING_KEYS):
         nursery.start_soon(budget.acquire, vary("key", number), 1)
     await wait_all_tasks_blocked()
@@ -135,7 +135,7 @@ _REQUESTS = st.tuples(
 
 @given(st.lists(_REQUESTS, max_size=30))
 def test_the_limit_holds_and_every_patient_request_is_served(requests):
-    budget = FairBudget(lambda: 60)
+    budget = fixed_budget(60)
 
     async def use(requester, size, seconds, goes_first, is_patient):
         with trio.fail_after(1000) if is_patient else trio.move_on_after(2):
