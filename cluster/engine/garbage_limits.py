@@ -28,6 +28,8 @@ class GarbageGroup(NamedTuple):
     bucket: BucketId
     bodies: Sequence[DataId]
     shard_bytes: int
+    # The parts of a deduplicated object have no common key, so a drive cannot tell which of them a download will need.
+    is_shared: bool = False
 
 
 class LimitedCollector(Protocol):
@@ -97,7 +99,8 @@ class LimitedGarbage:
     def take_removable(self, is_read: Callable[[Sequence[DataId]], bool]) -> list[GarbageGroup]:
         """Returns and forgets the excess that nobody reads, and the oldest of the rest if that is too much, too.
 
-        The newest group that is being read stays whatever its size, since it may be older than the quota.
+        The newest group that is being read stays whatever its size, since it may be older than the quota. Shared
+        bodies always count as being read.
         """
         removable: list[GarbageGroup] = []
         for holding in self._holdings.values():
@@ -106,7 +109,7 @@ class LimitedGarbage:
             for group in reversed(holding.excess):
                 size = max(group.shard_bytes, _LEAST_BYTES)
                 fits = not spared or spared_bytes + size <= holding.limit.read_bytes
-                if fits and is_read(group.bodies):
+                if fits and (group.is_shared or is_read(group.bodies)):
                     spared.appendleft(group)
                     spared_bytes += size
                 else:

@@ -16,6 +16,7 @@ from cluster.engine.local.free_space import FreeSpace
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.rows.shards import ShardKey, ShardRows
 from cluster.register.keys import bucket_of
+from cluster.register.shared import is_shared
 
 # The polling interval during a change of the code, when the originals of the copies would soon fill a small drive.
 _RECODING_SECONDS = 0.2
@@ -173,6 +174,7 @@ class GarbageCollector:
                 bucket_of(owner),
                 [shard.data_id for shard in shards],
                 sum(shard.payload_bytes for shard in shards),
+                is_shared(owner),
             )
             for (due_ms, owner), shards in by_key.items()
         ]

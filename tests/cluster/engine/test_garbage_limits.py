@@ -52,3 +52,10 @@ def test_an_object_that_is_larger_than_the_quota_can_be_read_to_its_end():
     garbage = with_groups(0)
     garbage.add(group(0, 100 * MIB), LIMIT)
     assert take(garbage, read=[0]) == []
+
+
+def test_the_newest_shared_bodies_stay_without_a_known_reader():
+    garbage = with_groups(2)
+    for number in range(2, 7):
+        garbage.add(group(number)._replace(is_shared=True), LIMIT)
+    assert take(garbage) == [2, 3]
