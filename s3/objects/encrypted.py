@@ -50,6 +50,8 @@ from s3.protocol.messages import Headers
 from s3.request import Context
 
 _BATCH_BYTES = 4 * SEGMENT  # bytes that a thread hashes and encrypts in one step
+_FIRST_BUFFER_BYTES = 8 << 10
+_BUFFER_GROWTH = 8
 
 # Adapts the BodySummary of the plaintext, given its size in bytes, to the encrypted object.
 Finish = Callable[[BodySummary, int], BodySummary]
@@ -250,7 +252,7 @@ class _EncryptingSource:
     _digests: Sequence[Digest]
     _key: bytes
     size: int = 0  # of the plaintext so far
-    _buffer: bytearray = attrs.field(factory=lambda: bytearray(_BATCH_BYTES))
+    _buffer: bytearray = attrs.field(factory=lambda: bytearray(_FIRST_BUFFER_BYTES))
     _filled: int = 0
     _ready: memoryview = attrs.field(factory=lambda: memoryview(b""))
     _ended: bool = False
@@ -267,6 +269,8 @@ class _EncryptingSource:
             if self._ended and not self._filled:
                 return 0
             while self._filled < _BATCH_BYTES and not self._ended:
+                if self._filled == len(self._buffer):
+                    self._grow_buffer()
                 count = await self._plain.readinto(memoryview(self._buffer)[self._filled :])
                 self._filled += count
                 self._ended = count == 0
@@ -283,6 +287,11 @@ class _EncryptingSource:
         buffer[:count] = self._ready[:count]
         self._ready = self._ready[count:]
         return count
+
+    def _grow_buffer(self) -> None:
+        """Replaces the full buffer, so that memory is held for bytes that have arrived (ADR 103)."""
+        size = min(_BUFFER_GROWTH * self._filled, _BATCH_BYTES)
+        self._buffer = self._buffer + bytes(size - self._filled)
 
     def _hash_and_encrypt(self, plaintext: memoryview) -> memoryview:
         for digest in self._digests:
