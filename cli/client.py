@@ -6,7 +6,6 @@ the server, because that would slow down the start of every command.
 
 import http.client
 import json
-import socket
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -26,7 +25,7 @@ from cli.target import (
     refuse_remote,
 )
 from cluster.admin.api.base import API_PREFIX, AdminError, AdminRequest
-from cluster.base.unix_path import short_path
+from cluster.base.private_socket import connect_privately
 from cluster.state.directory import SOCKET
 
 _R = TypeVar("_R")
@@ -141,7 +140,4 @@ class _UnixConnection(http.client.HTTPConnection):
         self._state = state
 
     def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(self.timeout)
-        with short_path(self._state / SOCKET) as path:
-            self.sock.connect(path)
+        self.sock = connect_privately(self._state / SOCKET, _SECONDS)

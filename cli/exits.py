@@ -7,6 +7,7 @@ from typing import Any, NoReturn
 
 from cli.output.text import escaped
 from cluster.base.errors import ClusterError, ConfigError, UnavailableError
+from cluster.state.durable_files import UNSUPPORTED_ADVICE, is_unsupported
 
 OK = 0
 FAILED = 1  # the command was understood, but has failed
@@ -48,6 +49,8 @@ def exit_on_error() -> Iterator[None]:
         found = f"{_first(group)}. See the troubleshooting guide", FAILED
     except* OSError as group:
         found = _first(group), FAILED
+        if group.subgroup(lambda error: isinstance(error, OSError) and is_unsupported(error)):
+            found = f"{_first(group)}. {UNSUPPORTED_ADVICE}", CONFIG
     # Debian 12's Python wraps an exit from within `except*` in a group, and the process ends with a traceback.
     if found is not None:
         fail(*found)

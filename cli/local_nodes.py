@@ -10,12 +10,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.base.memory_files import create_memory_file
+from cluster.base.memory_files import SHARED_MEMORY, create_memory_file
 
 _PROCESSES = Path("/proc")
 _PROCESS_NAME = b"storectl"
 _MARK = "storectl-state-"
-_MARK_LINK = re.compile(rf"/memfd:{_MARK}([0-9]+)")  # see memfd_create(2)
+_MARK_LINK = re.compile(rf"(?:/memfd:|{SHARED_MEMORY}/){_MARK}([0-9]+)")
 
 
 class RunningNode(NamedTuple):

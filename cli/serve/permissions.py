@@ -10,6 +10,7 @@ import os
 import pwd
 import shlex
 import stat
+import tempfile
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -115,7 +116,7 @@ def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False)
                 f"Run as root: chown -R {_user_name(os.geteuid())} {paths}"
             )
         marker.unlink()
-    elif owner := _find_owner(state, drives):
+    elif (owner := _find_owner(state, drives)) and not _is_squashed_to(owner, state, drives):
         user = _user_name(owner)
         if not allow_root:
             raise ConfigError(
@@ -151,6 +152,21 @@ def _find_owner(state: Path, drives: Sequence[Path]) -> int:
         return owner
     found = call_for_directories(lambda drive: _owner_of(drive / COPIES[0]), drives)
     return max((owner or 0 for owner in found.values()), default=0)
+
+
+def _is_squashed_to(owner: int, state: Path, drives: Sequence[Path]) -> bool:
+    """Returns whether the files that root creates in the store belong to `owner`, as with NFS's root_squash."""
+
+    def find_creator(directory: Path) -> list[int]:
+        with suppress(OSError), tempfile.TemporaryFile(dir=directory) as file:
+            return [os.fstat(file.fileno()).st_uid]
+        return []
+
+    marks = [state / NODE_FILE, *(drive / COPIES[0] for drive in drives)]
+    found = call_for_directories(
+        lambda mark: find_creator(mark.parent) if _owner_of(mark) == owner else [], marks
+    )
+    return {creator for creators in found.values() for creator in creators} == {owner}
 
 
 def _owner_of(path: Path) -> int | None:

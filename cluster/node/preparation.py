@@ -34,7 +34,12 @@ from cluster.engine.local.format import (
 )
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import DEFAULT_STATE, FORK_FILE, NodeRecord, StateDirectory
-from cluster.state.durable_files import create_directory, is_disk_error
+from cluster.state.durable_files import (
+    UNSUPPORTED_ADVICE,
+    create_directory,
+    is_disk_error,
+    is_unsupported,
+)
 from cluster.state.locations import DriveLocation
 from cluster.state.mirror import MIRROR
 from cluster.state.relocation import refuse_moved
@@ -150,9 +155,10 @@ def prepare_drives(
             state.archive_former_store()
         format_drives(plan, files)
     except OSError as error:
-        raise ConfigError(
-            f"formatting failed: {error}. Correct that and start again: the start continues where it stopped."
-        ) from error
+        advice = "Correct that and start again: the start continues where it stopped."
+        if is_unsupported(error):
+            advice = UNSUPPORTED_ADVICE
+        raise ConfigError(f"formatting failed: {error}. {advice}") from error
     healthy = [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE]
     store_list(plan, healthy, files)  # some may have missed a change of the drive list
     return plan

@@ -7,7 +7,6 @@ functions block.
 
 import hmac
 import json
-import os
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -36,7 +35,7 @@ from cluster.state.directory import (
     NEXT_KEY_FILE,
     StateDirectory,
 )
-from cluster.state.durable_files import create_directory
+from cluster.state.durable_files import create_directory, give_to_owner_of
 from cluster.state.mirror import read_mirrored, write_mirrored
 from cluster.state.secrets import identify_key
 from cluster.transport.tls.identity import Authority, fingerprint, make_authority
@@ -159,15 +158,15 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
         is_before = True
     if backup.next_authority is not None and is_before and lacks_next:
         write_next_authority(state.path, backup.next_authority)
-        _hand_to_owner(state.path / NEXT_AUTHORITY_FILE)
+        give_to_owner_of(state.path.stat(), state.path / NEXT_AUTHORITY_FILE)
         written.append(state.path / NEXT_AUTHORITY_FILE)
     if not state.has_key:
         state.write_key(backup.master_key)
-        _hand_to_owner(state.key_path)
+        give_to_owner_of(state.path.stat(), state.key_path)
         written.append(state.key_path)
     if backup.next_key is not None and backup.next_key not in state.list_keys():
         state.write_next_key(backup.next_key)
-        _hand_to_owner(state.path / NEXT_KEY_FILE)
+        give_to_owner_of(state.path.stat(), state.path / NEXT_KEY_FILE)
         written.append(state.path / NEXT_KEY_FILE)
     return written
 
@@ -201,7 +200,7 @@ def note_backup(backup: Backup, state: StateDirectory) -> None:
     lines += [_name_authority(one) for one in backup.authorities if one.is_intact]
     with suppress(OSError):
         write_mirrored(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
-        _hand_to_owner(state.path / LAST_BACKUP_FILE)
+        give_to_owner_of(state.path.stat(), state.path / LAST_BACKUP_FILE)
 
 
 def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "none"]:
@@ -265,14 +264,7 @@ def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> 
 def _write_authority(state: StateDirectory, authority: Authority) -> None:
     path = state.path / AUTHORITY_FILE
     write_mirrored(path, authority.certificate + authority.key)
-    _hand_to_owner(path)
-
-
-def _hand_to_owner(path: Path) -> None:
-    """If running as root, gives a file to the owner of its directory, which is the user that runs the node."""
-    if os.geteuid() == 0:
-        directory = path.parent.stat()
-        os.chown(path, directory.st_uid, directory.st_gid, follow_symlinks=False)
+    give_to_owner_of(path.parent.stat(), path)
 
 
 def check_passphrase(passphrase: str) -> str:

@@ -12,11 +12,21 @@ _DISK_ERRORS = frozenset({
     errno.EIO, errno.ENODATA, errno.EBADMSG, errno.EROFS, errno.ENOSPC, errno.EDQUOT,
     getattr(errno, "EUCLEAN", errno.EIO),  # only Linux has it
 })  # fmt: skip
+_UNSUPPORTED = frozenset({errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOLCK, errno.EINVAL})
+UNSUPPORTED_ADVICE = (
+    "The file system or the kernel lacks an operation that a node needs: keep the store on a local file system, such "
+    "as ext4 or XFS, or in a named volume of the container (see docs/reference/requirements.md)"
+)
 
 
 def is_disk_error(error: OSError) -> bool:
     """Returns whether an error comes from a disk that fails or is full, and not from a wrong path or permission."""
     return error.errno in _DISK_ERRORS
+
+
+def is_unsupported(error: OSError) -> bool:
+    """Returns whether an error means that the file system or the kernel does not offer an operation at all."""
+    return error.errno in _UNSUPPORTED
 
 
 def explain_read_error(error: OSError) -> str:
@@ -28,12 +38,21 @@ def explain_read_error(error: OSError) -> str:
 
 
 def sync_directory(path: Path) -> None:
-    """Makes the directory's entries durable."""
+    """Makes the directory's entries durable, unless its file system has no such operation, as with SMB."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(fd)
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # PostgreSQL ignores this, too
+            raise
     finally:
         os.close(fd)
+
+
+def give_to_owner_of(like: os.stat_result, path: Path) -> None:
+    """Gives a file that root has created to the owner of another, so that the user of the node can read it."""
+    if os.geteuid() == 0 and path.lstat().st_uid != like.st_uid:
+        os.chown(path, like.st_uid, like.st_gid, follow_symlinks=False)
 
 
 def find_nearest_existing(path: Path) -> Path:

@@ -17,7 +17,12 @@ from pathlib import Path
 import crc32c
 import msgspec
 
-from cluster.state.durable_files import is_disk_error, sync_directory, write_private
+from cluster.state.durable_files import (
+    give_to_owner_of,
+    is_disk_error,
+    sync_directory,
+    write_private,
+)
 
 MIRROR = "state-mirror"  # a directory of its own, which most file systems place on another part of the disk
 _MIRRORED = re.compile(
@@ -157,16 +162,14 @@ def _find_copy(path: Path) -> tuple[bytes, bytes] | None:
 def _write_copy(path: Path, data: bytes) -> None:
     status = path.stat()
     # After this, even a write within the same tick of the kernel's clock gives the file another mtime.
-    with suppress(PermissionError):
+    with suppress(OSError):  # not every file system lets its users set times
         os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns - 1))
     stamp, present = _read(path)
     if present != data:
         return  # an operator has just replaced the file, and this copy would undo that
     body, copy = stamp + data, _copy_of(path)
     write_private(copy, _checksum(body, path) + body)
-    if os.geteuid() == 0:  # as in `sudo storectl cluster backup`
-        owner = copy.parent.stat()
-        os.chown(copy, owner.st_uid, -1, follow_symlinks=False)
+    give_to_owner_of(copy.parent.stat(), copy)  # as in `sudo storectl cluster backup`
 
 
 def _unpack(packed: bytes, path: Path) -> tuple[bytes, bytes] | None:

@@ -15,7 +15,12 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.state.directory import ENDPOINT_FILE, FORK_FILE, NODE_FILE, SOCKET, StateDirectory
-from cluster.state.durable_files import create_directory, sync_directory, write_private
+from cluster.state.durable_files import (
+    create_directory,
+    give_to_owner_of,
+    sync_directory,
+    write_private,
+)
 from cluster.state.locations import only_directories
 from cluster.state.mirror import MIRROR, read_mirrored, scrub_mirrored
 
@@ -88,21 +93,21 @@ def _copy_state(old: Path, new: Path) -> None:
     source, target, owner = StateDirectory(old), StateDirectory(new), (old / NODE_FILE).stat()
     create_directory(new, 0o700)
     if not any(new.iterdir()):
-        _set_owner(new, owner)
+        give_to_owner_of(owner, new)
     _write_mark(new / _INCOMPLETE_FILE, old)
     target.remove(MOVED_FILE)  # the state may be returning
     _remove_own_entries(new)  # the node may have run since an interrupted move
     for entry in _list_own_entries(old):
         if entry.name == MIRROR:  # it is filled below, since the old one may be damaged
             create_directory(new / MIRROR, 0o700)
-            _set_owner(new / MIRROR, owner)
+            give_to_owner_of(owner, new / MIRROR)
         else:
             _copy(entry, new / entry.name)
     record = source.read_record()
     # The copy of a node must remain recognizable as one, and the original as the original (I30).
     if record is not None and record.directory == source.locate():
         target.write_record(replace(record, directory=target.locate()))
-        _set_owner(new / NODE_FILE, owner)
+        give_to_owner_of(owner, new / NODE_FILE)
     scrub_mirrored(new)
 
 
@@ -116,7 +121,7 @@ def _copy(source: Path, target: Path) -> None:
                 _copy(entry, target / entry.name)
     else:
         write_private(target, read_mirrored(source))
-    _set_owner(target, source.lstat())
+    give_to_owner_of(source.lstat(), target)
     sync_directory(target.parent)
 
 
@@ -131,11 +136,6 @@ def _remove_own_entries(state: Path) -> None:
         else:
             entry.unlink(missing_ok=True)
     sync_directory(state)
-
-
-def _set_owner(path: Path, like: os.stat_result) -> None:
-    if os.geteuid() == 0:
-        os.chown(path, like.st_uid, like.st_gid, follow_symlinks=False)
 
 
 def _write_mark(path: Path, other: Path) -> None:

@@ -1,10 +1,9 @@
 """Serves the admin operations to local operators, as JSON over HTTP on a Unix socket.
 
-The socket is in the state directory and has mode 0600. That is the only access control: any client that can connect may
-run every operation.
+Only the node's own user and root can connect to the socket in the state directory. That is the only access control: any
+client that can connect may run every operation.
 """
 
-import socket
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -20,8 +19,8 @@ from cluster.admin.service import (
     OperationTable,
     supervise_operation,
 )
+from cluster.base.private_socket import listen_privately
 from cluster.base.supervision import Emit
-from cluster.base.unix_path import short_path
 from cluster.node.join.server import JoinServer
 from cluster.state.directory import SOCKET
 from s3.delegation import DelegatedS3, local_caller
@@ -96,14 +95,5 @@ def _json(status: int, content: Any) -> Response:
 
 async def listen(state: Path) -> trio.SocketListener:
     """Opens the listener. A stale socket file is safe to replace, because this process holds the node's locks."""
-    (state / SOCKET).unlink(missing_ok=True)
-    sock = trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    try:
-        with short_path(state / SOCKET) as path:
-            await sock.bind(path)
-        (state / SOCKET).chmod(0o600)
-    except BaseException:
-        sock.close()
-        raise
-    sock.listen(16)
-    return trio.SocketListener(sock)
+    sock = await trio.to_thread.run_sync(listen_privately, state / SOCKET)
+    return trio.SocketListener(trio.socket.from_stdlib_socket(sock))

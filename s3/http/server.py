@@ -5,7 +5,6 @@ whitespace to the clients of long operations.
 """
 
 import socket
-import struct
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -17,6 +16,7 @@ import trio
 
 from cluster.base.listening import address_group
 from cluster.base.meters import CounterMeter, GaugeMeter
+from cluster.base.private_socket import is_intruder, read_peer_user
 from cluster.base.supervision import keep_running, run_isolated
 from s3.http.certificate import Certificate
 from s3.http.client_socket import ClientSocket
@@ -164,6 +164,9 @@ class HttpServer:
                         self._idle.close_oldest()
                         await trio.sleep(0.1)
                         break
+                    if is_intruder(client):
+                        client.close()
+                        continue
                     # sets TCP_NODELAY
                     sock = trio.SocketStream(trio.socket.from_stdlib_socket(client)).socket
                     if not self._admit(sock, connections):
@@ -299,8 +302,7 @@ def _enforce_time_limits(connection: Connection, settings: ServerSettings, now: 
 
 def _peer(sock: trio.socket.SocketType) -> str:
     if sock.family == socket.AF_UNIX:
-        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
-        return f"uid={struct.unpack('iII', credentials)[1]}"  # struct ucred, see unix(7)
+        return f"uid={read_peer_user(sock)}"
     try:
         return str(sock.getpeername()[0])
     except OSError:

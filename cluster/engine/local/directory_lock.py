@@ -12,6 +12,7 @@ from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.shards.files import find_missing_directories
 from cluster.engine.os_errors import is_shortage
+from cluster.state.durable_files import UNSUPPORTED_ADVICE, is_unsupported
 
 LOCK_FILE = "lock"
 
@@ -25,6 +26,8 @@ class DriveLock:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
             os.close(self._fd)
+            if is_unsupported(error):
+                raise ConfigError(f"{root} cannot be locked. {UNSUPPORTED_ADVICE}") from error
             raise ConfigError(
                 f"{root} is in use by another storectl process: stop that one first"
             ) from error

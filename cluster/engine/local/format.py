@@ -3,6 +3,7 @@
 import enum
 import errno
 import json
+import os
 import stat
 from collections.abc import Sequence
 from contextlib import suppress
@@ -267,17 +268,28 @@ def write_format(root: DriveLocation, form: Format, files: FileOps) -> None:
         except ConfigError as error:
             raise OSError(f"{root} cannot be used: {error}") from error
         return
+    is_new = not any((root / name).exists() for name in COPIES)
     for name in COPIES:
         scratch = root / f"{name}.new"
         scratch.unlink(missing_ok=True)
         fd = files.create(scratch)
         try:
+            if is_new:
+                _try_later_operations(fd)
             files.append(fd, 0, [data])
             files.sync_file(fd)
         finally:
             files.close(fd)
         scratch.replace(root / name)
         files.sync_directory(root)
+
+
+def _try_later_operations(fd: int) -> None:
+    """Raises OSError now if the file system lacks what a drive would otherwise miss only when it holds data."""
+    os.ftruncate(fd, 0)
+    os.utime(fd)
+    os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_NORMAL)
+    os.fstatvfs(fd)
 
 
 def repair_format_copies(root: DriveLocation, files: FileOps) -> None:

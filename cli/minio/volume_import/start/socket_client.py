@@ -7,7 +7,7 @@ from urllib.parse import quote, urlencode
 import httpcore2
 
 from cluster.admin.api.base import API_PREFIX
-from cluster.base.unix_path import short_path
+from cluster.base.private_socket import finding_address
 from cluster.state.directory import SOCKET
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
@@ -24,8 +24,8 @@ class SocketS3(RemoteS3):
         self._socket = directory / SOCKET
 
     async def _connect(self, origin: httpcore2.Origin) -> httpcore2.AsyncNetworkStream:
-        with short_path(self._socket) as path:
-            return await httpcore2.TrioBackend().connect_unix_socket(path)
+        with finding_address(self._socket) as address:
+            return await httpcore2.TrioBackend().connect_unix_socket(address.name)
 
     def _encode(self, request: RemoteRequest) -> httpcore2.Request:
         address = {"bucket": request.bucket, "key": request.key}
