@@ -158,6 +158,9 @@ postgres: $(STAMP) clients debian-packages
 .cache/grpcurl/bin/grpcurl:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/grpcurl --override-channels --channel conda-forge grpcurl
 
+.cache/traefik/bin/traefik:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/traefik --override-channels --channel conda-forge traefik=3.7
+
 .cache/key-servers/bin/vault:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/key-servers --override-channels --channel conda-forge \
 	  vault=2.0 moto=5.1 flask flask-cors
@@ -186,10 +189,12 @@ $(SDKS)/node_modules/minio:
 	@npm install --silent --ignore-scripts --prefix $(SDKS) minio@8.0.7
 
 application-packages:
-	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="buildah debootstrap docker-registry skopeo pgbackrest postgresql"
+	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="buildah debootstrap docker-registry skopeo pgbackrest \
+	  postgresql caddy haproxy bindfs exfat-fuse exfatprogs"
 
 INTEROP_PROGRAMS := .cache/grpcurl/bin/grpcurl .cache/interop/bin/tofu .cache/containers/bin/bwrap .cache/minio/bin/minio \
-  .cache/stores/bin/garage .cache/key-servers/bin/vault $(SDKS)/go/functional-tests $(SDKS)/java $(SDKS)/node_modules/minio
+  .cache/stores/bin/garage .cache/key-servers/bin/vault .cache/traefik/bin/traefik \
+  $(SDKS)/go/functional-tests $(SDKS)/java $(SDKS)/node_modules/minio
 interop: $(STAMP) clients .cache/clients/deltalake/.installed $(INTEROP_PROGRAMS) application-packages
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 

@@ -171,7 +171,7 @@ class S3Service:
             else:
                 response = await self._answer_delegated(head, body, identify, trace)
         except S3Error as error:
-            trace.reason = error.reason or error.message
+            trace.reason = error.reason or (error.message if error.status >= 500 else "")
             trace.code, response = error.code, _error_response(head, error, request_id)
         except ClusterError as error:
             translated = translate(error, subject_of(trace.route, trace.headers))
@@ -211,7 +211,8 @@ class S3Service:
     def _finish(self, response: Response, trace: RequestTrace) -> Response:
         """Adds the headers that every response has, and arranges for the event at the end of the response."""
         response.headers += _common_headers(trace.request_id, self._context.now())
-        trace.reason = self._explain(trace) if response.status >= 500 else ""
+        is_explained = response.status >= 500 or trace.code == "SignatureDoesNotMatch"
+        trace.reason = self._explain(trace) if is_explained else ""
         trace.begin_response(response)
         return response
 

@@ -84,7 +84,8 @@ class Log:
     def __call__(self, event: object) -> None:
         """Logs an event, unless the settings leave it out."""
         if isinstance(event, Answered):
-            if self._requests == "none" or (self._requests == "errors" and event.status < 500):
+            is_error = event.status >= 500 or event.reason is not None
+            if self._requests == "none" or (self._requests == "errors" and not is_error):
                 return
             self._write("request", {name: getattr(event, name) for name in _REQUEST_FIELDS})
         elif isinstance(event, AdminCall):

@@ -21,6 +21,10 @@ _OF_CLIENTS = (
     b"accept", b"amz-sdk-", b"cache-control", b"content-", b"date", b"expect", b"expires", b"host", b"if-", b"range",
     b"transfer-encoding", b"user-agent", b"x-amz-",
 )  # fmt: skip
+_OF_PROXIES = (b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-real-ip")
+_OFTEN_CHANGED = frozenset(
+    {"connection", "transfer-encoding", "user-agent", "x-amzn-trace-id", "x-forwarded-for"}
+)
 
 
 class _Signed(Protocol):
@@ -33,8 +37,12 @@ class _Signed(Protocol):
 
 
 def canonical_variants(head: RequestHead, signed: _Signed) -> Iterator[str]:
-    """Yields the canonical request, then up to three variants that clients are known to sign for the same request."""
+    """Yields the canonical request, then up to four variants that clients are known to sign for the same request."""
     yield canonical_request(head, signed)
+    # AWS's SDK for Go signs this value, and Cloudflare replaces it. No response depends on the header.
+    if "accept-encoding" in signed.signed_headers:
+        restored = head.headers.replacing(b"accept-encoding", b"identity")
+        yield canonical_request(replace(head, headers=restored), signed)
     # Python's clients sign header values as UTF-8, and then send them as Latin-1.
     recoded = tuple((name, decode_header(value).encode()) for name, value in head.headers.items)
     heads = [head]
@@ -52,8 +60,7 @@ def canonical_request(head: RequestHead, signed: _Signed, *, sort_values: bool =
     for name in signed.signed_headers:
         value = head.headers.raw(name.encode("latin-1", "replace"))
         if value is None:
-            # A proxy answers Expect itself and removes it. RFC 9110, 10.1.1, defines only this value.
-            value = b"100-continue" if name == "expect" else b""
+            value = _restore_removed(name, head.headers) or b""
         lines.append(f"{name}:{' '.join(value.decode('utf-8', 'surrogateescape').split())}\n")
     return "\n".join(
         (
@@ -65,6 +72,30 @@ def canonical_request(head: RequestHead, signed: _Signed, *, sort_values: bool =
             signed.payload,
         )
     )
+
+
+def _restore_removed(name: str, headers: Headers) -> bytes | None:
+    """Returns the only value that a signed header can have had, if its removal cannot change the request's meaning."""
+    if name == "expect":  # a proxy answers it itself; RFC 9110, 10.1.1, defines only this value
+        return b"100-continue"
+    if name == "content-length" and b"transfer-encoding" not in headers:  # RFC 9112, 6.3
+        return b"0"
+    return None
+
+
+def blame_proxy(head: RequestHead, signed: _Signed) -> str:
+    """Returns how a proxy has probably broken a signature, for the log, or "" if nothing suggests a proxy."""
+    headers = head.headers
+    for name in signed.signed_headers:
+        is_present = name.encode("latin-1", "replace") in headers
+        if not is_present and _restore_removed(name, headers) is None:
+            return f"the signed header {name:.64} is missing, so a proxy has probably removed it"
+    # With its defaults, nginx adds no header, but it speaks HTTP/1.0.
+    if head.http_version != "1.0" and not any(name in headers for name in _OF_PROXIES):
+        return ""
+    suspects = [f"host (now {head.host:.255})"]
+    suspects += [name for name in signed.signed_headers if name in _OFTEN_CHANGED]
+    return f"unless the secret key is wrong, a proxy has changed the path or a signed header: {', '.join(suspects)}"
 
 
 def without_foreign_values(head: RequestHead) -> RequestHead:

@@ -18,6 +18,7 @@ from cluster.base.cache import MIB, memoize
 from s3.errors import S3Error, unknown_access_key
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.canonical import (
+    blame_proxy,
     canonical_query,
     canonical_request,
     canonical_variants,
@@ -287,6 +288,7 @@ def verify(
         to_sign = _string_to_sign(canonical, signed)
         raise S3Error(
             "SignatureDoesNotMatch",
+            reason=blame_proxy(head, signed),
             AWSAccessKeyId=signed.scope.access_key,
             StringToSign=to_sign,
             SignatureProvided=signed.signature,

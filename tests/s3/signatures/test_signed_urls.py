@@ -5,8 +5,9 @@ import hmac
 import re
 
 import pytest
+from msgspec.structs import replace
 
-from s3.errors import MAX_ECHO_CHARACTERS
+from s3.errors import MAX_ECHO_CHARACTERS, S3Error
 from s3.http.guard import parse_head
 from s3.signatures import sigv4
 from tests.support.fuzz.heads import (
@@ -81,6 +82,48 @@ def test_repeated_parameters_verify_sorted_or_in_the_order_of_the_client(signed_
 
 def test_a_proxy_may_remove_a_signed_expect():
     assert check(signed_head("/b", "expect;host;x-amz-date", "", "expect:100-continue\n"))
+
+
+def with_headers(head, **changed):
+    headers = head.headers
+    for name, value in changed.items():
+        headers = headers.replacing(name.replace("_", "-").encode(), value.encode())
+    return replace(head, headers=headers)
+
+
+def explain_refusal(head):
+    with pytest.raises(S3Error, match="SignatureDoesNotMatch") as raised:
+        check(head)
+    return raised.value.reason
+
+
+def test_a_proxy_may_remove_a_signed_length_only_if_there_is_no_body():
+    head = signed_head("/b", "content-length;host;x-amz-date", "", "content-length:0\n")
+    assert check(head)
+    assert explain_refusal(with_headers(head, content_length="5")) == ""
+    assert "content-length is missing" in explain_refusal(
+        with_headers(head, transfer_encoding="chunked")
+    )
+    assert (
+        explain_refusal(
+            signed_head("/b", "content-length;host;x-amz-date", "", "content-length:5\n")
+        )
+        == ""
+    )
+
+
+def test_a_proxy_may_replace_a_signed_accept_encoding():
+    head = signed_head("/b", "accept-encoding;host;x-amz-date", "", "accept-encoding:identity\n")
+    assert check(with_headers(head, accept_encoding="gzip, br"))
+
+
+def test_the_log_learns_which_header_a_proxy_has_probably_changed():
+    head = signed_head("/b", "cache-control;host;x-amz-date", "", "cache-control:no-store\n")
+    assert "cache-control is missing" in explain_refusal(head)
+    moved = with_headers(head, cache_control="no-store", host="backend:9000")
+    assert explain_refusal(moved) == ""
+    assert "host (now backend:9000)" in explain_refusal(with_headers(moved, via="1.1 proxy"))
+    assert "host (now backend:9000)" in explain_refusal(replace(moved, http_version="1.0"))
 
 
 async def answer_to(raw):
