@@ -18,6 +18,7 @@ import httpcore2
 import msgspec
 import trio
 
+from cluster.base.timeouts import fail_after_waiting
 from s3.errors import S3Error
 from s3.protocol.messages import OWN_USER_AGENT, Headers, RequestHead
 from s3.protocol.unsupported import MINIO_PATHS
@@ -188,7 +189,11 @@ class RemoteS3:
 
     async def _connect(self, origin: httpcore2.Origin) -> httpcore2.AsyncNetworkStream:
         host = origin.host.decode()
-        stream = await httpcore2.TrioBackend().connect_tcp(host, origin.port, _CONNECT_SECONDS)
+        try:
+            async with fail_after_waiting(_CONNECT_SECONDS):
+                stream = await httpcore2.TrioBackend().connect_tcp(host, origin.port)
+        except trio.TooSlowError:
+            raise httpcore2.ConnectTimeout(f"no answer in {_CONNECT_SECONDS:.0f} s") from None
         if origin.scheme == b"https":
             stream = await stream.start_tls(self.tls, host, _CONNECT_SECONDS)
         return stream

@@ -18,6 +18,7 @@ from cli.serve.runtime import SystemRuntime, tune_garbage_collector
 from cli.serve.shared_state import SharedState
 from cluster.admin.service import execute_in_storage
 from cluster.base.ids import NodeId
+from cluster.base.lookups import install_resolver
 from cluster.base.supervision import Background, keep_all_running
 from cluster.engine.local.file_ops import FileOps
 from cluster.layout.encoding import decode_layout
@@ -113,6 +114,7 @@ class _Gateway:
 
     async def run(self) -> None:
         """See run_gateway."""
+        install_resolver()
         async with trio.open_nursery() as nursery:
 
             async def follow_storage() -> None:

@@ -39,6 +39,7 @@ from cluster.admin.replacement_task import run_replacements
 from cluster.admin.service import AdminService
 from cluster.base.errors import ConfigError
 from cluster.base.listening import adopt_listeners, bound_port, listener_url, open_listeners
+from cluster.base.lookups import install_resolver
 from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import DriveStatus
 from cluster.node.health import NodeHealth
@@ -87,6 +88,7 @@ async def serve(
     `supervisor` starts the gateways, and is None if the node has none. Raises ConfigError, QuorumError, or OSError if
     the S3 address is in use.
     """
+    install_resolver()
     config = settings.current
     as_json = config.log_format == "json"
     with open_log(as_json=as_json, requests=config.log_requests) as log:

@@ -11,6 +11,7 @@ from trio.abc import Stream
 
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.transport.base import Medium, PeerDirectory, TransportError
 from cluster.transport.claims import (
     A_COPY,
@@ -38,7 +39,6 @@ from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import Pipe, SocketPipe
 from cluster.transport.quic.link import QuicLink
 from cluster.transport.slots import MAX_HANDSHAKES, FairSlots
-from cluster.transport.timeouts import move_on_after_waiting
 from cluster.transport.tls.contexts import JOIN_ALPN, PEER_ALPN
 from cluster.transport.tls.identity import IdentityError, PeerName, ValidityError
 from cluster.transport.tls.keyring import Keyring

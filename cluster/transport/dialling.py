@@ -1,5 +1,6 @@
 """Connects to a peer. RPCs prefer QUIC and shards prefer TCP with TLS 1.3; each falls back to the other protocol."""
 
+import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
@@ -9,7 +10,9 @@ import trio
 from trio.abc import Stream
 
 from cluster.base.ids import NodeId
+from cluster.base.lookups import is_temporary_lookup_failure
 from cluster.base.supervision import Background
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.transport.base import (
     PREFERRED_MEDIUM,
     Medium,
@@ -31,7 +34,6 @@ from cluster.transport.greeting import (
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import SocketPipe
 from cluster.transport.quic.dial import dial_quic, find_path
-from cluster.transport.timeouts import move_on_after_waiting
 from cluster.transport.tls.identity import IdentityError, ValidityError
 from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
@@ -39,6 +41,7 @@ from cluster.transport.tls.stream import TlsStream
 DIAL_SECONDS = 2.0  # until the first answer; the handshake may then take longer
 _PROBE_SECONDS = 5.0  # a node that answers later is judged by the commits of its drives instead
 _INQUIRER = 2  # as Hello.gateway, so that the peer sends no RPCs; those of gateways are odd
+_NO_LOOKUP = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
 _INVALID_NODE = NodeId(0)  # never assigned to a node
 Preference = Literal["auto", "quic", "tcp"]
 _T = TypeVar("_T")
@@ -54,6 +57,9 @@ class Dialler:
         self._keyring, self._background, self._gateway = keyring, background, gateway
         self.make_claim: MakeClaim | None = None  # None while this process is not a member yet
         self._timeouts: dict[NodeId, float] = {}  # of peers whose last handshake took too long
+        self._numeric_addresses: dict[
+            str, str
+        ] = {}  # by the addresses at which members have answered
         self._protocols: list[tuple[Medium, _Dial]] = []
         if prefer != "tcp":
             self._protocols.append((Medium.QUIC, self._dial_quic))
@@ -106,18 +112,22 @@ class Dialler:
     ) -> DedicatedStream | None:
         """Opens a dedicated connection, or returns None if that fails. See DedicatedStream for `on_end`."""
         hello = Hello(self._keyring.name, peer, Traffic.SHARDS, self._gateway, is_dedicated=True)
+        # Uploads wait for this connection, so it goes to the address that the last lookup has given.
+        numeric = self._numeric_addresses.get(address, address)
         with trio.move_on_after(MAX_GREETING_SECONDS), suppress(PeerDownError):
-            return DedicatedStream(*await self._connect_tcp(hello, address), on_end)
+            return DedicatedStream(*await self._connect_tcp(hello, address, via=numeric), on_end)
+        self._numeric_addresses.pop(address, None)
         return None
 
     async def ask(self, peer: NodeId, address: str, challenge: int) -> Claim | None:
-        """See AskNode. It takes at most five seconds, and uses TCP for the reason given in `is_running_at`."""
+        """See AskNode. It waits for at most five seconds, and uses TCP for the reason given in `is_running_at`."""
         hello, claim = Hello(self._keyring.name, peer, Traffic.CALLS, question=challenge), None
-        with trio.move_on_after(_PROBE_SECONDS), suppress(PeerDownError):
-            _, stream = await self._connect_tcp(hello, address)
-            async with _closing_on_error(stream):
-                claim = await receive_claim(stream)
-            await trio.aclose_forcefully(stream)
+        with suppress(PeerDownError):
+            async with move_on_after_waiting(_PROBE_SECONDS):
+                _, stream = await self._connect_tcp(hello, address)
+                async with _closing_on_error(stream):
+                    claim = await receive_claim(stream)
+                await trio.aclose_forcefully(stream)
         return claim
 
     async def inquire(self, peer: NodeId, address: str, make_claim: MakeClaim) -> str:
@@ -135,18 +145,22 @@ class Dialler:
         return MuxLink(pipe, on_stream, dialled=True)
 
     async def _connect_tcp(
-        self, hello: Hello, address: str, make_claim: MakeClaim | None = None
+        self, hello: Hello, address: str, make_claim: MakeClaim | None = None, *, via: str = ""
     ) -> tuple[trio.SocketStream, TlsStream]:
-        host, port = split_address(address)
+        host, port = split_address(via or address)
         try:
             tcp = await _reach(trio.open_tcp_stream, host, port)
         except OSError as error:
-            raise PeerDownError(f"{address}: {error}") from error
+            kind = NoAnswerError if is_temporary_lookup_failure(error) else PeerDownError
+            raise kind(f"{address}: {error}") from error
         name = DEDICATED_SERVER_NAME if hello.is_dedicated else None
         stream = TlsStream(tcp, self._keyring.client_context, server_name=name)
         async with _closing_on_error(stream):
             await stream.do_handshake()
             await self._check_and_greet(stream, stream.peer_certificate, hello, address, make_claim)
+        with suppress(OSError):  # the peer has hung up
+            numeric_host, _ = socket.getnameinfo(tcp.socket.getpeername(), _NO_LOOKUP)
+            self._numeric_addresses[address] = f"[{numeric_host}]:{port}"
         return tcp, stream
 
     async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
@@ -201,15 +215,16 @@ async def is_running_at(keyring: Keyring, address: str) -> bool:
     known at once. The other process is greeted, so that it can report the copy.
     """
     is_found = False
-    with trio.move_on_after(_PROBE_SECONDS), suppress(PeerDownError, IdentityError, OSError):
-        tcp = await _reach(trio.open_tcp_stream, *split_address(address))
-        stream = TlsStream(tcp, keyring.client_context)
-        async with _closing_on_error(stream):
-            await stream.do_handshake()
-            is_found = keyring.verify(stream.peer_certificate) == keyring.name
-            if is_found:
-                await send_hello(stream, Hello(keyring.name, keyring.name.node, Traffic.CALLS))
-        await trio.aclose_forcefully(stream)
+    with suppress(PeerDownError, IdentityError, OSError):
+        async with move_on_after_waiting(_PROBE_SECONDS):
+            tcp = await _reach(trio.open_tcp_stream, *split_address(address))
+            stream = TlsStream(tcp, keyring.client_context)
+            async with _closing_on_error(stream):
+                await stream.do_handshake()
+                is_found = keyring.verify(stream.peer_certificate) == keyring.name
+                if is_found:
+                    await send_hello(stream, Hello(keyring.name, keyring.name.node, Traffic.CALLS))
+            await trio.aclose_forcefully(stream)
     return is_found
 
 

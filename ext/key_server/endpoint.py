@@ -12,6 +12,7 @@ import trio
 from cluster.access.key_server import KeyServerError
 from cluster.base.errors import ConfigError
 from cluster.base.listening import is_loopback_host
+from cluster.base.timeouts import fail_after_waiting
 from cluster.state.secrets import read_private
 from s3.http.certificate import trust_authorities
 
@@ -48,11 +49,11 @@ class KeyServerEndpoint:
         """Returns the decoded answer to a request. Redirects are not followed. Raises KeyServerError."""
         url, answer = self.url + path, bytearray()
         try:
-            with trio.fail_after(REQUEST_SECONDS):
+            async with fail_after_waiting(REQUEST_SECONDS):
                 async with (
                     # A proxy of the environment would see a request to a loopback address in the clear.
                     httpx2.AsyncClient(
-                        verify=self._tls, trust_env=url.startswith("https")
+                        verify=self._tls, trust_env=url.startswith("https"), timeout=None
                     ) as client,
                     client.stream("POST", url, headers=headers, content=body) as response,
                 ):

@@ -8,6 +8,7 @@ import trio
 
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.supervision import Emit
+from cluster.base.timeouts import fail_after_waiting
 from cluster.feed.model import SubscriberUnavailableError
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.coordinator import Coordinator
@@ -63,7 +64,7 @@ class DestinationLinks:
                 raise SubscriberUnavailableError(link.problem)
             since = asked_at - (0 if is_suspect or link.problem else _TRUSTED_SECONDS)
             try:
-                with trio.fail_after(_CHECK_SECONDS):
+                async with fail_after_waiting(_CHECK_SECONDS):
                     target, known = await self._find_target(route), link.destination
                     if known and _is_same(link.target, target) and link.checked_at >= since:
                         return known

@@ -10,6 +10,7 @@ import trio
 from cluster.admin.api.tiers import TierLocation
 from cluster.base.errors import ConfigError, CorruptError, NotFoundError
 from cluster.base.ids import DataId
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.node.coordinator import Coordinator
 from cluster.objects.tier_format import copy_name
 from cluster.objects.tier_storage import CopyContent, TierUnavailableError
@@ -72,7 +73,7 @@ class RemoteTiers:
         self._core.outbound.require("tiers")
         problem = f"no answer within {_TEST_SECONDS:.0f} seconds"
         try:
-            with trio.move_on_after(_TEST_SECONDS):
+            async with move_on_after_waiting(_TEST_SECONDS):
                 async with self._open(
                     tier, self._core.store.context.draw_data_id(), location
                 ) as copy:

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future, wait
 from typing import TypeVar
 
-from cluster.state.locations import DriveLocation
+from cluster.base.lookups import SLOW_LOOKUP_SECONDS
+from cluster.state.locations import DriveLocation, DriveUrl
 
 _T = TypeVar("_T")
 _L = TypeVar("_L", bound=DriveLocation)
@@ -33,6 +34,8 @@ def call_for_directories(work: Callable[[_L], _T], directories: Iterable[_L]) ->
     deadline = time.monotonic() + DIRECTORY_TIMEOUT_SECONDS  # noqa: TID251 - Trio has no clock for this thread
     results: dict[_L, Future[_T]] = {}
     left = list(directories)
+    if any(isinstance(location, DriveUrl) for location in left):
+        deadline += SLOW_LOOKUP_SECONDS
     for may_wait in (False, True):  # start with the directories that are not locked
         for directory in left.copy():
             lock = _locks.setdefault(directory, threading.Lock())

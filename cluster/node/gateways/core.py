@@ -15,6 +15,7 @@ from cluster.base.clock_trust import ClockReading, ClockVerdict, judge_clock
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.engine.rows.small_shards import row_shard_limit
 from cluster.layout.encoding import decode_layout
 from cluster.node.clock_watch import explain_doubt
@@ -30,7 +31,6 @@ from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import PeerSettings, RemoteNode
 from cluster.rpc.server import DriveServer
 from cluster.transport.base import Transport
-from cluster.transport.timeouts import move_on_after_waiting
 
 # If the storage process exits, its sockets close at once. Silence therefore only means that the machine is busy.
 _OWN_PING_TIMEOUT_SECONDS = 10.0

@@ -7,6 +7,7 @@ import trio
 
 from cluster.base.errors import ConfigError
 from cluster.base.listening import bound_port, open_listeners
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.node.join.messages import JoinError
 from cluster.state.config import Config
 from cluster.transport.acceptor import join_address
@@ -57,7 +58,7 @@ async def check_address(address_untrusted: str, key_fingerprint: bytes) -> None:
     """Connects to the address. Raises JoinError unless the node with this key listens there."""
     advice = "set --peer-address to an address that the other nodes can reach, and open its port for TCP and UDP"
     received = b""
-    with trio.move_on_after(_DIAL_SECONDS):
+    async with move_on_after_waiting(_DIAL_SECONDS):
         try:
             host, port = split_address(address_untrusted)
             async with await trio.open_tcp_stream(host, port) as stream:
@@ -67,8 +68,9 @@ async def check_address(address_untrusted: str, key_fingerprint: bytes) -> None:
                         break
                     received += piece
         except (OSError, ValueError, PeerDownError, trio.BrokenResourceError) as error:
+            lookup = f" ({error.strerror})" if isinstance(error, trio.socket.gaierror) else ""
             raise JoinError(
-                f"the seed cannot reach the new node at {address_untrusted}: {advice}"
+                f"the seed cannot reach the new node at {address_untrusted}{lookup}: {advice}"
             ) from error
     if received != key_fingerprint:
         raise JoinError(f"the seed does not find the new node at {address_untrusted}: {advice}")

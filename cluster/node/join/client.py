@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.runtime import Runtime
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.node.join.admission import JoinOptions
 from cluster.node.join.messages import (
     JoinAccepted,
@@ -96,7 +97,7 @@ async def _ask(
 ) -> JoinAccepted | JoinRefused | JoinPending:
     host, port = split_address(seed)
     now_ms, pin = runtime.wall_ms(), decode_token(token).authority
-    with trio.move_on_after(JOINING_SECONDS):
+    async with move_on_after_waiting(JOINING_SECONDS):
         async with open_join_channel(host, port, pin, now_ms) as (channel, _):
             await channel.send(encode_join_message(replace(request, token=token, now_ms=now_ms)))
             return decode_reply(await channel.receive(MAX_REPLY_BYTES))

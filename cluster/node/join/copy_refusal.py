@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.layout.names import name_of
 from cluster.node.core import Core
 from cluster.transport.claims import A_COPY, Claim
@@ -36,7 +37,7 @@ async def inquire_of_peers(core: Core, transport: PeerTransport) -> None:
         if A_COPY in refusal:
             refusals.append(f"node {name_of(core.layout, peer)} refuses this node: {refusal}")
 
-    with trio.move_on_after(_INQUIRY_SECONDS):
+    async with move_on_after_waiting(_INQUIRY_SECONDS):
         async with trio.open_nursery() as nursery:
             for peer in core.layout.members:
                 if peer != core.me:

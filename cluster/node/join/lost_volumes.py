@@ -16,6 +16,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_together
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.drive_lifecycle.mount_depths import describe_unmounted, measure_depths
 from cluster.drive_lifecycle.recorded_paths import list_locations
 from cluster.drive_lifecycle.start_plan import Plan, inspect_directories
@@ -222,8 +223,11 @@ class LostVolumes:
 
         async def ask(address: str) -> None:
             message = self._secret.make_member_query(query, self._runtime.rng)
-            with suppress(PeerDownError, StreamBrokenError), trio.move_on_after(_ANSWER_SECONDS):
-                async with open_unverified_channel(*split_address(address)) as (channel, _, _):
+            with suppress(PeerDownError, StreamBrokenError):
+                async with (
+                    move_on_after_waiting(_ANSWER_SECONDS),
+                    open_unverified_channel(*split_address(address)) as (channel, _, _),
+                ):
                     await channel.send(message)
                     reply = await channel.receive(MAX_REPLY_BYTES)
                     answers.append(self._secret.read_member_reply(message, reply))

@@ -6,6 +6,7 @@ import trio
 
 from cluster.base.ids import ClusterId
 from cluster.base.runtime import Runtime
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.node.join.bootstrap import NoMembers
 from cluster.node.join.client import AGAIN_SECONDS
 from cluster.node.join.cluster_secret import ClusterSecret, SeedState
@@ -31,7 +32,7 @@ from cluster.transport.tls.identity import (
     request_fingerprint,
 )
 
-_ANSWER_SECONDS = 5.0  # for one seed, including the lookup of its name
+_ANSWER_SECONDS = 5.0  # for one seed
 
 
 class SeedSurvey:
@@ -85,7 +86,7 @@ class SeedSurvey:
             except (PeerDownError, StreamBrokenError, JoinError) as error:
                 answers[seed] = str(error).removeprefix(f"{seed} ")
 
-        with trio.move_on_after(_ANSWER_SECONDS):
+        async with move_on_after_waiting(_ANSWER_SECONDS):
             async with trio.open_nursery() as nursery:
                 for seed in answers:
                     nursery.start_soon(ask, seed)

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 import trio
 
+from cluster.base.lookups import is_temporary_lookup_failure
 from cluster.base.supervision import Background
 from cluster.transport.base import NoAnswerError, PeerDownError
 from cluster.transport.quic.connection import MutualTlsConnection
@@ -70,7 +71,8 @@ async def find_path(host: str, port: int) -> ProbedPath:
     try:
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     except OSError as error:
-        raise PeerDownError(f"{host}:{port}: {error}") from error
+        kind = NoAnswerError if is_temporary_lookup_failure(error) else PeerDownError
+        raise kind(f"{host}:{port}: {error}") from error
     answered: list[ProbedPath] = []
     errors: list[OSError] = []
 

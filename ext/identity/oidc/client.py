@@ -17,6 +17,7 @@ import trio
 from cluster.access.records import Provider
 from cluster.base.errors import ConfigError
 from cluster.base.runtime import Runtime
+from cluster.base.timeouts import fail_after_waiting
 from ext.identity.oidc.errors import ProviderError, UnknownSignerError
 from ext.identity.oidc.id_tokens import SigningKey, parse_key_set, verify_id_token
 from s3.http.certificate import trust_authorities
@@ -167,9 +168,11 @@ class ProviderClient:
         method, body = "GET" if form is None else "POST", bytearray()
         headers = {"accept": "application/json", "accept-encoding": "identity"}
         try:
-            with trio.fail_after(_REQUEST_SECONDS):
+            async with fail_after_waiting(_REQUEST_SECONDS):
                 async with (
-                    httpx2.AsyncClient(verify=self._tls, auth=basic, headers=headers) as client,
+                    httpx2.AsyncClient(
+                        verify=self._tls, auth=basic, headers=headers, timeout=None
+                    ) as client,
                     client.stream(method, url, data=form) as response,
                 ):
                     async for data in response.aiter_raw():

@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 import msgspec
 import trio
 
+from cluster.base.timeouts import move_on_after_waiting
 from ext.notifications.api import TargetSettings
 from s3.http.certificate import trust_authorities
 
@@ -81,7 +82,7 @@ class Sender(Protocol):
 
 async def send_in_time(sender: Sender, message: Notification, now: float) -> None:
     """Like `Sender.send`, but also gives up on a target that keeps answering too slowly for the library to notice."""
-    with trio.move_on_after(3 * SEND_SECONDS):
+    async with move_on_after_waiting(3 * SEND_SECONDS):
         return await sender.send(message, now)
     raise TargetDownError(f"it has not answered within {3 * SEND_SECONDS:g} seconds")
 

@@ -10,6 +10,7 @@ from nats.aio.client import Client
 from nats.errors import ConnectionClosedError, Error, MaxPayloadError
 from nats.js.errors import APIError
 
+from cluster.base.lookups import SLOW_LOOKUP_SECONDS
 from ext.notifications.senders.base import (
     SEND_SECONDS,
     MessageRefusedError,
@@ -100,6 +101,7 @@ class NatsSender:
                     password=access.token if user else None,
                     token=None if user else access.token or None,
                     error_cb=self._note_error,
+                    connect_timeout=int(SEND_SECONDS + SLOW_LOOKUP_SECONDS),
                     allow_reconnect=False,
                     max_reconnect_attempts=1,  # which also limits the attempts to connect at first
                     reconnect_time_wait=0,

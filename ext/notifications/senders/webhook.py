@@ -28,8 +28,10 @@ class WebhookSender:
         headers = {"content-type": "application/json", "user-agent": "storectl"}
         if token := access.token:  # one that contains a space names its own scheme
             headers["authorization"] = token if " " in token else f"Bearer {token}"
+        # The library's limit for connecting would include the lookup. `send_in_time` has one that does not.
+        timeout = httpx2.Timeout(SEND_SECONDS, connect=None)
         self._client = httpx2.AsyncClient(
-            headers=headers, timeout=SEND_SECONDS, verify=access.tls_context()
+            headers=headers, timeout=timeout, verify=access.tls_context()
         )
 
     async def send(self, message: Notification, now: float) -> None:

@@ -5,10 +5,10 @@ import math
 import pytest
 import trio
 
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.transport.base import Traffic
 from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.progress import ByteCounts, shows_life
-from cluster.transport.timeouts import move_on_after_waiting
 from tests.cluster.transport.relayed_nodes import over_relay
 from tests.support.transport.calls import in_time
 from tests.support.transport.networks import ONE, TWO, open_nodes
