@@ -9,13 +9,15 @@ from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
 from cluster.base.errors import ConfigError
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.objects.write_counts import COUNTER_BYTES
-from cluster.state.config import MIN_BUFFERS_MIB, Config
+from cluster.state.config import BUFFERS_MIB, MIN_BUFFERS_MIB, Config
 from s3.http.connection_counts import ConnectionCounts
 from s3.http.rate_limits import RateTable
 
 # Up to this many workers, the storage process is one of them. Beyond that, serving the gateways keeps it busy.
 _FEW_WORKERS = 2
 _WORKER_BYTES = 256 << 20  # memory per worker under load
+_PORT_BYTES = 2
+_BUFFER_SHARE = 1 / 8  # slow uploads can take as much again
 
 
 class SharedState:
@@ -26,17 +28,21 @@ class SharedState:
         self.workers = workers
         self.gateways = _count_gateways(workers)
         self.storage_serves = self.gateways < workers
+        self._default_buffer_mib = fit_buffers(memory_bytes() // workers)
         # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
         # carry the error into ballots.
         self.boot_ns = boot_time_ns()
         self.write_counters = mmap.mmap(-1, COUNTER_BYTES)
+        # The one element is 0 until the admin listener is open, whose port may be any free one.
+        self.admin_port = memoryview(mmap.mmap(-1, _PORT_BYTES)).cast("H")
         self.write_locks = ProcessLocks() if self.gateways else None
         self.connections = ConnectionCounts(1 + self.gateways)
         self.address_rates, self.key_rates, self.bucket_rates = (RateTable() for _ in range(3))
 
     def for_process(self, config: Config) -> Config:
         """Returns the settings of one process, which gets an equal share of the node's buffers."""
-        return attrs.evolve(config, buffer_mib=config.buffer_mib // (1 + self.gateways))
+        share_mib = config.buffer_mib // (1 + self.gateways)
+        return attrs.evolve(config, buffer_mib=share_mib or self._default_buffer_mib)
 
 
 def choose_workers(config: Config) -> int:
@@ -63,6 +69,12 @@ def choose_workers(config: Config) -> int:
             f"memory.buffer_mib: {workers} workers need at least {buffers_for(workers)} MiB, not {budget}"
         )
     return workers
+
+
+def fit_buffers(worker_bytes: int) -> int:
+    """Returns the default size in MiB of the buffers of a process that may use so much memory."""
+    share_mib = int(worker_bytes * _BUFFER_SHARE) >> 20
+    return max(MIN_BUFFERS_MIB, min(share_mib, BUFFERS_MIB))
 
 
 def _count_gateways(workers: int) -> int:

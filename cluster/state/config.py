@@ -280,7 +280,8 @@ class Config:
         "memory.buffer_mib",
         0,
         "The buffers for object data, for the whole node. Slow uploads can use the same amount again. "
-        f"GETs of up to 64 KiB do not count. 0 means {BUFFERS_MIB} MiB for each process.",
+        f"GETs of up to 64 KiB do not count. 0 means an eighth of the memory that the node may use, but from "
+        f"{MIN_BUFFERS_MIB} to {BUFFERS_MIB} MiB for each process.",
     )
     row_cache_mib: int = _setting(
         "memory.row_cache_mib",
@@ -366,7 +367,8 @@ class Config:
     log_requests: Literal["none", "errors", "all"] = _setting(
         "log.requests",
         "errors",
-        "Which requests are logged. `errors` means those with status 500 or above.",
+        "Which requests are logged. `errors` means those with status 500 or above, and those whose signature a proxy "
+        "seems to have broken.",
     )
     import_accepted_gaps: int = _setting(
         "import.accepted_gaps",

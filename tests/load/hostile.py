@@ -66,7 +66,8 @@ def prepare(kind: str, target: Target) -> None:
         status, answer = ask(target, "PUT", path, body)
         assert status == 200, answer
 
-    put(_BUCKET)
+    if ask(target, "HEAD", _BUCKET)[0] == 404:
+        put(_BUCKET)
     put(_OBJECT, bytes(32 * MIB if kind == "paused" else 4 * KIB))
     if kind == "listings":
         paths = [f"{_BUCKET}/{number:0200}" for number in range(_LISTED_KEYS)]

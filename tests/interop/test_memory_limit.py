@@ -1,0 +1,76 @@
+"""A node with one drive works within the minimum of docs/reference/requirements.md, which the kernel enforces."""
+
+import contextlib
+import os
+import tempfile
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.load.hostile import HOSTILE_CALLERS, Target, prepare
+from tests.support.e2e.client import ask
+from tests.support.e2e.node import running_node
+from tests.support.load.clients import KIB, MIB, OK, Clients, Request, create_bucket
+
+pytestmark = [pytest.mark.interop, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+LIMIT_BYTES = 128 * MIB
+CGROUPS = Path("/sys/fs/cgroup")
+HOSTILE_SECONDS = 6
+
+
+@contextlib.contextmanager
+def limited_memory(name):
+    """Yields a command that runs the rest of its line in a new cgroup, without swap."""
+    is_unified = (CGROUPS / "cgroup.controllers").exists()
+    if is_unified:
+        cgroup = CGROUPS / name
+        limits = {"memory.max": LIMIT_BYTES, "memory.swap.max": 0}
+    else:
+        cgroup = CGROUPS / "memory" / name
+        limits = {"memory.limit_in_bytes": LIMIT_BYTES, "memory.swappiness": 0}
+    cgroup.mkdir()
+    try:
+        for file, value in limits.items():
+            (cgroup / file).write_text(str(value))
+        yield "sh", "-c", f'echo $$ >{cgroup}/cgroup.procs && exec "$@"', "sh"
+    finally:
+        cgroup.rmdir()
+
+
+@pytest.fixture
+def node():
+    """A node with the console and the extension of the container image. Files in memory would count as its own."""
+    with (
+        limited_memory(f"storectl-test-{os.getpid()}") as wrapper,
+        tempfile.TemporaryDirectory(dir="/var/tmp") as directory,
+        running_node(
+            Path(directory),
+            drives=1,
+            arguments=("--admin-listen=127.0.0.1:0",),
+            settings={"STORECTL_NODE_WORKERS": "0"},  # the default
+            wrapper=wrapper,
+            extensions="minio",
+        ) as started,
+    ):
+        yield started
+
+
+def test_many_clients_upload_and_download(node):
+    create_bucket(node)
+    for size, count in (8 * MIB, 2), (MIB, 4), (4 * KIB, 100):
+        for method in "PUT", "GET":
+            requests = [
+                [Request(method, f"{size}/{client}/{n}", size) for n in range(count)]
+                for client in range(32)
+            ]
+            assert {reply.outcome for reply in Clients([node], requests).run_all()} == {OK}
+
+
+def test_the_node_outlives_hostile_callers(node):
+    target = Target(node.endpoint, node.access_key, node.secret_key)
+    for kind, caller in HOSTILE_CALLERS.items():
+        prepare(kind, target)
+        caller(target, time.monotonic() + HOSTILE_SECONDS)
+        assert node.process.poll() is None, kind
+        assert ask(node, "GET", "/")[0] == 200
