@@ -25,6 +25,7 @@ from storectl.__main__ import STORECTL_COMMAND
 
 _DIRECTORY = Path("storectl-data")
 _START_SECONDS = 60.0
+_FOR_MC = {"STORECTL_NODE_EXTENSIONS": "minio"}  # `mc admin` needs it
 
 
 def main() -> int:
@@ -36,7 +37,8 @@ def main() -> int:
     admin = os.environ.get("STORECTL_ADMIN_LISTEN") or console_address()
     make_demo_directory(root)
     command = [*STORECTL_COMMAND, "node", "start", "--listen", listen, "--admin-listen", admin]
-    node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
+    command += ["--drives", f"{root}/drive{{1...6}}", "--state", str(state)]
+    node = subprocess.Popen(command, env=_FOR_MC | dict(os.environ))  # noqa: S603
     # A node treats SIGHUP as a reload, and would outlive the terminal.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: node.terminate())
@@ -94,6 +96,7 @@ def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
         "AWS_DEFAULT_REGION": "us-east-1",
         "AWS_ACCESS_KEY_ID": keys["access_key"],
         "AWS_SECRET_ACCESS_KEY": keys["secret_key"],
+        "MC_HOST_storectl": endpoint.replace("//", f"//{keys['access_key']}:{keys['secret_key']}@", 1),
         "STORECTL_STATE": str(state.absolute()),
         "STORECTL_ACCESS_KEY": keys["access_key"],  # for `migrate`
         "STORECTL_SECRET_KEY": keys["secret_key"],
@@ -122,6 +125,7 @@ Things to try, in another terminal:
   . {environment}                   # sets up S3 clients and storectl
   aws s3 mb s3://my-bucket
   aws s3 cp README.md s3://my-bucket/
+  mc admin info storectl
 
   curl --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \\
        -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' {endpoint}/my-bucket/README.md

@@ -53,6 +53,7 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
         plain,
         adjust=adjust,
         extensions={"minio-console": server.console, "minio-directories": directories},
+        redirects_browsers=False,
         planners=planners,
         events=server.events,
         adopts_root=True,  # MinIO stores no root password, so its users change it in the environment

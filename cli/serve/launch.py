@@ -62,6 +62,7 @@ class Launch:
         volume_import: The import of the directories, if they hold files of MinIO's.
         events: What the command wants to have logged.
         adopts_root: Whether a single node stores a root key pair that has changed, instead of refusing it.
+        redirects_browsers: Whether browsers at the S3 port are sent to the console. `server` has its own rules.
         greets: Whether the node prints its addresses to standard output.
         prints_api_line: Whether a node that greets also prints `API: URL` to standard error, for programs that wait
             for this line of MinIO's.
@@ -75,6 +76,7 @@ class Launch:
     volume_import: VolumeImport | None = None
     events: Sequence[object] = ()
     adopts_root: bool = False
+    redirects_browsers: bool = True
     greets: bool = False
     prints_api_line: bool = False
     s3_sockets: Sequence[socket.socket] = ()

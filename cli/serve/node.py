@@ -385,6 +385,7 @@ class _Running:
             extensions=self._extensions.values(),
         )
         await nursery.start(self._admin_listener.serve, listeners)
+        self._shared.admin_port[0] = bound_port(listeners)
         return _url(self._config, address, listeners)
 
     def _find_s3_port(self) -> S3Port:

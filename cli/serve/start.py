@@ -55,9 +55,11 @@ from cluster.state.locations import DriveLocation, only_directories
 from cluster.state.secrets import read_private, read_root_key_pair, root_key_files
 from ext.api import Extension
 from ext.audit.targets import check_audit_settings
+from ext.console.redirect import redirect_to_listener
 from ext.loading import load_extensions
 from ext.minio.environment import MinioVariablesIgnored, root_key_variables, translate_variables
 from ext.minio.launch.restrictions import refuse_restrictions
+from s3.protocol.messages import RequestHead, Response
 
 
 class JoinFileDamaged(msgspec.Struct, frozen=True):
@@ -109,6 +111,8 @@ def start_node(
         _read_root_variables(config, has_minio="minio" in extensions)
         _log_events(config, *launch.events)
         shared = SharedState(choose_workers(config))
+        if launch.redirects_browsers and "console" in extensions:
+            extensions["console"] = _with_redirect(extensions["console"], config, shared)
         drives = expand_drives(config.drives)
         state = find_state_directory(config, drives)
         if token_file is not None and not seeds and not (state / NODE_FILE).exists():
@@ -131,6 +135,19 @@ def start_node(
             _run_with_gateways(settings, options, shared, extensions, launch)
         else:
             trio.run(serve, settings, options, shared, extensions, launch)
+
+
+def _with_redirect(console: Extension, config: Config, shared: SharedState) -> Extension:
+    """Returns the extension of the console, which now also leads browsers from the S3 port to its listener."""
+    if config.admin_address is None:
+        return console
+    host, _ = config.admin_address
+    scheme = "https" if config.tls_certificate else "http"
+
+    def redirect(head: RequestHead) -> Response | None:
+        return redirect_to_listener(head, scheme=scheme, host=host, port=shared.admin_port[0])
+
+    return attrs.evolve(console, s3_front_page=redirect)
 
 
 def _lock_state(config: Config, state: Path, launch: Launch, *, may_join: bool) -> None:

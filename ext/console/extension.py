@@ -17,5 +17,6 @@ def setup_console() -> Extension:
 
 def _routes(_: AdminSite) -> Sequence["BaseRoute"]:
     from ext.console.files import console_routes  # noqa: PLC0415 - it imports Starlette
+    from ext.console.manual import manual_route  # noqa: PLC0415 - likewise
 
-    return console_routes()
+    return [*console_routes(), manual_route()]

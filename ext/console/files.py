@@ -27,14 +27,16 @@ _CONTENT_SECURITY_POLICY = (
 )
 
 
-class _File:
+class ServedFile:
     """One file, and the headers with which it is served."""
 
-    def __init__(self, path: Path) -> None:
-        self._content, self._media_type = path.read_bytes(), _MEDIA_TYPES[path.suffix]
+    def __init__(self, content: bytes, media_type: str) -> None:
+        self._content = content
+        self._media_type = media_type
         self._etag = f'"{hashlib.sha256(self._content).hexdigest()[:32]}"'  # the same on all nodes
 
     def respond(self, request: Request) -> Response:
+        """Returns the file, or status 304 if the browser has it."""
         headers = {
             "cache-control": "no-cache",  # a browser may keep the file, but asks before each use
             "content-security-policy": _CONTENT_SECURITY_POLICY,
@@ -49,7 +51,9 @@ class _File:
 def console_routes() -> list[BaseRoute]:
     """Reads the files, and returns the routes `/` and `/static/…`. Blocking."""
     files = {
-        path.relative_to(STATIC_DIRECTORY).as_posix(): _File(path)
+        path.relative_to(STATIC_DIRECTORY).as_posix(): ServedFile(
+            path.read_bytes(), _MEDIA_TYPES[path.suffix]
+        )
         for path in STATIC_DIRECTORY.rglob("*")
         if path.suffix in _MEDIA_TYPES
     }

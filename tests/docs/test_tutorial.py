@@ -1,19 +1,13 @@
 """Runs the commands of the tutorial, which include those of the README, as they are written but on other ports."""
 
-import contextlib
-import os
 import re
-import signal
 import socket
 import subprocess
-import time
-from collections.abc import Iterator, Mapping
-from pathlib import Path
 
 import httpx2
 import pytest
 
-from tests.docs.tutorials import SECONDS, move, settings
+from tests.docs.tutorials import SECONDS, move, settings, shell, started
 from tests.support.checkout import ROOT
 from tests.support.e2e.callers import CONSOLE
 from tests.support.e2e.cluster import free_port
@@ -28,38 +22,6 @@ def commands_of(page: str) -> list[str]:
 
 TUTORIAL = commands_of("docs/tutorial.md")
 CLUSTER_BEGINS = TUTORIAL.index("make cluster")
-
-
-@contextlib.contextmanager
-def started(command: str, clone: Path, environment: Mapping[str, str]) -> Iterator[Path]:
-    """Runs a command that continues until Ctrl-C, and yields its output file once the startup messages are complete."""
-    printed = clone / "output"
-    with printed.open("wb") as output:
-        process = subprocess.Popen(
-            ["bash", "-c", command], cwd=clone, env=environment, stdout=output, stderr=output, start_new_session=True,
-        )  # fmt: skip
-    try:
-        deadline = time.monotonic() + SECONDS
-        while "Ctrl-C stops" not in printed.read_text():
-            assert process.poll() is None, printed.read_text()
-            assert time.monotonic() < deadline, printed.read_text()
-            time.sleep(0.1)
-        yield printed
-    finally:
-        os.killpg(process.pid, signal.SIGINT)  # as Ctrl-C does
-        process.wait(timeout=120)
-    assert not list(clone.glob("storectl-*/**/endpoint.json")), "a node still runs"
-
-
-def shell(script: str, clone: Path, environment: Mapping[str, str]) -> str:
-    """Returns the output of the commands, and stops their background processes."""
-    ending = "set -euo pipefail; trap 'kill $(jobs -p) && wait || true' EXIT\n"
-    reported = subprocess.run(
-        ["bash", "-c", ending + script], cwd=clone, env=environment, timeout=SECONDS,
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert reported.returncode == 0, reported.stdout + reported.stderr
-    return reported.stdout
 
 
 def sign_in_as_printed(printed: str) -> None:

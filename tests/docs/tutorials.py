@@ -1,7 +1,13 @@
 """Runs the commands of a tutorial in a fresh clone."""
 
+import contextlib
 import os
 import re
+import signal
+import subprocess
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
 
 from tests.support.checkout import ROOT
 from tests.support.e2e.cluster import free_port
@@ -29,3 +35,35 @@ def settings(**ports: str) -> dict[str, str]:
         "AWS_RETRY_MODE": "standard",  # the machine of the tests may be busy
         "AWS_MAX_ATTEMPTS": "10",
     }  # fmt: skip
+
+
+@contextlib.contextmanager
+def started(command: str, clone: Path, environment: Mapping[str, str]) -> Iterator[Path]:
+    """Runs a command that continues until Ctrl-C, and yields its output file once the startup messages are complete."""
+    printed = clone / "output"
+    with printed.open("wb") as output:
+        process = subprocess.Popen(
+            ["bash", "-c", command], cwd=clone, env=environment, stdout=output, stderr=output, start_new_session=True,
+        )  # fmt: skip
+    try:
+        deadline = time.monotonic() + SECONDS
+        while "Ctrl-C stops" not in printed.read_text():
+            assert process.poll() is None, printed.read_text()
+            assert time.monotonic() < deadline, printed.read_text()
+            time.sleep(0.1)
+        yield printed
+    finally:
+        os.killpg(process.pid, signal.SIGINT)  # as Ctrl-C does
+        process.wait(timeout=120)
+    assert not list(clone.glob("storectl-*/**/endpoint.json")), "a node still runs"
+
+
+def shell(script: str, clone: Path, environment: Mapping[str, str]) -> str:
+    """Returns the output of the commands, and stops their background processes."""
+    ending = "set -euo pipefail; trap 'kill $(jobs -p) && wait || true' EXIT\n"
+    reported = subprocess.run(
+        ["bash", "-c", ending + script], cwd=clone, env=environment, timeout=SECONDS,
+        capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert reported.returncode == 0, reported.stdout + reported.stderr
+    return reported.stdout

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.docs.tutorials import settings, shell, started
 from tests.interop.installed import PROGRAMS
 from tests.support.e2e.node import running_node
 from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, read, run
@@ -17,8 +18,8 @@ pytestmark = pytest.mark.interop
 def node(tmp_path):
     if not PROGRAMS.exists():
         pytest.skip("tofu and mc are not installed: run `make interop`")
-    with running_node(tmp_path / "node") as started:
-        yield started
+    with running_node(tmp_path / "node") as running:
+        yield running
 
 
 def test_terraform_creates_changes_and_destroys_buckets_without_drift(node, tmp_path):
@@ -77,3 +78,13 @@ def test_mc_works_and_is_refused_the_extensions_of_minio(node, tmp_path):
     mc("rm --recursive --force s3/bkt/cp")
     mc("rb --force s3/bkt")
     assert mc("ls s3") == ""
+
+
+def test_mc_works_after_make_start(clone):
+    environment = settings(
+        STORECTL_NODE_LISTEN="127.0.0.1:0", MC_CONFIG_DIR=str(clone / "storectl-mc")
+    )
+    environment["PATH"] += f":{PROGRAMS / 'bin'}"
+    commands = ". storectl-data/env; mc mb storectl/bucket; mc cp LICENSE storectl/bucket; mc admin info storectl"
+    with started("make start", clone, environment):
+        assert "6 drives online" in shell(commands, clone, environment)

@@ -1,12 +1,12 @@
 """Leads browsers from the addresses at which they found MinIO's console to ours."""
 
-import re
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from cluster.admin.api.base import API_PREFIX
 from ext.api import Extension
+from ext.console.redirect import find_browsed_host, redirect_to
 from ext.site import AdminSite
 from s3.protocol.messages import RequestHead, Response
 
@@ -17,7 +17,6 @@ CALLBACK_PATH = (
     "/oauth_callback"  # the redirect URI that is registered at a provider for MinIO's console
 )
 _PAGES = ("/minio", "/minio/{rest:path}", "/login", "/browser", "/browser/{rest:path}")
-_HOST = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\])(:[0-9]+)?", re.ASCII)
 
 
 def console_extension(*, url: str, port: int, provider: str) -> Extension:
@@ -35,13 +34,8 @@ def console_extension(*, url: str, port: int, provider: str) -> Extension:
 
 
 def _redirect_browser(url: str, port: int, head: RequestHead) -> Response | None:
-    host = _HOST.fullmatch(head.host)
-    if host is None or "text/html" not in (head.headers.get(b"accept") or ""):
-        return None
-    location = url or f"{head.scheme}://{host[1]}:{port}"
-    if location.rstrip("/") == head.origin:  # a proxy sends the console's address to the S3 port
-        return None
-    return Response(status=307, headers=[(b"Location", location.encode())])
+    host = find_browsed_host(head)
+    return redirect_to(url or f"{head.scheme}://{host}:{port}", head) if host else None
 
 
 def _console_routes(provider: str, _: AdminSite) -> Sequence["BaseRoute"]:

@@ -81,6 +81,7 @@ def test_the_wheel_works_beside_foreign_modules(tmp_path, wheel, python):
         packed = {name.removeprefix("storectl/_server/") for name in archive.namelist()}
     console = [path for path in (ROOT / "ext/console/static").rglob("*") if path.is_file()]
     assert {str(path.relative_to(ROOT)) for path in console} <= packed
+    assert "docs/README.md" in packed
     assert {"ext/grpc/storectl_objects.proto", "ext/grpc/storectl_objects.binpb"} <= packed
     assert {name for name in top_level if not name.endswith(".dist-info")} == {"storectl"}
 

@@ -122,8 +122,9 @@ class Console:
         self.save_picture(f"{name}-phone")
         page.set_viewport_size(desktop)
 
-    def save_picture(self, name: str) -> None:
+    def save_picture(self, name: str, *, is_whole_page: bool = True) -> None:
         """Saves a screenshot, if STORECTL_SCREENSHOTS names a directory."""
         if directory := os.environ.get("STORECTL_SCREENSHOTS"):
             has_dialog = self.page.get_by_role("dialog").count() > 0
-            self.page.screenshot(path=Path(directory, f"{name}.png"), full_page=not has_dialog)
+            path = Path(directory, f"{name}.png")
+            self.page.screenshot(path=path, full_page=is_whole_page and not has_dialog)

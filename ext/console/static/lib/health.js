@@ -201,7 +201,7 @@ function serviceVerdict(status, faults) {
   if (disks === 0) {
     const directories = plural(spare, "directory", "directories");
     return judge(
-      "warning",
+      "info",
       "Shared disk",
       `all drives work, and the store can lose ${directories}, but not a disk that they share`,
     );

@@ -30,7 +30,12 @@ export function openShell(app, { signal, onSignOut }) {
     forkNotice(signal),
     h(
       "div.sidebar-content",
-      h("nav", { "aria-label": "Main", onclick: () => (toggle.ariaExpanded = false) }, links),
+      h(
+        "nav",
+        { "aria-label": "Main", onclick: () => (toggle.ariaExpanded = false) },
+        links,
+        h("a", { href: "docs/README.md", target: "_blank" }, icon("file"), "Documentation"),
+      ),
       !caller().has_quorum && h("p.hint", "The other pages return with the quorum."),
       themeSwitch(),
       account(onSignOut),

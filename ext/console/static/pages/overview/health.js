@@ -79,11 +79,13 @@ function capacityFigure(status) {
   );
 }
 
-function toleranceFigure({ tolerates: { drives, disks, nodes, zones }, nodes: members, code }) {
+function toleranceFigure({ tolerates, nodes: members, code, has_parity: hasParity }) {
+  const { drives, disks, nodes, zones } = tolerates;
   if (drives === null)
     return figure("Can still lose", "–", "Unknown until the drives have caught up");
   if (drives < 0)
     return figure("Can still lose", toned("danger", "Nothing"), "Requests fail already");
+  if (!hasParity) return figure("Can still lose", "No drive", "Parity needs more drives");
   if (drives === 0)
     return figure(
       "Can still lose",
@@ -96,7 +98,7 @@ function toleranceFigure({ tolerates: { drives, disks, nodes, zones }, nodes: me
   if (disks === 0) {
     const directories = plural(drives, "directory", "directories");
     const survived = nodes > 0 ? `${directories} or ${plural(nodes, domain)}` : directories;
-    return figure("Can still lose", toned("warning", "No disk"), `Only ${survived}${ofZones}`);
+    return figure("Can still lose", survived, `But not a disk that they share${ofZones}`);
   }
   const orNodes = nodes > 0 && [" ", h("span.muted.nowrap", `or ${plural(nodes, domain)}`)];
   const limit = nodes > 0 ? "" : members.length > 1 ? `, but no whole ${domain}` : ", on one node";
