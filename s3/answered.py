@@ -56,9 +56,8 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     status: int  # NO_RESPONSE if a time limit or the node's stop has cancelled the request
     code: str | None  # of an S3 error
     seconds: float  # from the end of the request's head until the kernel had the whole response
-    reason: str | None = (
-        None  # set for every 5xx status, and for a signature that a proxy may have broken
-    )
+    # It is set for every 5xx status, and for a signature that a proxy may have broken.
+    reason: str | None = None
     started: float = 0.0  # seconds since 1970
     first_byte_seconds: float = 0.0  # until the status and the headers were known
     received_bytes: int = 0  # of the request's body

@@ -1,4 +1,4 @@
-"""Unix sockets that are found by a path, and that only their own user and root can use (ADR 101).
+"""Unix sockets that are found by a path, and that only their own user and root can use.
 
 Usually the socket is the file at that path, and its mode keeps others out. Some file systems have no sockets, or cannot
 give one that mode and owner. The socket is then in Linux's abstract namespace, and the path is a regular file that

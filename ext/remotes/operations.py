@@ -5,6 +5,7 @@ import re
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
+import trio
 from msgspec.structs import replace
 
 from cluster.access.records import is_key_id
@@ -12,7 +13,7 @@ from cluster.admin.api import remotes as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotEmptyError, SealedError
 from cluster.base.ids import principal_name
-from cluster.base.timeouts import move_on_after_waiting
+from cluster.base.timeouts import fail_after_waiting
 from ext.api import Extension
 from ext.remotes.registry import REMOTES, make_client
 from s3.buckets.replication import REPLICATION
@@ -104,10 +105,11 @@ async def _find_problem(client: "RemoteS3") -> str | None:
     """Returns why a remote cannot be used now, or None. Its key need not be allowed to list the buckets."""
     from s3.remote import RemoteError, RemoteRequest  # noqa: PLC0415 - see make_client
 
-    async with move_on_after_waiting(_CHECK_SECONDS):
-        try:
+    try:
+        async with fail_after_waiting(_CHECK_SECONDS):
             await client.document(RemoteRequest("GET"), "ListAllMyBucketsResult")
-        except RemoteError as error:
-            return None if error.code == "AccessDenied" else str(error)
-        return None
-    return f"{client.url} has not answered within {_CHECK_SECONDS:.0f} seconds"
+    except RemoteError as error:
+        return None if error.code == "AccessDenied" else str(error)
+    except trio.TooSlowError:
+        return f"{client.url} has not answered within {_CHECK_SECONDS:.0f} seconds"
+    return None

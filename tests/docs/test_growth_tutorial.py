@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.tutorials import SECONDS, move, settings
 from tests.support.checkout import ROOT
+from tests.support.docs.tutorials import SECONDS, move, settings
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
 from tests.support.e2e.retries import body

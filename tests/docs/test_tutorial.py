@@ -7,8 +7,8 @@ import subprocess
 import httpx2
 import pytest
 
-from tests.docs.tutorials import SECONDS, move, settings, shell, started
 from tests.support.checkout import ROOT
+from tests.support.docs.tutorials import SECONDS, move, settings, shell, started
 from tests.support.e2e.callers import CONSOLE
 from tests.support.e2e.cluster import free_port
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.load.hostile import HOSTILE_CALLERS, Target, prepare
 from tests.support.e2e.client import ask
 from tests.support.e2e.node import running_node
 from tests.support.load.clients import KIB, MIB, OK, Clients, Request, create_bucket
+from tests.support.load.hostile import HOSTILE_CALLERS, Target, prepare
 
 pytestmark = [pytest.mark.interop, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 LIMIT_BYTES = 128 * MIB

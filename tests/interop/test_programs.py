@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.tutorials import settings, shell, started
 from tests.interop.installed import PROGRAMS
+from tests.support.docs.tutorials import settings, shell, started
 from tests.support.e2e.node import running_node
 from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT, read, run
 

@@ -14,7 +14,6 @@ from pathlib import Path
 import attrs
 
 from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
-from tests.load.hostile import HOSTILE_CALLERS, Target, prepare
 from tests.support.e2e.cluster import free_port
 from tests.support.load.clients import (
     KIB,
@@ -27,6 +26,7 @@ from tests.support.load.clients import (
     Request,
     create_bucket,
 )
+from tests.support.load.hostile import HOSTILE_CALLERS, Target, prepare
 from tests.support.load.machines import DRIVES, destroy, running_machines
 from tests.support.load.switch import Switch, open_switch
 from tests.support.minio.cluster import running_minio_cluster
