@@ -278,6 +278,9 @@ class ReferenceChecks:
         if place is None and holdings.has_given_up(partition):
             self._replace(CheckKind.OWN, due, None, 0)
             return
+        if verdict is BodyVerdict.OPEN and check.is_from_search:
+            # If the body is a part, its own row on this drive leads to its repair. So no move need wait for the upload.
+            verdict = BodyVerdict.UNNAMED
         if verdict is BodyVerdict.UNNAMED and len(self._unnamed) < _UNNAMED_KEPT:
             self._unnamed.add(data_id)
         elif verdict is BodyVerdict.COLLECT:

@@ -228,6 +228,17 @@ async def test_a_new_drive_waits_for_undecided_bodies_but_not_for_those_of_faile
         assert not await checks.has_undecided()
 
 
+async def test_a_move_does_not_wait_for_an_upload_that_an_unreferenced_body_may_belong_to(bench):
+    """The shard has left with its partition, and the partition has since come back."""
+    body = header(1)
+    async with bench.open() as drive:
+        await drive.check_references([unreferenced_check(body.data_id, body.owner, 0, 0, None)])
+        checks = checks_of(bench)
+        (due,) = await checks.due(CheckKind.OWN)
+        checks.apply_verdict(due, BodyVerdict.OPEN, 60_000)
+        assert not await checks.has_undecided()
+
+
 async def test_a_body_of_another_set_keeps_the_check_that_names_its_home_set(bench):
     mine, remote = header(1), replace(header(2), home=HOME)
     async with bench.open() as drive:
