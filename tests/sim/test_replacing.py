@@ -106,7 +106,10 @@ async def return_in_the_place_of_the_successor(world, *, held_step):
         assert successor in {ref.node for ref in world.newest_layout.holders}
         world.take_machine(successor)
     world.start(2)
-    await world.change("reverse", partial(members.reverse_succession, node=2))
+    reverse = partial(members.reverse_succession, node=2)
+    for _ in range(20):  # an attempt may ask the dead successor
+        if await world.change("reverse", reverse) is not None:
+            break
     async with trio.open_nursery() as nursery:
         nursery.start_soon(
             world.collect
