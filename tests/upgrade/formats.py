@@ -18,7 +18,11 @@ from cluster.engine.index.schema import INDEX_SCHEMA
 from cluster.engine.index.writes import CHANGE_STATEMENTS
 
 # These formats never leave the running processes of one node.
-_LOCAL = ("cluster.node.gateways", "cluster.engine.local.shards.page_cache")
+_LOCAL = (
+    "cluster.base.private_socket",
+    "cluster.node.gateways",
+    "cluster.engine.local.shards.page_cache",
+)
 _OPTIONAL = (
     "ext.identity.ldap.connection",
     "ext.otel",
