@@ -8,6 +8,7 @@ All functions that take a path block, and raise OSError.
 """
 
 import errno
+import math
 import os
 import secrets
 import socket
@@ -24,7 +25,7 @@ if TYPE_CHECKING:  # commands need not wait for it
     import trio
 
 _CREDENTIALS = struct.Struct("iII")  # struct ucred: the process, the user and the group
-_BACKLOG = 16
+_BACKLOG = 4096  # any user can connect to an abstract socket before it is turned away
 
 
 class _Pointer(msgspec.Struct, frozen=True):
@@ -51,8 +52,11 @@ def listen_privately(path: Path) -> socket.socket:
 def connect_privately(path: Path, timeout_seconds: float) -> socket.socket:
     """Returns a connection to the socket. Raises ConnectionRefusedError if its process has ended."""
     with _new_socket() as sock, finding_address(path) as address:
-        sock.settimeout(timeout_seconds)
+        # Only a blocking socket waits while the backlog is full, and this option limits that.
+        timeval = struct.pack("ll", math.ceil(timeout_seconds), 0)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, timeval)
         sock.connect(address.name)
+        sock.settimeout(timeout_seconds)
         if address.user is not None and read_peer_user(sock) != address.user:
             raise ConnectionRefusedError(errno.ECONNREFUSED, "another user has taken the socket")
         return sock

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
@@ -62,6 +63,16 @@ def test_a_copy_of_the_directory_does_not_lead_to_the_original(pointer):
         shutil.copyfile(pointer, copy)
         with pytest.raises(ConnectionRefusedError):
             connect_privately(copy, 60)
+
+
+def test_a_client_waits_while_the_backlog_is_full(pointer):
+    with listen_privately(pointer) as listener, ThreadPoolExecutor(1) as pool:
+        listener.listen(0)
+        with connect_privately(pointer, 60):
+            second = pool.submit(connect_privately, pointer, 60)
+            assert not wait([second], timeout=0.2).done
+            listener.accept()[0].close()
+            second.result().close()
 
 
 def run_as_nobody(statements, pointer):
