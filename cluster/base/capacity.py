@@ -3,13 +3,17 @@
 Containers and systemd set limits through cgroups. The limits of all ancestor cgroups apply too.
 """
 
+import functools
 import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.base.errors import ConfigError
+
 _WORKER_BYTES = 2 << 30  # memory per worker, including page cache
 _MAX_DEFAULT_WORKERS = 16  # for the default: one storage process cannot keep more busy
+_ARGON2_LIMIT_BYTES = 192 << 20  # a busy node, and the 64 MiB of one hash
 _ROOT = Path("/")
 
 
@@ -20,6 +24,20 @@ def memory_bytes(root: Path = _ROOT) -> int:
     for cgroup in _find_cgroups(root, "memory"):
         total = min([total, *_read_numbers(cgroup, *names)])
     return total
+
+
+def require_memory_for_argon2(purpose: str, instead: str) -> None:
+    """Raises ConfigError if the memory limit at the first call is so low that a hash could end the process."""
+    if _first_memory_bytes() < _ARGON2_LIMIT_BYTES:
+        raise ConfigError(
+            f"{purpose} needs a memory limit of at least {_ARGON2_LIMIT_BYTES >> 20} MiB: restart the node with "
+            f"more memory, or {instead}"
+        )
+
+
+@functools.cache
+def _first_memory_bytes() -> int:
+    return memory_bytes()
 
 
 def usable_cores(root: Path = _ROOT) -> int:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from cluster.admin.api.base import AdminError
 from cluster.admin.encoding import MAX_REQUEST_BYTES, encode_admin_response
 from cluster.admin.service import admin_status_of
+from cluster.base.capacity import require_memory_for_argon2
 from cluster.base.errors import ClusterError, OverloadedError
 from ext.identity.callers import describe_caller
 from ext.identity.credentials import NodeCredential
@@ -144,6 +145,8 @@ class MinioAdminServer:
         caller = await _authorize(site, head, operation, received, trace)
         if caller.signed_payload not in {sigv4.UNSIGNED_PAYLOAD, sha256(content).hexdigest()}:
             raise AdminError(400, "x-amz-content-sha256 is not the SHA-256 of the body")
+        if operation.decrypts or operation.encrypts:
+            require_memory_for_argon2("this command of mc", "use the command of storectl")
         secret, rng = caller.credential.secret, site.core.runtime.rng
         if operation.decrypts:
             try:

@@ -2,14 +2,18 @@
 
 import contextlib
 import os
+import subprocess
 import tempfile
 import time
 from pathlib import Path
 
+import httpx2
 import pytest
 
+from tests.interop.installed import PROGRAMS
 from tests.support.e2e.client import ask
 from tests.support.e2e.node import running_node
+from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT
 from tests.support.load.clients import KIB, MIB, OK, Clients, Request, create_bucket
 from tests.support.load.hostile import HOSTILE_CALLERS, Target, prepare
 
@@ -74,3 +78,23 @@ def test_the_node_outlives_hostile_callers(node):
         caller(target, time.monotonic() + HOSTILE_SECONDS)
         assert node.process.poll() is None, kind
         assert ask(node, "GET", "/")[0] == 200
+
+
+def test_what_needs_argon2_is_refused_with_the_way_out(node, tmp_path):
+    environment = CLEAN_ENVIRONMENT | {
+        "MC_CONFIG_DIR": str(tmp_path),
+        "MC_HOST_store": node.endpoint.replace("//", f"//{node.access_key}:{node.secret_key}@"),
+    }
+    for arguments in ("ls", "store"), ("add", "store", "ann", "a-long-secret"):
+        command = [PROGRAMS / "bin/mc", "admin", "user", *arguments]
+        done = subprocess.run(
+            command, env=environment, capture_output=True, text=True, timeout=60, check=False
+        )
+        assert "at least 192 MiB" in done.stderr
+    form = {"user": "ann", "password": "a-long-password"}
+    headers = {"x-storectl-console": "1"}
+    answer = httpx2.post(
+        f"{node.admin_url}/api/v1/session", json=form, headers=headers, trust_env=False
+    )
+    assert (answer.status_code, "sign in with an access key" in answer.text) == (400, True)
+    assert node.process.poll() is None
