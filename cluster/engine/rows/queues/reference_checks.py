@@ -278,7 +278,7 @@ class ReferenceChecks:
         if place is None and holdings.has_given_up(partition):
             self._replace(CheckKind.OWN, due, None, 0)
             return
-        if verdict is BodyVerdict.OPEN and check.is_from_search:
+        if verdict is BodyVerdict.OPEN and check.home == check.set_id:
             # If the body is a part, its own row on this drive leads to its repair. So no move need wait for the upload.
             verdict = BodyVerdict.UNNAMED
         if verdict is BodyVerdict.UNNAMED and len(self._unnamed) < _UNNAMED_KEPT:

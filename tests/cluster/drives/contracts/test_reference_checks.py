@@ -228,11 +228,15 @@ async def test_a_new_drive_waits_for_undecided_bodies_but_not_for_those_of_faile
         assert not await checks.has_undecided()
 
 
-async def test_a_move_does_not_wait_for_an_upload_that_an_unreferenced_body_may_belong_to(bench):
-    """The shard has left with its partition, and the partition has since come back."""
+@pytest.mark.parametrize("is_given_up", [False, True])
+async def test_a_move_does_not_wait_for_the_upload_of_a_body_in_its_own_set(bench, is_given_up):
+    """The check has outlived its shard, or a writer has sent it to a drive that never had one."""
     body = header(1)
     async with bench.open() as drive:
-        await drive.check_references([unreferenced_check(body.data_id, body.owner, 0, 0, None)])
+        stray = unreferenced_check(body.data_id, body.owner, 0, 0, None)
+        if is_given_up:
+            stray = replace(stray, ballot=bytes(16), upload=bytes(16), seen=True)
+        await drive.check_references([stray])
         checks = checks_of(bench)
         (due,) = await checks.due(CheckKind.OWN)
         checks.apply_verdict(due, BodyVerdict.OPEN, 60_000)
