@@ -48,6 +48,8 @@ def test_a_cluster_forms_without_the_optional_calls(tmp_path):
         assert ask(first, "PUT", "/bucket")[0] == 200
         assert ask(first, "PUT", "/bucket/key", body)[0] == 200
         assert ask(second, "GET", "/bucket/key") == (200, body)
+        for node in cluster.nodes:
+            node.stop()  # without prctl, the children of a killed node would outlive the test
 
 
 @pytest.mark.parametrize(
