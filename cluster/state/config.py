@@ -280,7 +280,7 @@ class Config:
         "memory.buffer_mib",
         0,
         "The buffers for object data, for the whole node. Slow uploads can use the same amount again. "
-        f"GETs of up to 64 KiB do not count. 0 means an eighth of the memory that the node may use, but from "
+        "GETs of up to 64 KiB do not count. 0 means an eighth of the memory that the node may use, but from "
         f"{MIN_BUFFERS_MIB} to {BUFFERS_MIB} MiB for each process.",
     )
     row_cache_mib: int = _setting(

@@ -57,9 +57,8 @@ class Dialler:
         self._keyring, self._background, self._gateway = keyring, background, gateway
         self.make_claim: MakeClaim | None = None  # None while this process is not a member yet
         self._timeouts: dict[NodeId, float] = {}  # of peers whose last handshake took too long
-        self._numeric_addresses: dict[
-            str, str
-        ] = {}  # by the addresses at which members have answered
+        # For each address at which a member has answered, the result of its last lookup.
+        self._numeric_addresses: dict[str, str] = {}
         self._protocols: list[tuple[Medium, _Dial]] = []
         if prefer != "tcp":
             self._protocols.append((Medium.QUIC, self._dial_quic))
