@@ -16,6 +16,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
 from cluster.layout.partitions import SYSTEM
 from cluster.node.core import Core
+from cluster.objects.sharing.spaces import find_spaces
 from cluster.register.keys import AFTER_SYSTEM, end_of, object_key, object_row
 from cluster.register.shared import SpacePart
 
@@ -82,7 +83,8 @@ async def give_up_ranges(core: Core, drive: LostRows, *, force: bool) -> None:
                 f"lost records of buckets, users or keys cannot be given up: {_SALVAGE}"
             )
         await _end_page(core, drive, lost, force=force)
-    spaces = {one.sharing.space for one in await core.store.list_buckets() if one.sharing}
+    buckets = await core.store.list_buckets()
+    spaces = {space for bucket in buckets for space in find_spaces(bucket).values()}
     referrers = [SpacePart.REFERRERS.bucket(one) for one in spaces]
     numbers = {
         lost.number

@@ -21,7 +21,8 @@ from cluster.layout.document import Layout
 from cluster.layout.partitions import Code
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket
-from cluster.objects.quotas.ledger import Ledger
+from cluster.objects.quotas.ledger import Holder, Ledger
+from cluster.objects.sharing.spaces import find_spaces
 from cluster.register.shared import SpacePart
 
 _KEPT_SHARE = 0.5  # of a quota is kept as garbage for the whole grace period
@@ -52,19 +53,14 @@ def assign_quotas(buckets: Sequence[Bucket], ledgers: Mapping[str, Ledger]) -> B
     """Returns the quotas of all buckets, given the ledgers by account.
 
     Nothing says whose a deleted bucket was, so all of them share the smallest quota of any user or account. Shared
-    bodies get the largest quota among the buckets that can refer to them.
+    bodies get the quota to which their space belongs.
     """
     by_bucket: dict[BucketId, HeldQuota | None] = {}
-    by_space: dict[bytes, list[HeldQuota | None]] = {}
     for bucket in buckets:
-        quota = _find_smallest(bucket, ledgers.get(bucket.owner, Ledger()))
-        by_bucket[bucket.bucket_id] = quota
-        if bucket.sharing is not None:
-            by_space.setdefault(bucket.sharing.space, []).append(quota)
-    for space, quotas in by_space.items():
-        limited = [quota for quota in quotas if quota is not None]
-        largest = max(limited, key=_size_of) if len(limited) == len(quotas) else None
-        by_bucket[SpacePart.BODIES.bucket(space)] = largest
+        quotas = _find_quotas(bucket, ledgers.get(bucket.owner, Ledger()))
+        by_bucket[bucket.bucket_id] = min(quotas.values(), key=_size_of, default=None)
+        for holder, space in find_spaces(bucket).items():
+            by_bucket[SpacePart.BODIES.bucket(space)] = quotas.get(holder)
     sizes = [
         quota.bytes
         for ledger in ledgers.values()
@@ -74,16 +70,14 @@ def assign_quotas(buckets: Sequence[Bucket], ledgers: Mapping[str, Ledger]) -> B
     return BucketQuotas(by_bucket, HeldQuota("deleted", min(sizes)) if sizes else None)
 
 
-def _find_smallest(bucket: Bucket, ledger: Ledger) -> HeldQuota | None:
-    candidates = (
-        ((bucket.owner, None), ledger.quota),
-        ((bucket.owner, bucket.creator), ledger.users.get(bucket.creator)),
-        (bucket.bucket_id, bucket.quota),
-    )
-    quotas = [
-        HeldQuota(holder, quota.bytes) for holder, quota in candidates if quota and quota.bytes
-    ]
-    return min(quotas, key=_size_of, default=None)
+def _find_quotas(bucket: Bucket, ledger: Ledger) -> dict[Holder, HeldQuota]:
+    identities = {
+        Holder.ACCOUNT: (bucket.owner, None),
+        Holder.USER: (bucket.owner, bucket.creator),
+        Holder.BUCKET: bucket.bucket_id,
+    }
+    limits = ledger.find_byte_limits(bucket)
+    return {holder: HeldQuota(identities[holder], size) for holder, size in limits.items()}
 
 
 def _size_of(quota: HeldQuota) -> int:

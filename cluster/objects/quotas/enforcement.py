@@ -1,8 +1,9 @@
 """Enforces the quotas of buckets, accounts and users, without a scan and without an extra write for each PUT.
 
-A process reads the usage from the totals of the drives, and relies on it for one second. To this it adds its own writes
-since then, and what its running requests have reserved. Several processes together can therefore exceed a quota by what
-they write in a second. A process that dies takes no counts with it (ADR 37).
+A process reads the usage from the totals of the drives, and the unfinished uploads of other processes from their
+reports. It relies on both for one second. To this it adds its own writes since then, and what its running requests have
+reserved. Several processes together can therefore exceed a quota by what they write in a second. A process that dies
+takes no counts with it (ADR 37).
 """
 
 import math
@@ -14,7 +15,7 @@ import attrs
 import msgspec
 import trio
 
-from cluster.base.errors import QuotaExceededError, UnavailableError
+from cluster.base.errors import OverloadedError, QuotaExceededError, UnavailableError
 from cluster.base.ids import BucketId, RowKey, UploadId
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.document import Document
@@ -23,6 +24,7 @@ from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.usage import read_usage
 from cluster.objects.model import Bucket, Quota, Source
 from cluster.objects.quotas.ledger import Ledger, check_quota
+from cluster.objects.quotas.unfinished import UnfinishedUpload, UnfinishedUploads
 from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage, usage_change
 from cluster.register.counts import add_counts
 from cluster.register.keys import end_of, object_key, system_row
@@ -32,6 +34,9 @@ from cluster.register.records import EMPTY, KeyState
 
 _FRESH_SECONDS = 1.0  # how long a ledger, or a usage, is relied on after it was read
 _IDLE_SECONDS = 10.0  # between two removals of unused entries from memory
+# The unfinished uploads of a process may hold this share of a quota, or so many bytes, before it tells the others.
+_UNREPORTED_SHARE = 1 / 64
+_UNREPORTED_BYTES = 1 << 20
 _PREFIX = b"usage/"  # of the names of ledgers
 _LEDGERS_AT_A_TIME = 1000
 
@@ -69,7 +74,13 @@ class _Tally(_Reading):
     stored: Usage = NO_USAGE  # as read from the drives
     written: Usage = NO_USAGE  # by this process, since that read began
     reserved: Usage = NO_USAGE
+    arriving_bytes: int = 0  # of the unfinished uploads of other processes
     users: int = 0  # the requests that rely on it now
+
+    @property
+    def used(self) -> Usage:
+        """What is stored, and what this process is about to store."""
+        return self.stored + self.written + self.reserved
 
 
 @attrs.frozen
@@ -90,27 +101,56 @@ class _Reservation:
     limits: list[_Limit] = attrs.field(factory=list)
     held: Usage = NO_USAGE
 
+    @property
+    def unreported_limit(self) -> float:
+        """The bytes of unfinished uploads about which other processes need not know."""
+        sizes = [limit.quota.bytes for limit in self.limits if limit.quota.bytes]
+        return max(_UNREPORTED_BYTES, _UNREPORTED_SHARE * min(sizes, default=math.inf))
+
+    def expire_readings(self) -> None:
+        """Makes the next `refresh` read each usage."""
+        for limit in self.limits:
+            limit.tally.expires = -math.inf
+
     async def refresh(self) -> None:
         """Reads each usage that is out of date. Raises UnavailableError."""
         for limit in self.limits:
             await limit.tally.refresh(limit.read)
 
     def check(self, added: Usage) -> None:
-        """Raises QuotaExceededError if one of the quotas does not allow `added`."""
+        """Raises QuotaExceededError if one of the quotas does not allow `added`.
+
+        Raises OverloadedError if only the uploads of other processes are in the way, because these may yet fail.
+        """
         for limit in self.limits:
-            used = limit.tally.stored + limit.tally.written + limit.tally.reserved
-            check_quota(limit.kind, limit.name, limit.quota, used, added)
+            check_quota(limit.kind, limit.name, limit.quota, limit.tally.used, added)
+        for limit in self.limits:
+            needed_bytes = limit.tally.used.bytes + limit.tally.arriving_bytes + added.bytes
+            if added.bytes > 0 and 0 < limit.quota.bytes < needed_bytes:
+                raise OverloadedError(
+                    f"unfinished uploads hold the rest of the quota of {limit.kind} {limit.name}"
+                )
 
     def grow(self, added: Usage) -> None:
-        """Reserves more. If that exceeds a quota, it releases everything and raises QuotaExceededError."""
+        """Reserves more. If that is not allowed, it releases everything and raises as `check`."""
         try:
             self.check(added)
-        except QuotaExceededError:
+        except (QuotaExceededError, OverloadedError):
             self.release()  # at once, so that competing uploads do not fail, too
             raise
         self.held += added
         for limit in self.limits:
             limit.tally.reserved += added
+
+    async def confirm(self) -> None:
+        """Checks the reservation against current readings, since its last bytes may have come after a long pause.
+
+        Raises as `refresh` and `check`.
+        """
+        await self.refresh()
+        held = self.held
+        self.release()
+        self.grow(held)
 
     def release(self) -> None:
         """Releases the whole reservation."""
@@ -119,12 +159,15 @@ class _Reservation:
         self.held = NO_USAGE
 
 
-@attrs.frozen
+@attrs.define
 class _MeteredSource:
-    """A body whose bytes are reserved as they arrive."""
+    """A body whose bytes are reserved as they arrive. A read may be cancelled without losing any."""
 
     _source: Source
     _reservation: _Reservation
+    _unfinished: UnfinishedUploads
+    _upload: UnfinishedUpload
+    _has_ended: bool = False
 
     @property
     def size_hint(self) -> int | None:
@@ -132,19 +175,34 @@ class _MeteredSource:
         return self._source.size_hint
 
     async def readinto(self, buffer: memoryview) -> int:
-        """See Source. Raises QuotaExceededError."""
-        with suppress(UnavailableError):  # the commit checks again
+        """See Source. Raises QuotaExceededError, UnavailableError."""
+        if not self._has_ended:
+            await self._synchronize()
+            count = await self._source.readinto(buffer)
+            if count:
+                self._reservation.grow(Usage(count))
+                self._upload.add(count)
+                return count
+            self._has_ended = True
+        # The check precedes the withdrawal, so of two uploads that end together, at least one sees the other.
+        await self._reservation.confirm()
+        await self._unfinished.withdraw(self._upload)
+        return 0
+
+    async def _synchronize(self) -> None:
+        """Tells other processes what has arrived here, and then learns what has arrived there, if either is due."""
+        if await self._unfinished.report_if_due(self._upload, self._reservation.unreported_limit):
+            self._reservation.expire_readings()
+        with suppress(UnavailableError):  # the end of the body checks again
             await self._reservation.refresh()
-        count = await self._source.readinto(buffer)
-        self._reservation.grow(Usage(count))
-        return count
 
 
 class Quotas:
     """The quota enforcement of one process. It adds no cost to buckets to which no quota applies."""
 
-    def __init__(self, registers: RegisterClient) -> None:
+    def __init__(self, registers: RegisterClient, unfinished: UnfinishedUploads) -> None:
         self._registers = registers
+        self._unfinished = unfinished
         self._accounts: dict[str, _Account] = {}
         # By bucket, or by account and user.
         self._tallies: dict[BucketId | tuple[str, str | None], _Tally] = {}
@@ -159,7 +217,8 @@ class Quotas:
         """
         async with self._reserve(bucket) as reservation:
             reservation.check(Usage(source.size_hint or 0, objects))
-            yield _MeteredSource(source, reservation)
+            with self._unfinished.track(bucket.owner, bucket.bucket_id) as upload:
+                yield _MeteredSource(source, reservation, self._unfinished, upload)
 
     async def count_part(
         self, bucket: Bucket, ref: RegisterRef, upload: UploadId, added_bytes: int, *, is_new: bool
@@ -295,7 +354,10 @@ class Quotas:
             ledger = await self.find_ledger(bucket.owner)
             placements |= ledger.placements(bucket.creator if kind == "user" else None)
         included = tally.written
-        tally.stored = stored_usage(add_counts(await read_usage(self._registers, placements)))
+        counts = await read_usage(self._registers, placements)
+        # An upload is withdrawn before it is committed, so in this order it cannot count twice.
+        tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, placements)
+        tally.stored = stored_usage(add_counts(counts))
         tally.written -= included
 
     def _prune(self) -> None:

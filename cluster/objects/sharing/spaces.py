@@ -1,5 +1,10 @@
-"""Assigns buckets to the space of their account, and reads how much a space saves."""
+"""Assigns buckets to the spaces in which they share data, and reads how much the spaces save.
 
+An account has one space. A drive knows only the space of a shared body, and must limit its garbage by the quota of
+whoever wrote it. A user or a bucket with a smaller quota than its account therefore writes to a space of its own.
+"""
+
+import hashlib
 from collections.abc import Iterable
 
 import msgspec
@@ -8,6 +13,7 @@ from msgspec.structs import replace
 from cluster.metadata.usage import read_usage
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Sharing
+from cluster.objects.quotas.ledger import Holder
 from cluster.register.shared import SPACE_BYTES, SpacePart
 
 
@@ -21,6 +27,32 @@ class Savings(msgspec.Struct, frozen=True):
     def saved(self) -> int:
         """The bytes that would be needed in addition if nothing were shared."""
         return max(0, self.referenced - self.stored)
+
+
+def find_spaces(bucket: Bucket) -> dict[Holder, bytes]:
+    """Returns the spaces whose bodies a bucket may refer to. There are none if it has never deduplicated."""
+    if bucket.sharing is None:
+        return {}
+    space = bucket.sharing.space
+    return {
+        Holder.ACCOUNT: space,
+        Holder.USER: _derive_space(space, b"user/" + bucket.creator.encode()),
+        Holder.BUCKET: _derive_space(space, b"bucket/" + bucket.bucket_id),
+    }
+
+
+def _derive_space(space: bytes, name: bytes) -> bytes:
+    return hashlib.sha256(space + name).digest()[:SPACE_BYTES]
+
+
+async def choose_space(context: StoreContext, bucket: Bucket) -> bytes:
+    """Returns the space for the new data of a bucket that deduplicates. Raises UnavailableError."""
+    holder = Holder.ACCOUNT
+    if bucket.quota is not None:
+        ledger = await context.quotas.find_ledger(bucket.owner)
+        limits = ledger.find_byte_limits(bucket)
+        holder = min(limits, key=limits.__getitem__, default=Holder.ACCOUNT)
+    return find_spaces(bucket)[holder]
 
 
 async def set_dedup(context: StoreContext, name: str, *, is_on: bool) -> None:
@@ -40,10 +72,19 @@ async def set_dedup(context: StoreContext, name: str, *, is_on: bool) -> None:
 
 
 async def read_savings(context: StoreContext, buckets: Iterable[Bucket]) -> dict[bytes, Savings]:
-    """Returns the savings in the spaces of these buckets, by space. It reads counters. Raises QuorumError."""
-    spaces = list({bucket.sharing.space: None for bucket in buckets if bucket.sharing is not None})
+    """Returns the savings in all spaces of these buckets, by the space of their account. Raises QuorumError."""
+    accounts: dict[bytes, bytes] = {}  # the space of the account, for each space
+    for bucket in buckets:
+        spaces = find_spaces(bucket)
+        for space in spaces.values():
+            accounts[space] = spaces[Holder.ACCOUNT]
     sets = context.layout().used_sets
     parts = SpacePart.REFERRERS, SpacePart.BODIES
-    wanted = {part.bucket(space): sets for space in spaces for part in parts}
+    wanted = {part.bucket(space): sets for space in accounts for part in parts}
     counts = dict(zip(wanted, await read_usage(context.registers, wanted), strict=True))
-    return {space: Savings(*(counts[p.bucket(space)].bytes for p in parts)) for space in spaces}
+    savings = dict.fromkeys(accounts.values(), Savings(0, 0))
+    for space, account in accounts.items():
+        referenced = savings[account].referenced + counts[SpacePart.REFERRERS.bucket(space)].bytes
+        stored = savings[account].stored + counts[SpacePart.BODIES.bucket(space)].bytes
+        savings[account] = Savings(referenced, stored)
+    return savings

@@ -28,6 +28,7 @@ from cluster.objects.sharing.referrers import (
     put_in_space,
     space_ref,
 )
+from cluster.objects.sharing.spaces import find_spaces
 from cluster.objects.write.moved_shards import revise_parts
 from cluster.objects.write.refused import give_up_body, give_up_if_unreferenced
 from cluster.objects.write.sharded_put import note_commit, store_shards
@@ -58,10 +59,9 @@ class _DuplicateError(Exception):
 
 def can_share(bucket: Bucket, part: Part) -> bool:
     """Returns whether a new version in the bucket may refer to the body of an existing part."""
-    sharing = bucket.sharing
-    if sharing is None or not sharing.is_on or part.shared is None:
+    if not bucket.deduplicates or part.shared is None:
         return False
-    return space_of(part.shared.row) == sharing.space
+    return space_of(part.shared.row) in find_spaces(bucket).values()
 
 
 async def share_part(
@@ -86,16 +86,16 @@ class DeduplicatedBody:
 
     _context: StoreContext
     _bucket: Bucket
+    _space: bytes
     _holder: RegisterRef
     _number: int
     _rejected: Version | None = None  # an index entry whose body cannot be used
 
     async def store(self, request: PutRequest, head: bytearray) -> tuple[Part, BodySummary]:
         """Stores the body, unless its content exists. See store_shards."""
-        context, sharing = self._context, self._bucket.sharing
-        assert sharing is not None
+        context = self._context
         request, sha256 = _with_sha256(request)
-        body = SharedBody(body_row(sharing.space, context.draw_data_id()), self._holder.set_id)
+        body = SharedBody(body_row(self._space, context.draw_data_id()), self._holder.set_id)
 
         async def refuse_duplicate(size: int, summary: BodySummary) -> None:
             if (existing := await self._claim_indexed(sha256.digest(), size, summary)) is not None:
@@ -176,7 +176,7 @@ class DeduplicatedBody:
     def _entry_ref(self, sha256: bytes) -> RegisterRef:
         sharing = self._bucket.sharing
         assert sharing is not None
-        row = index_row(sharing.space, sha256)
+        row = index_row(self._space, sha256)
         return space_ref(row, home_set(bucket_of(row), sha256, sharing.index_sets))
 
 

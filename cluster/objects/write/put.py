@@ -18,6 +18,7 @@ from cluster.metadata.commit import refusal_error
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Bucket, PutRequest, Source
+from cluster.objects.sharing.spaces import choose_space
 from cluster.objects.spill.registers import start_move
 from cluster.objects.write.dedup import DeduplicatedBody, share_part
 from cluster.objects.write.imported import (
@@ -143,7 +144,8 @@ class _Put:
         self.close()  # its promises would be too old
         if request.same_as is not None:
             return await share_part(context, bucket, ref, request, number)
-        return await DeduplicatedBody(context, bucket, ref, number).store(request, head)
+        space = await choose_space(context, bucket)
+        return await DeduplicatedBody(context, bucket, space, ref, number).store(request, head)
 
     def _prepare(self) -> None:
         """Collects the promises for the commit while the shards are being synced."""

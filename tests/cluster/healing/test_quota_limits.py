@@ -6,7 +6,8 @@ from cluster.base.ids import BucketId
 from cluster.healing.gc.quota_limits import HeldQuota, assign_quotas, limit_for_drive
 from cluster.layout.partitions import Code
 from cluster.objects.model import Bucket, Quota, Sharing
-from cluster.objects.quotas.ledger import Ledger
+from cluster.objects.quotas.ledger import Holder, Ledger
+from cluster.objects.sharing.spaces import find_spaces
 from cluster.register.shared import SpacePart
 
 LEDGERS = {"firm": Ledger(quota=Quota(1000), users={"ann": Quota(100), "bob": Quota(objects=5)})}
@@ -45,15 +46,13 @@ def test_deleted_buckets_are_limited_only_if_a_user_or_an_account_is():
     assert assign_quotas([make_bucket(quota=Quota(10))], {}).find(DELETED) is None
 
 
-@pytest.mark.parametrize(("other", "size"), [(Quota(20), 20), (None, None)])
-def test_shared_bodies_get_the_largest_quota_of_their_buckets(other, size):
+def test_shared_bodies_get_the_quota_of_their_space():
     sharing = Sharing(bytes(8), (0,))
-    buckets = [
-        make_bucket("a", "root", quota=Quota(10), sharing=sharing),
-        make_bucket("b", "root", quota=other, sharing=sharing),
-    ]
-    found = assign_quotas(buckets, LEDGERS).find(SpacePart.BODIES.bucket(sharing.space))
-    assert (found and found.size) == size
+    limited = make_bucket("a", "root", quota=Quota(10), sharing=sharing)
+    quotas = assign_quotas([limited, make_bucket("b", "root", sharing=sharing)], LEDGERS)
+    spaces = find_spaces(limited)
+    assert quotas.find(SpacePart.BODIES.bucket(spaces[Holder.BUCKET])) == HeldQuota(b"a", 10)
+    assert quotas.find(SpacePart.BODIES.bucket(spaces[Holder.ACCOUNT])) is None
 
 
 @pytest.mark.parametrize(("code", "drives"), [(Code(1, 0), 1), (Code(4, 2), 6), (Code(4, 2), 60)])

@@ -7,15 +7,22 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.base.errors import NotFoundError, PreconditionError, QuotaExceededError
+from cluster.base.errors import (
+    NotFoundError,
+    OverloadedError,
+    PreconditionError,
+    QuotaExceededError,
+)
 from cluster.objects.model import NULL_VERSION, PartChoice, Quota, Versioning
 from cluster.objects.quotas.ledger import check_quota
 from cluster.objects.quotas.usage import Usage, stored_usage
+from cluster.objects.sharing.spaces import read_savings, set_dedup
 from cluster.register.counts import RECORD_BYTES, add_counts
 from tests.cluster.objects.two_nodes import with_two_nodes
 from tests.cluster.objects.usage import check_usage
 from tests.support.objects.local_store import Bytes, put_request
 
+MIB = 1 << 20
 BARE = RECORD_BYTES + 1  # the metadata of a one-letter key without attributes
 SMALL = BARE + len(b"attributes")  # with those of put_request
 
@@ -325,6 +332,80 @@ async def test_bodies_count_while_they_arrive(one, two):
         nursery.start_soon(send, b"2")
     assert min(sent) < 100_000 < max(sent) <= 101_000
     await one.put(bucket, b"k", put_request(bytes(100_000)))  # nothing stayed reserved
+
+
+class Withheld(Bytes):
+    """A body whose last byte arrives only when `released` is set."""
+
+    def __init__(self, size):
+        super().__init__(bytes(size))
+        self.before_last = size - 1
+        self.released = trio.Event()
+
+    async def readinto(self, buffer):
+        if self.at < self.before_last:
+            return await super().readinto(buffer[: self.before_last - self.at])
+        await self.released.wait()
+        return await super().readinto(buffer)
+
+
+async def put_from(store, bucket, key, source):
+    await store.put(bucket, key, replace(put_request(bytes(source.size_hint)), source=source))
+
+
+@with_two_nodes
+async def test_a_withheld_upload_counts_on_other_nodes_until_it_is_committed(one, two):
+    bucket = await limited(one, Quota(bytes=10 * MIB))
+    source = Withheld(6 * MIB)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(put_from, one, bucket, b"1", source)
+        await trio.sleep(20)
+        with pytest.raises(OverloadedError, match="unfinished uploads"):
+            await two.put(bucket, b"2", put_request(bytes(6 * MIB)))
+        source.released.set()
+    await trio.sleep(1.1)
+    await two.put(bucket, b"2", put_request(bytes(4 * MIB)))
+
+
+@with_two_nodes
+async def test_uploads_that_begin_together_on_two_nodes_share_one_quota(one, two):
+    bucket = await limited(one, Quota(bytes=10 * MIB))
+    sources = [Withheld(9 * MIB), Withheld(9 * MIB)]
+
+    async def send(store, key, source):
+        with contextlib.suppress(OverloadedError, QuotaExceededError):
+            await put_from(store, bucket, key, source)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(send, one, b"1", sources[0])
+        nursery.start_soon(send, two, b"2", sources[1])
+        await trio.sleep(20)
+        for source in sources:
+            source.released.set()
+    assert (await used(one)).bytes <= 10 * MIB
+
+
+@with_two_nodes
+async def test_an_aborted_upload_stops_counting_on_other_nodes(one, two):
+    bucket = await limited(one, Quota(bytes=10 * MIB))
+    with trio.move_on_after(20):
+        await put_from(one, bucket, b"1", Withheld(9 * MIB))
+    await trio.sleep(1)
+    await two.put(bucket, b"2", put_request(bytes(9 * MIB)))
+
+
+@with_two_nodes
+async def test_a_bucket_with_its_own_quota_shares_its_uploads_only_with_itself(one, two):
+    await limited(one, Quota(bytes=10 * MIB))
+    await one.create_bucket("unlimited", "root", b"")
+    request = replace(put_request(bytes(100_000)), is_shareable=True)
+    for name in "b", "unlimited":
+        await set_dedup(one.context, name, is_on=True)
+        for key in b"1", b"2":
+            source = Bytes(bytes(100_000))
+            await one.put(await one.get_bucket(name), key, replace(request, source=source))
+    [savings] = (await read_savings(two.context, await two.list_buckets())).values()
+    assert (savings.referenced, savings.stored) == (400_000, 200_000)
 
 
 @with_two_nodes
