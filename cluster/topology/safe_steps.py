@@ -6,6 +6,7 @@ survives fewer failures than both the state before and the state after. Drives t
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
+from itertools import groupby
 
 import attrs
 
@@ -19,7 +20,7 @@ class SafeSteps:
     """The judgments for one layout. The first takes time in proportion to its distinct groups of drives."""
 
     _layout: Layout
-    _moves: dict[tuple[int, tuple[Position, ...]], list[int]] = attrs.field(
+    _moves: dict[tuple[int, tuple[Position, ...]], list[list[int]]] = attrs.field(
         init=False, factory=dict
     )
 
@@ -30,6 +31,10 @@ class SafeSteps:
         does not spread. A move that would harm them waits until the change has ended. At any other time, a partition
         with planned moves has one that may be next.
         """
+        return [number for equals in self.rank_moves(partition) for number in equals]
+
+    def rank_moves(self, partition: Partition) -> list[list[int]]:
+        """Returns the result of `list_moves` in groups that are equally urgent."""
         key = partition.set_id, partition.positions
         if key not in self._moves:
             self._moves[key] = self._find_moves(partition)
@@ -58,7 +63,7 @@ class SafeSteps:
         drives = _planned_drives if layout.code_change is None else _present_drives
         return _judge(layout, drives, layout.stored_codes)
 
-    def _find_moves(self, partition: Partition) -> list[int]:
+    def _find_moves(self, partition: Partition) -> list[list[int]]:
         layout, refs = self._layout, [position.ref for position in partition.positions]
         codes = dict.fromkeys((*layout.stored_codes(partition), layout.target_code(partition.id)))
 
@@ -84,7 +89,8 @@ class SafeSteps:
         safe = list(filter(is_safe, ranked))
         # Machines alone or zones alone always allow a safe order: first the moves that even out the shards, and then
         # the others. If the two contradict each other, the least harmful move is made.
-        return safe if safe or layout.code_change is not None else ranked[:1]
+        allowed = safe if safe or layout.code_change is not None else ranked[:1]
+        return [list(equals) for _, equals in groupby(allowed, key=strength)]
 
 
 def judge_target_code(layout: Layout, *, is_moved: bool = False) -> Tolerance:

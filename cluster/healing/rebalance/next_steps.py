@@ -99,21 +99,38 @@ def _list_heirs(
 def find_movable(
     layout: Layout, states: Mapping[DriveId, DriveState]
 ) -> dict[PositionRef, DriveRef]:
-    """Returns the positions, with their learners, whose handover the layout and the states allow to begin."""
-    busy = {p.receiver for _, p in list_moving(layout) if not p.is_settled}
-    usable, found = {one.drive for one in usable_drives(layout)}, dict[PositionRef, DriveRef]()
+    """Returns the positions, with their learners, whose handover the layout and the states allow to begin.
+
+    Those of one partition are in the order of preference. Among equally urgent moves, the learners take turns, so that
+    all of them copy at the same time.
+    """
+    if not layout.has_moves:
+        return {}
+    busy = {position.receiver for _, position in list_moving(layout) if not position.is_settled}
+    usable = {entry.drive for entry in usable_drives(layout)}
     free = {drive for drive in usable - busy if states[drive] is DriveState.ACTIVE}
     steps = SafeSteps(layout)
-    for partition in layout.partitions if layout.has_moves else ():
+    first_choices = Counter[DriveRef]()
+    movable: dict[PositionRef, DriveRef] = {}
+    for partition in layout.partitions:
         learners = {
             number: position.learner
             for number, position in enumerate(partition.positions)
             if position.learner is not None and position.learner.drive in free
         }
-        if learners and is_whole(partition, states) and not _awaits_resize(layout, partition):
-            safe = (number for number in steps.list_moves(partition) if number in learners)
-            found |= {PositionRef(partition.id, number): learners[number] for number in safe}
-    return found
+        if not learners or not is_whole(partition, states) or _awaits_resize(layout, partition):
+            continue
+        preferred: list[int] = []
+        for equals in steps.rank_moves(partition):
+            loads = {
+                number: first_choices[learners[number]] for number in equals if number in learners
+            }
+            preferred += sorted(loads, key=loads.__getitem__)
+        if preferred:
+            first_choices[learners[preferred[0]]] += 1
+        for number in preferred:
+            movable[PositionRef(partition.id, number)] = learners[number]
+    return movable
 
 
 def is_whole(partition: Partition, states: Mapping[DriveId, DriveState]) -> bool:

@@ -105,6 +105,21 @@ def test_a_drive_may_leave_only_if_enough_drives_with_enough_space_remain():
     )
 
 
+def test_equally_urgent_moves_go_to_different_drives():
+    layout = listed(4)
+    first = layout.partitions[0]
+    fifth = drive_ref(5, 0)
+    moving = (replace(first.positions[0], learner=NEW), replace(first.positions[1], learner=fifth))
+    planned = replace(first, positions=(*moving, first.positions[2]), bits=1)
+    layout = replace(
+        layout,
+        nodes=make_layout(5, 1, 2, 1).nodes,
+        drives=(*layout.drives, DriveEntry(fifth.drive, fifth.node, TB)),
+        partitions=(planned, replace(planned, index=1)),
+    )
+    assert sorted(target.position for target in next_wave(inventory(layout))) == [0, 1]
+
+
 def test_a_wave_fills_a_new_drive_only_as_far_as_it_has_space():
     layout = growing()
     assert len(next_wave(inventory(layout))) == len(list(list_moving(layout))) == 3
