@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from cluster.access.editor import RecordEditor
 from cluster.access.records import User, is_name, user_name
 from cluster.access.registers import read_record
+from cluster.base.capacity import require_memory_for_argon2
 from cluster.base.errors import ConfigError, OverloadedError, SealedError
 from cluster.base.ids import LDAP_USER
 from cluster.state.secrets import KeyPair
@@ -29,7 +30,10 @@ _PURPOSE = "password hash"  # the associated data of the encrypted hash; no acce
 
 
 class Passwords:
-    """The passwords of users. The methods raise the errors of RecordEditor, and OverloadedError."""
+    """The passwords of users. The methods raise the errors of RecordEditor, and OverloadedError.
+
+    They raise ConfigError if the process lacks the memory for a hash.
+    """
 
     def __init__(self, editor: RecordEditor) -> None:
         self._editor = editor
@@ -86,6 +90,7 @@ class Passwords:
 
     @asynccontextmanager
     async def _admit(self) -> AsyncIterator[None]:
+        require_memory_for_argon2("a password", "use an access key")
         if self._pending >= MAX_PENDING_HASHES:
             raise OverloadedError("too many passwords are being checked: try again")
         self._pending += 1

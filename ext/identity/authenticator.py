@@ -22,7 +22,6 @@ from cluster.access.session_tokens import (
     session_secret,
 )
 from cluster.base.cache import MIB, SizedCache
-from cluster.base.capacity import require_memory_for_argon2
 from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.node.coordinator import Coordinator
@@ -125,7 +124,6 @@ class Authenticator:
 
         Raises OverloadedError if too many are being checked, and ConfigError if the node lacks the memory for that.
         """
-        require_memory_for_argon2("a password", "sign in with an access key")
         user = await self._core.passwords.verify(name, password)
         return (
             None if user is None else await self.start_session(user_origin(user, by_password=True))

@@ -96,5 +96,5 @@ def test_what_needs_argon2_is_refused_with_the_way_out(node, tmp_path):
     answer = httpx2.post(
         f"{node.admin_url}/api/v1/session", json=form, headers=headers, trust_env=False
     )
-    assert (answer.status_code, "sign in with an access key" in answer.text) == (400, True)
+    assert (answer.status_code, "use an access key" in answer.text) == (400, True)
     assert node.process.poll() is None
