@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import RedirectResponse, Response
 from starlette.routing import BaseRoute, Route
 
 from ext.console.files import ServedFile
@@ -39,6 +39,8 @@ def manual_route() -> BaseRoute:
 
     async def serve(request: Request) -> Response:
         name = request.path_params["name"]
+        if not name:
+            return RedirectResponse("README.md")
         if name not in names:
             raise HTTPException(404)
         async with loading:

@@ -8,10 +8,12 @@ from itertools import product
 import pytest
 
 from cli import exits
+from cluster.state.durable_files import write_private
 from tests.e2e.recovery.failing_disks import fail_disks
 from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import ClusterOfProcesses, free_port, running_cluster
 from tests.support.e2e.commands import json_output
+from tests.support.e2e.identical_nodes import SECRET
 from tests.support.e2e.node import NodeProcess, lose_directory, running_node
 from tests.support.e2e.runbook import TESTED, Runbook, entry, read_entries
 from tests.support.e2e.runbook_store import BACK_UP, ENCRYPTED, OBJECTS, fill, refused, verify
@@ -154,6 +156,13 @@ def warnings_of(node: NodeProcess) -> str:
 def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
     with running_cluster(tmp_path, nodes=2, drives=3, erasure="3+3") as cluster:
         first, second = cluster.nodes
+        assert first.stop() == 0
+        first.settings = {**first.settings, "STORECTL_CLUSTER_SECRET": SECRET}
+        first.arguments = (first.arguments[0], f"--seed=127.0.0.1:{cluster.peer_ports[0]}")
+        first.start()
+        cluster.wait_connected()
+        (tmp_path / "usb").mkdir()
+        write_private(tmp_path / "usb/secret", SECRET.encode())
         fill(cluster)
         first.wait_logged("TwoNodeCluster")
         assert "only two nodes" in warnings_of(first)

@@ -35,7 +35,7 @@ export function nodeActions(node) {
   ];
 }
 
-/** Creates a join token, and shows how to start a node with it. */
+/** Explains how a node joins with the cluster secret, and offers a join token instead. */
 export async function addNode() {
   const { address } = (await loadStatus()).nodes.find((node) => node.is_asked);
   const created = await formDialog({
@@ -43,8 +43,10 @@ export async function addNode() {
     body: [
       h(
         "p",
-        "A new node joins with a token, which is valid for one hour. Its drives get their share of the data.",
+        "Start the new node with the same command and cluster secret as the others, and its own address. " +
+          "Its drives get their share of the data.",
       ),
+      h("p", "If the nodes have no cluster secret, create a token instead. It is valid for one hour."),
       field("Number of nodes", { name: "uses", type: "number", min: 1, value: 1, required: true }),
     ],
     submit: "Create a token",
