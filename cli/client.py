@@ -90,7 +90,8 @@ def send_request(state: Path | None, request: AdminRequest[_R]) -> _R:
     if request.is_change():
         announce_found_node()
     method, target = request.route.split()
-    fields, body = msgspec.to_builtins(request), ""
+    fields = msgspec.to_builtins(request)
+    body = ""
     headers = {"content-type": "application/json"}
     if request.has_body():
         body = json.dumps(fields)

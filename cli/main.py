@@ -92,7 +92,8 @@ class _Commands(Mapping[str, click.Command]):
         self, locations: Mapping[str, tuple[str, str]], entry_point_group: str = ""
     ) -> None:
         """Installed packages may add commands by entry points in `entry_point_group`."""
-        self._built_in, self._group = locations, entry_point_group
+        self._built_in = locations
+        self._group = entry_point_group
 
     @functools.cached_property
     def _all(self) -> Mapping[str, tuple[str, str]]:

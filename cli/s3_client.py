@@ -17,7 +17,8 @@ class S3Refusal(Exception):  # noqa: N818 - S3Error is the server's class
 
     def __init__(self, status: int, code: str, message: str) -> None:
         super().__init__(f"{message} ({code})" if code else message)
-        self.status, self.code = status, code
+        self.status = status
+        self.code = code
 
 
 class S3Answer(NamedTuple):

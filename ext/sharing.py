@@ -83,14 +83,16 @@ async def _create_link(
     if request.version_id and request.method != "GET":
         raise AdminError(400, "an upload cannot name a version")
     core = context.node.core
-    authenticator, now = Authenticator(core), core.runtime.wall_ms() // 1000
+    authenticator = Authenticator(core)
+    now = core.runtime.wall_ms() // 1000
     parent = context.credential or await authenticator.root()
     assert isinstance(parent, NodeCredential)
     # The secret of this session is dropped here, so it can never sign another request.
     signer = authenticator.derive(parent, seconds=request.seconds)
     assert signer.expires_ms is not None
     seconds = max(1, min(request.seconds, signer.expires_ms // 1000 - now))
-    origin, path = public_origin(port.config, port.url, request.host), _path_of(request)
+    origin = public_origin(port.config, port.url, request.host)
+    path = _path_of(request)
     query = presign_query(
         request.method,
         origin.partition("//")[2],

@@ -103,13 +103,16 @@ class RequestTrace:
         self.memory = memory  # is released when the request ends
         self.request_id = request_id
         self.headers = head.headers  # later including those that a presigned URL carries
-        self._head, self._started, self._emit = head, started, emit
+        self._head = head
+        self._started = started
+        self._emit = emit
         self._began = trio.current_time()
         REQUESTS_IN_FLIGHT.add(1)
 
     def begin_response(self, response: Response) -> None:
         """Makes the end of this response publish the event."""
-        self._status, self._first_byte_seconds = response.status, trio.current_time() - self._began
+        self._status = response.status
+        self._first_byte_seconds = trio.current_time() - self._began
         for name, value in response.headers:
             if name == VERSION_ID:
                 self._version_id = value.decode()
@@ -121,7 +124,9 @@ class RequestTrace:
         self._publish(received, 0, is_complete=False)
 
     def _publish(self, received: int, sent: int, is_complete: bool) -> None:
-        head, route, identity = self._head, self.route, self.identity or ANONYMOUS
+        head = self._head
+        route = self.route
+        identity = self.identity or ANONYMOUS
         seconds = trio.current_time() - self._began
         REQUESTS_IN_FLIGHT.add(-1)
         self.memory.release()
@@ -159,7 +164,9 @@ class RequestTrace:
         )
 
     def _describe(self) -> RequestDetails:
-        head, identity, query = self._head, self.identity or ANONYMOUS, self.route.query
+        head = self._head
+        identity = self.identity or ANONYMOUS
+        query = self.route.query
         shown = (_shown_parameter(name, value) for name, value in query.pairs)
         path = quote(head.path, safe=string.punctuation)
         in_query = 4 if "X-Amz-Signature" in query else 2 if "Signature" in query else None

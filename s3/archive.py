@@ -38,7 +38,9 @@ class MemberNames:
 
     def claim(self, path: str) -> str:
         """Returns the path, with a number added if it is taken or is the directory of other members."""
-        name, wanted, parts = path, path.casefold(), PurePosixPath(path)
+        name = path
+        wanted = path.casefold()
+        parts = PurePosixPath(path)
         while name.casefold() in self._copies or self._is_directory(name.casefold()):
             number = self._copies[wanted] = self._copies.get(wanted, 1) + 1
             name = str(parts.with_name(f"{parts.stem} ({number}){parts.suffix}"))
@@ -130,7 +132,9 @@ class Archive:
         Raises:
             S3Error, ClusterError: The store has failed, or the credential was revoked. Abort the connection.
         """
-        output, names, omitted = _Output(send), MemberNames(list(self._paths.values())), []
+        output = _Output(send)
+        names = MemberNames(list(self._paths.values()))
+        omitted = []
         archive = zipfile.ZipFile(output, "w")
         for key, path in self._paths.items():
             call = S3Call("GET", self.bucket, key, account=self.account)

@@ -87,7 +87,9 @@ class DelegatedS3:
     def __init__(
         self, service: S3Service, context: Context, refusal: Callable[[], str] = str
     ) -> None:
-        self._service, self._context, self._refusal = service, context, refusal
+        self._service = service
+        self._context = context
+        self._refusal = refusal
         self._buckets = BucketLookup(context.objects)
 
     @property
@@ -201,7 +203,9 @@ async def send_body(
 
     `received` is the number of bytes that were read from the request's body. Raises ClusterError if a read fails.
     """
-    body, sent, is_complete = response.body, 0, False
+    body = response.body
+    sent = 0
+    is_complete = False
     try:
         if isinstance(body, bytes):
             await send(body)
@@ -236,7 +240,9 @@ async def copy_next(body: Reader, limit: int = _COPIED_BYTES) -> bytes:
     buffers = await body.next()
     if buffers is None:
         return b""
-    taken, unsent, left = [], [], limit
+    taken = []
+    unsent = []
+    left = limit
     for buffer in buffers:
         taken.append(buffer[:left])
         if len(buffer) > left:

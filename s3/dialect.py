@@ -53,7 +53,8 @@ async def require_reachable_key(
 
     Imports and delegated requests are not translated, and so can name such a key. Raises S3Error or ClusterError.
     """
-    name, key = route.bucket or "", route.key or b""
+    name = route.bucket or ""
+    key = route.key or b""
     is_deletion = route.operation == "DeleteObject"
     if not (is_deletion or route.operation in OBJECT_CREATIONS):
         return

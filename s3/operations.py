@@ -55,7 +55,9 @@ from s3.protocol.unsupported import (
 from s3.protocol.version_ids import requested_version
 from s3.request import Context, Need, Parsed, S3Request
 
-SERVICE, BUCKET, OBJECT = ResourceType.SERVICE, ResourceType.BUCKET, ResourceType.OBJECT
+SERVICE = ResourceType.SERVICE
+BUCKET = ResourceType.BUCKET
+OBJECT = ResourceType.OBJECT
 _ParsedT = TypeVar("_ParsedT", bound=Parsed)
 
 

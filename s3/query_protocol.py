@@ -31,7 +31,8 @@ class QueryError(Exception):
 
     def __init__(self, code: str, message: str, status: int = 400) -> None:
         super().__init__(message)
-        self.code, self.status = code, status
+        self.code = code
+        self.status = status
 
 
 def signed_service(head: RequestHead) -> str:

@@ -39,7 +39,9 @@ class RemoteError(Exception):
 
     def __init__(self, server: str, status: int, code: str, message: str) -> None:
         super().__init__(f"{server}: {code}: {message}" if message else f"{server}: {code}")
-        self.server, self.status, self.code = server, status, code
+        self.server = server
+        self.status = status
+        self.code = code
         self.was_retried = False  # set by a caller that gives up, so that its own callers do too
 
     @property
@@ -130,7 +132,8 @@ class RemoteS3:
         try:
             headers: dict[str, str] = {}
             for raw_name, raw_value in response.headers:
-                name, value = raw_name.decode("latin-1").lower(), raw_value.decode("latin-1")
+                name = raw_name.decode("latin-1").lower()
+                value = raw_value.decode("latin-1")
                 headers[name] = f"{headers[name]},{value}" if name in headers else value
             body = _Body(self.url, pieces)
             if not 200 <= response.status < 300:
@@ -199,7 +202,9 @@ class RemoteS3:
         return stream
 
     def _encode(self, request: RemoteRequest) -> httpcore2.Request:
-        url, items, payload = urlsplit(self.url), request.encode_headers(), UNSIGNED_PAYLOAD
+        url = urlsplit(self.url)
+        items = request.encode_headers()
+        payload = UNSIGNED_PAYLOAD
         if isinstance(request.body, bytes):
             payload = hashlib.sha256(request.body).hexdigest()
         items += (b"host", url.netloc.encode()), (b"user-agent", self.user_agent)

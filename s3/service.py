@@ -129,7 +129,9 @@ class S3Service:
         front_pages: Sequence[FrontPage] = (),
     ) -> None:
         self._front_pages = front_pages
-        self._paths, self._services, self._hosts = paths or {}, services or {}, hosts
+        self._paths = paths or {}
+        self._services = services or {}
+        self._hosts = hosts
         self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
@@ -199,7 +201,8 @@ class S3Service:
         """See s3.protocol.messages.Handler."""
         head = RequestHead(method="-", path=b"/", query=b"", headers=Headers(()), remote=remote)
         trace = self._begin(head)
-        trace.code, trace.reason = code, message
+        trace.code = code
+        trace.reason = message
         body = _error_body(code, message, "", trace.request_id)
         return self._finish(Response(status=status, headers=[XML_TYPE], body=body), trace)
 
@@ -242,7 +245,8 @@ class S3Service:
         if self._sts and is_sts_request(head) and host_bucket(head, domains) is None:
             answer = self._services.get(signed_service(head), self._sts.answer)
             return await answer(head, body, trace)
-        sent, head = head, with_headers_of_query(head)
+        sent = head
+        head = with_headers_of_query(head)
         trace.headers = head.headers
         found = self._router.route(head, domains)
         trace.route = found
@@ -277,7 +281,8 @@ class S3Service:
 
     async def _run_anonymously(self, trace: RequestTrace, head: RequestHead) -> Response:
         """See RunAnonymously. The trace keeps the route of the client's own request."""
-        route, own_route = self._router.route(head), trace.route
+        route = self._router.route(head)
+        own_route = trace.route
         try:
             if route.operation == PREFLIGHT:
                 return await self._cors.answer_preflight(head, route.bucket)
@@ -300,7 +305,9 @@ class S3Service:
         identify: Identify, trace: RequestTrace,
     ) -> Response:  # fmt: skip
         """Authorizes an authenticated request, and runs its operation."""
-        context, limits, now = self._context, self._settings.limits, self._context.now()
+        context = self._context
+        limits = self._settings.limits
+        now = self._context.now()
         trace.route, trace.headers, trace.identity = route, head.headers, identity
         if identity.access_key:
             limits.access_key.check(identity.parent_key or identity.access_key, trio.current_time())
@@ -413,7 +420,8 @@ class S3Service:
         `sent` is the request as it was received, and `head` also includes the headers that a presigned URL carries.
         Raises S3Error if the signature is invalid.
         """
-        settings, now = self._settings, self._context.now()
+        settings = self._settings
+        now = self._context.now()
         signed = sigv2.parse_v2(head) or sigv4.parse(sent)
         if signed is None:
             payload = head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD
@@ -461,7 +469,8 @@ def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:
 
 
 def _error_response(head: RequestHead, error: S3Error, request_id: str) -> Response:
-    headers, said = list(error.headers), (error.code, error.message)
+    headers = list(error.headers)
+    said = (error.code, error.message)
     if error.status == 304 or head.method == "HEAD":
         return Response(status=error.status, headers=headers, length=0, error=said)
     fields = "".join(element(name, value) for name, value in error.fields.items())

@@ -21,7 +21,9 @@ from s3.protocol.xml import element, timestamp
 from s3.query_protocol import QueryError, QueryService, parse_query_form, signed_service
 from s3.request import Credential, Credentials, Identity
 
-MIN_SECONDS, DEFAULT_SECONDS, MAX_SECONDS = 900, 3600, 7 * 24 * 3600
+MIN_SECONDS = 900
+DEFAULT_SECONDS = 3600
+MAX_SECONDS = 7 * 24 * 3600
 MAX_SESSION_POLICY = 2048  # characters, as in AWS
 _MAX_FORM_BYTES = 32 * 1024  # a web identity token has up to 20,000 characters
 _MAX_PARAMETER = 2048  # characters of a value that patterns are matched against
@@ -145,10 +147,12 @@ class TokenService:
     async def _assume_ldap_identity(
         self, head: RequestHead, fields: Mapping[str, str], trace: RequestTrace
     ) -> str:
-        username, password = fields.get("LDAPUsername"), fields.get("LDAPPassword")
+        username = fields.get("LDAPUsername")
+        password = fields.get("LDAPPassword")
         if not username or not password:
             raise StsError("MissingParameter", "LDAPUsername and LDAPPassword cannot be empty")
-        seconds, policy = _seconds(fields, MAX_LDAP_SECONDS), _policy(fields)
+        seconds = _seconds(fields, MAX_LDAP_SECONDS)
+        policy = _policy(fields)
         session = await self._issuer.assume_ldap_identity(
             username,
             password,
@@ -223,7 +227,8 @@ def _describe_credentials(session: IssuedSession) -> str:
 
 
 def _describe_session(session: IssuedSession, fields: Mapping[str, str]) -> str:
-    identity, name = session.credential.identity, fields.get("RoleSessionName", "session")[:64]
+    identity = session.credential.identity
+    name = fields.get("RoleSessionName", "session")[:64]
     user = element("AssumedRoleId", f"{identity.user_id or identity.owner_id}:{name}")
     user += element("Arn", _session_arn(identity))
     return f"{_describe_credentials(session)}<AssumedRoleUser>{user}</AssumedRoleUser>"

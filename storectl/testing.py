@@ -123,7 +123,8 @@ def _environment() -> dict[str, str]:
 
 
 def _wait_until_it_serves(process: "subprocess.Popen[bytes]", directory: Path) -> TemporaryStore:
-    state, log = directory / "state", directory / "log"
+    state = directory / "state"
+    log = directory / "log"
     deadline = time.monotonic() + _START_SECONDS
     while not (state / "endpoint.json").exists():
         if process.poll() is not None or time.monotonic() > deadline:

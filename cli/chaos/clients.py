@@ -23,7 +23,8 @@ from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 BUCKET = "chaos"
 SIZES = (100, 4_096, 30_000, 300_000, 3_000_000)
 _TRIES = 6
-_FIRST_PAUSE, _LONGEST_PAUSE = 0.1, 3.0
+_FIRST_PAUSE = 0.1
+_LONGEST_PAUSE = 3.0
 _WORK = ("put", "put", "put", "get", "get", "get", "list", "delete")
 _LISTED = re.compile(rb"<Key>(.*?)</Key>.*?<Size>(\d+)</Size>", re.DOTALL)
 
@@ -32,7 +33,8 @@ class ClientConnection:
     """A connection to one node."""
 
     def __init__(self, endpoint: str, keys: KeyPair) -> None:
-        self.host, self._keys = urlsplit(endpoint).netloc, keys
+        self.host = urlsplit(endpoint).netloc
+        self._keys = keys
         self._connection = make_connection(endpoint, 30)
 
     def ask(self, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
@@ -83,7 +85,9 @@ class ClientStats:
 
     def reset(self) -> None:
         """Resets the counters."""
-        self.operations, self.errors, self.longest_seconds = Counter(), Counter(), 0.0
+        self.operations = Counter()
+        self.errors = Counter()
+        self.longest_seconds = 0.0
         self.failed_first = 0
 
     def copy(self) -> "ClientStats":
@@ -120,7 +124,9 @@ class ChaosClient(threading.Thread):
     ) -> None:
         """Each operation is recorded in every element of `stats`. Addresses in `drained` get no requests."""
         super().__init__(name=f"chaos-client-{number}", daemon=True)
-        self._number, self._all_stats, self._drained = number, stats, drained
+        self._number = number
+        self._all_stats = stats
+        self._drained = drained
         self._rng = random.Random(f"{seed}-{number}")  # noqa: S311 - no secret
         self._nodes = [ClientConnection(endpoint, keys) for endpoint in endpoints]
         self._names = [0] * self.slots  # the current suffix of each key
@@ -219,8 +225,12 @@ class ChaosClient(threading.Thread):
         headers: Mapping[str, str] | None = None,
     ) -> tuple[HttpReply, int]:
         """Sends a request with retries. Returns the last response, and the number of attempts."""
-        begun, at, pause = time.monotonic(), self._rng.randrange(len(self._nodes)), _FIRST_PAUSE
-        reply, error, tries = HttpReply(), "", 0
+        begun = time.monotonic()
+        at = self._rng.randrange(len(self._nodes))
+        pause = _FIRST_PAUSE
+        reply = HttpReply()
+        error = ""
+        tries = 0
         for tries in range(1, _TRIES + 1):
             try:
                 request = HttpRequest(method, path, query, body, headers or {})

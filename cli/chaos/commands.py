@@ -131,7 +131,8 @@ class _Drive(NamedTuple):
 
 def _find_drive(state: Path, name: str) -> _Drive:
     """Finds a drive by its directory or a prefix of its id. Exits unless exactly one matches."""
-    drives, path = call_node(state, GetClusterStatus()).drives, str(Path(name).absolute())
+    drives = call_node(state, GetClusterStatus()).drives
+    path = str(Path(name).absolute())
     rows = [row for row in drives if row.drive.startswith(name) or row.path == path]
     if len(rows) != 1:
         fail(

@@ -24,7 +24,8 @@ class _StalledError(Exception):
 
 def grow_and_shrink(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     """Lets a fourth node take its share and then retires it. A node is killed during each of the two moves."""
-    host, token = drive.node, drive.node.root / "token"
+    host = drive.node
+    token = drive.node.root / "token"
     s3, peers = (f"127.0.0.1:{port}" for port in reserve_ports(2))
     extra = attrs.evolve(host, number=NODES + 1, s3=s3, peers=peers, admin="", process=None)
     name = f"node{extra.number}"
@@ -68,7 +69,8 @@ def _wait(
     """Waits for a condition for as long as the layout keeps changing. Raises _StalledError."""
     epoch = cluster.status().epoch
     while cluster.wait(lambda _: condition(send_request(node.state, GetLayout()))) is None:
-        before, epoch = epoch, cluster.status().epoch
+        before = epoch
+        epoch = cluster.status().epoch
         if epoch == before:
             raise _StalledError(problem)
 

@@ -63,7 +63,8 @@ class ChaosRun:
     """One run on a cluster under the new directory `root`. Call `run` once."""
 
     def __init__(self, root: Path, seed: int, say: Callable[[str], None]) -> None:
-        self._root, self._say = root, say
+        self._root = root
+        self._say = say
         self._rng = random.Random(seed)  # noqa: S311 - no secret
         self._cluster = ChaosCluster(root, self._rng)
         self._fault_stats = ClientStats()  # during the current fault

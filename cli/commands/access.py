@@ -195,10 +195,12 @@ def key_limit(
     """Change the expiry or the policy of an access key. What is not given stays as it is."""
     if unlimited == (expires is not None or policy_file is not None):
         fail("give --expires, --policy-file or both, or --none to remove them", exits.USAGE)
-    expires_ms, document = _expiry(expires), read_text(policy_file)
+    expires_ms = _expiry(expires)
+    document = read_text(policy_file)
     for old in () if unlimited else call_node(state, api.ListAccessKeys()):
         if old.access_key == access_key:
-            expires_ms, document = expires_ms or old.expires_ms, document or old.policy or ""
+            expires_ms = expires_ms or old.expires_ms
+            document = document or old.policy or ""
     call_node(state, api.LimitAccessKey(access_key, expires_ms, document))
     paragraph(f"key {access_key} has {'no' if unlimited else 'new'} limits")
 

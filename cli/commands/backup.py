@@ -192,7 +192,8 @@ def _print_replaced_keys(done: dict[str, Any]) -> None:
 
 def _hidden_alias(command: click.Command) -> click.Command:
     alias = copy.copy(command)
-    alias.name, alias.hidden = f"{command.name}-key", True
+    alias.name = f"{command.name}-key"
+    alias.hidden = True
     return alias
 
 

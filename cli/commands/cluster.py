@@ -94,7 +94,8 @@ def cluster_upgrade(*, without: tuple[str, ...], yes: bool, state: Path | None) 
     plan = call_node(state, PlanUpgrade())
     cells = [(node.node_name, node.version, node.supported_level) for node in plan.nodes]
     table(("node", "version", "supports level"), cells)
-    levels, current = [node.supported_level for node in plan.nodes], plan.feature_level
+    levels = [node.supported_level for node in plan.nodes]
+    current = plan.feature_level
     stays = f"the feature level stays at {current}"
     lost = {row.name for name in without for row in call_node(state, FindNodes(name))}
     if running := [node.node_name for node in plan.nodes if node.node_name in lost]:

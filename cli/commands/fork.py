@@ -136,7 +136,9 @@ def _choose_identity(
     from cli.serve.runtime import system_ms  # noqa: PLC0415 - slow to load
     from cluster.state.fork_identity import make_fork_identity, read_fork_identity  # noqa: PLC0415 - slow to load
 
-    begun, own, form = node.find_interrupted(), node.find_own_identity(), node.newest
+    begun = node.find_interrupted()
+    own = node.find_own_identity()
+    form = node.newest
     if given is not None:
         return read_fork_identity(given)
     if to_write is not None and to_write.exists():
@@ -243,7 +245,8 @@ def promote(
     """
     if bool(kinds) == everything:
         fail("name what to turn on, or give --all", exits.USAGE)
-    kinds, status = kinds or tuple(OUTBOUND_WORK), call_node(state, GetClusterStatus())
+    kinds = kinds or tuple(OUTBOUND_WORK)
+    status = call_node(state, GetClusterStatus())
     off = OUTBOUND_WORK if status.sign_of_copy else status.fork.turned_off if status.fork else ()
     work = [OUTBOUND_WORK[kind] for kind in off if kind in kinds]
     if work and not yes:

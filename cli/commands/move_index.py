@@ -52,7 +52,8 @@ def drive_move_index(
         back,
         force,
     )
-    plan, shown = call_node(state, PlanIndexMoves(*fields)), ""
+    plan = call_node(state, PlanIndexMoves(*fields))
+    shown = ""
     if not as_json:
         _print_plan(plan)
     if plan.moves or plan.activity:

@@ -27,7 +27,8 @@ def node_move_state(*, new: Path, state: Path | None) -> None:
     require_linux()
     if state is None:
         fail("name the node's state directory with --state DIR or STORECTL_STATE", exits.USAGE)
-    old, new = find_state_within(state).resolve(), new.resolve()
+    old = find_state_within(state).resolve()
+    new = new.resolve()
     with exit_on_error():
         try:
             StateDirectory(old).lock()

@@ -46,7 +46,8 @@ def profile_set(*, name: str, url: str, access_key: str | None, ca_file: str | N
     standard input.
     """
     with exit_on_error():
-        profiles, endpoint = read_profiles(), Endpoint(normalize_url(url), ca_file=ca_file or "")
+        profiles = read_profiles()
+        endpoint = Endpoint(normalize_url(url), ca_file=ca_file or "")
         if access_key:
             secret = _read_secret("Secret key")
             profiles[name] = replace(endpoint, access_key=access_key, secret_key=secret)

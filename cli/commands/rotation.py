@@ -102,7 +102,8 @@ def _follow(
     state: Path | None, write_backup: Callable[[], None] | None, *, keep_sessions: bool, yes: bool
 ) -> None:
     """Prints the progress, and does the operator's part, until the rotation has ended or has to wait."""
-    said, has_written = set[str](), False
+    said = set[str]()
+    has_written = False
     while (status := _poll(state)).rotation is not None:
         rotation = status.rotation
         if rotation.step == "backup" and write_backup is not None:

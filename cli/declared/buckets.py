@@ -23,7 +23,9 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
     found = current.read_buckets(plan.state)
     access_logs: list[PlanStep] = []  # they come last, because they name other buckets
     for name, entry in declared.items():
-        subject, old, new = f"bucket {name}", found.get(name), entry or DeclaredBucket()
+        subject = f"bucket {name}"
+        old = found.get(name)
+        new = entry or DeclaredBucket()
         wanted = _wanted_settings(name, new)
         if old is None:
             create = partial(send_s3, plan.state, "PUT", name, account=given(new.account, ""))
@@ -35,7 +37,8 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         plan.set_quota(
             subject, old.quota if old else None, new.quota, partial(SetBucketQuota, name)
         )
-        was, dedup = bool(old and old.dedup), bool(new.dedup)
+        was = bool(old and old.dedup)
+        dedup = bool(new.dedup)
         if new.dedup is not UNSET and dedup != was:
             plan.add("change", subject, SetBucketDedup(name, dedup), *diff("dedup", was, dedup))
         settings = {} if old is None else current.read_settings(plan.state, name, wanted)
@@ -64,7 +67,8 @@ def _wanted_settings(name: str, bucket: DeclaredBucket) -> dict[str, Any]:
         values["versioning"] = "enabled"
     if bucket.policy:
         policy_text(f"bucket {name}", bucket.policy, of_bucket=name)
-    wanted, field = {}, "name"
+    wanted = {}
+    field = "name"
     try:
         check_bucket_name(name)
         for field, value in values.items():

@@ -22,7 +22,8 @@ def plan_remotes(plan: DeclarationPlan, declared: Mapping[str, DeclaredRemote]) 
     """Plans the remotes."""
     found = current.read_remotes(plan.state)
     for name, new in declared.items():
-        subject, old = f"remote {name}", found[name].settings if name in found else None
+        subject = f"remote {name}"
+        old = found[name].settings if name in found else None
         settings = replace(new.settings, accounts=tuple(sorted({*new.settings.accounts})))
         secret = plan.secret(new.secret_key) if new.secret_key else ""
         details = diff("settings", old, settings) if settings != old else []

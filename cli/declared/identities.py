@@ -57,7 +57,8 @@ def plan_policies(plan: DeclarationPlan, declared: Mapping[str, JsonObject]) -> 
     """Plans the policies."""
     found = current.read_policies(plan.state)
     for name, policy in declared.items():
-        subject, old = f"policy {name}", found.get(name)
+        subject = f"policy {name}"
+        old = found.get(name)
         request = iam.SetPolicy(name, policy_text(subject, policy))
         if policy != old:
             plan.add(
@@ -83,7 +84,8 @@ def _plan_details(
     old: EntityDetails | UnsetType | None,
     new: EntityDetails | UnsetType | None,
 ) -> None:
-    before, after = old or EntityDetails(), new or EntityDetails()
+    before = old or EntityDetails()
+    after = new or EntityDetails()
     if new is not UNSET and after != before:
         removed = tuple(sorted(before.tags.keys() - after.tags.keys()))
         request = UpdateDetails(kind, name, after.path, after.description, after.tags, removed)
@@ -94,7 +96,8 @@ def _plan_holder(
     plan: DeclarationPlan, kind: inline.HolderKind, name: str, old: _Holder, new: _Holder
 ) -> None:
     """Plans policies and details. All policies are added before any is removed, so that no Deny lapses between."""
-    subject, before = f"{kind} {name}", given(old.inline_policies, {})
+    subject = f"{kind} {name}"
+    before = given(old.inline_policies, {})
     after = given(new.inline_policies, before)
     for policy, document in after.items():
         if document != before.get(policy):
@@ -121,7 +124,9 @@ def plan_accounts(plan: DeclarationPlan, declared: Mapping[str, DeclaredAccount 
     """Plans the accounts."""
     found = current.read_accounts(plan.state)
     for name, entry in declared.items():
-        subject, old, new = f"account {name}", found.get(name), entry or DeclaredAccount()
+        subject = f"account {name}"
+        old = found.get(name)
+        new = entry or DeclaredAccount()
         if old is None:
             plan.add("create", subject, buckets.CreateAccount(name))
         plan.set_quota(
@@ -135,11 +140,9 @@ def plan_groups(plan: DeclarationPlan, declared: Mapping[str, DeclaredGroup | No
     """Plans the groups."""
     found = current.read_groups(plan.state)
     for name, entry in declared.items():
-        subject, old, new = (
-            f"group {name}",
-            found.get(name, DeclaredGroup()),
-            entry or DeclaredGroup(),
-        )
+        subject = f"group {name}"
+        old = found.get(name, DeclaredGroup())
+        new = entry or DeclaredGroup()
         if name not in found:
             plan.add("create", subject, groups.AddGroup(name))
         _plan_holder(plan, "group", name, old, new)
@@ -175,7 +178,8 @@ def plan_user(
     plan: DeclarationPlan, name: str, found: DeclaredUser | None, new: DeclaredUser
 ) -> None:
     """Plans one user and its keys."""
-    subject, old = f"user {name}", found or DeclaredUser(password=None)
+    subject = f"user {name}"
+    old = found or DeclaredUser(password=None)
     if found is None:
         plan.add("create", subject, iam.AddUser(name, account=given(new.account, "")))
     elif new.account not in {UNSET, old.account}:
@@ -184,10 +188,8 @@ def plan_user(
         subject, old.disabled, new.disabled, iam.DisableUser(name), iam.EnableUser(name)
     )
     _plan_holder(plan, "user", name, old, new)
-    join, leave = (
-        partial(groups.AddGroupMember, user=name),
-        partial(groups.RemoveGroupMember, user=name),
-    )
+    join = partial(groups.AddGroupMember, user=name)
+    leave = partial(groups.RemoveGroupMember, user=name)
     plan.set_names(subject, "group", old.groups, new.groups, join, leave)
     plan.set_quota(subject, old.quota, new.quota, partial(buckets.SetUserQuota, name))
     if new.password is None and old.password is not None:
@@ -207,8 +209,10 @@ def plan_user(
 def _plan_key(
     plan: DeclarationPlan, user: str, key_id: str, found: DeclaredKey | None, new: DeclaredKey
 ) -> None:
-    subject, old = f"key {key_id}", found or DeclaredKey()
-    expires, policy = given(new.expires, old.expires or None), given(new.policy, old.policy or None)
+    subject = f"key {key_id}"
+    old = found or DeclaredKey()
+    expires = given(new.expires, old.expires or None)
+    policy = given(new.policy, old.policy or None)
     expires_ms = round(expires.timestamp() * 1000) if expires else None
     text = "" if policy is None else policy_text(subject, policy)
     limits = diff("policy", old.policy, policy) if policy != (old.policy or None) else []
@@ -248,10 +252,8 @@ def plan_roles(plan: DeclarationPlan, declared: Mapping[str, DeclaredRole | None
 def _plan_role(
     plan: DeclarationPlan, name: str, found: DeclaredRole | None, new: DeclaredRole
 ) -> None:
-    subject, old = (
-        f"role {name}",
-        found or DeclaredRole(max_session_seconds=roles.ROLE_SESSION_SECONDS),
-    )
+    subject = f"role {name}"
+    old = found or DeclaredRole(max_session_seconds=roles.ROLE_SESSION_SECONDS)
     if found is not None and new.account not in {UNSET, old.account}:
         raise ConfigError(f"{subject}: it is in account {old.account}, and cannot be moved")
     if new.trust_policy is not UNSET and new.trust_policy != old.trust_policy:
@@ -276,7 +278,8 @@ def plan_providers(plan: DeclarationPlan, declared: Mapping[str, DeclaredProvide
     """Plans the OpenID Connect providers."""
     found = current.read_providers(plan.state)
     for name, new in declared.items():
-        subject, old = f"provider {name}", found[name].settings if name in found else None
+        subject = f"provider {name}"
+        old = found[name].settings if name in found else None
         settings = replace(
             new.settings,
             account=new.settings.account or DEFAULT_ACCOUNT,

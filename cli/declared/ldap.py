@@ -82,9 +82,12 @@ def _plan_groups(
     plan: DeclarationPlan, groups: list[api.LdapGroupInfo], declared: Mapping[str, tuple[str, ...]]
 ) -> None:
     found = {one.group: one.policies for one in sorted(groups, key=lambda one: not one.is_missing)}
-    wanted, spellings = _by_normalized_dn(declared), {normalize_dn(dn): dn for dn in declared}
+    wanted = _by_normalized_dn(declared)
+    spellings = {normalize_dn(dn): dn for dn in declared}
     for dn, names in wanted.items():
-        subject, old, new = f"LDAP group {dn}", found.get(dn, ()), tuple(sorted({*names}))
+        subject = f"LDAP group {dn}"
+        old = found.get(dn, ())
+        new = tuple(sorted({*names}))
         if new != old:
             details = diff("policies", old or None, new or None)
             plan.add(
@@ -101,9 +104,11 @@ def _plan_groups(
 def _plan_users(
     plan: DeclarationPlan, account: str, declared: Mapping[str, DeclaredUser | None]
 ) -> None:
-    people, spellings = _list_people(plan.state), {normalize_dn(dn): dn for dn in declared}
+    people = _list_people(plan.state)
+    spellings = {normalize_dn(dn): dn for dn in declared}
     names = {one.dn: one.user for one in sorted(people, key=lambda one: one.state != "left")}
-    found, wanted = current.read_users(plan.state), _by_normalized_dn(declared)
+    found = current.read_users(plan.state)
+    wanted = _by_normalized_dn(declared)
     check_key_owners(found, {names.get(dn, dn): user for dn, user in wanted.items()})
     for dn, user in wanted.items():
         if dn in names:

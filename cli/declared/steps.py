@@ -123,7 +123,8 @@ class DeclarationPlan:
         """Adds the steps that change a set of policies or groups. It attaches first, so that no Deny lapses between."""
         if new is UNSET:
             return
-        before, after = {*(old or ())}, {*new}
+        before = {*(old or ())}
+        after = {*new}
         for name in sorted(after - before):
             self.add("change", subject, attach(name), f"+ {noun} {name}")
             self.references.setdefault(noun, {})[name] = subject

@@ -8,7 +8,8 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.api.iam import AddUser, SetPassword
 from cluster.state.durable_files import write_private
 
-_USER, _POLICY = "admin", "consoleAdmin"
+_USER = "admin"
+_POLICY = "consoleAdmin"
 _PASSWORD_FILE = "console-password"  # noqa: S105 - the name of a file
 
 

@@ -109,7 +109,8 @@ def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
 
 
 def _print_instructions(endpoint: str, state: Path) -> None:
-    shown, environment = os.path.relpath(state), write_environment(_DIRECTORY, state, endpoint)
+    shown = os.path.relpath(state)
+    environment = write_environment(_DIRECTORY, state, endpoint)
     admin = read_admin_url(state)
     print(
         f"""

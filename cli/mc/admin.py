@@ -77,7 +77,8 @@ def _list_users(alias: McClient) -> None:
 def _describe_user(alias: McClient, name: str) -> None:
     """Describe a user."""
     user = alias.admin("GET user-info", accessKey=name)
-    fields, groups = _user_fields(name, user), " ".join(user.get("memberOf") or ())
+    fields = _user_fields(name, user)
+    groups = " ".join(user.get("memberOf") or ())
     text = "AccessKey: {accessKey}\nStatus: {userStatus}\nPolicyName: {policyName}".format(**fields)
     say(f"{text}\nMemberOf: [{groups}]", **fields)
 
@@ -128,7 +129,9 @@ def _list_groups(alias: McClient) -> None:
 def _describe_group(alias: McClient, name: str) -> None:
     """Describe a group."""
     group = alias.admin("GET group", group=name)
-    status, policy, members = group["status"], group["policy"], group["members"] or []
+    status = group["status"]
+    policy = group["policy"]
+    members = group["members"] or []
     text = f"Group: {name}\nStatus: {status}\nPolicy: {policy}\nMembers: {','.join(members)}"
     say(text, groupName=name, members=members, groupStatus=status, groupPolicy=policy)
 
@@ -177,7 +180,8 @@ def _describe_policy(alias: McClient, name: str) -> None:
 @click.option("--group", "-g", default="")
 def _associate(alias: McClient, policies: Sequence[str], user: str, group: str) -> None:
     """Attach or detach policies. It succeeds if that was done before."""
-    verb, holder = command_name(), {"user": user, "group": group}
+    verb = command_name()
+    holder = {"user": user, "group": group}
     alias.admin(
         f"POST idp/builtin/policy/{verb}", {"policies": policies, **holder}, encrypts=True, decrypts=True,
         accept="XMinioAdminPolicyChangeAlreadyApplied",

@@ -76,7 +76,8 @@ class McClient:
 
         Returns the JSON of the answer, or None.
         """
-        (method, name), secret = route.split(), self._remote.secret_key
+        (method, name) = route.split()
+        secret = self._remote.secret_key
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         if encrypts:
             content = encrypt_message(
@@ -118,7 +119,8 @@ alias_argument = click.argument("alias", callback=lambda _, __, name: McClient(r
 def _make_tls(url: str) -> ssl.SSLContext:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if mc_options().is_insecure:
-        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        tls.check_hostname = False
+        tls.verify_mode = ssl.CERT_NONE
     elif url.startswith("https:"):
         tls.load_default_certs()
         for file in mc_directory().glob("certs/CAs/*"):

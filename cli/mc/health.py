@@ -13,7 +13,8 @@ from cli.mc.aliases import require_alias
 from cli.mc.session import McError, say
 
 MC_HEALTH = click.Group()
-_TIMEOUT_SECONDS, _PAUSE_SECONDS = 5.0, 0.5
+_TIMEOUT_SECONDS = 5.0
+_PAUSE_SECONDS = 0.5
 
 
 @MC_HEALTH.command("ready")
@@ -56,7 +57,8 @@ def _ping(alias: str, *, count: int | None, waits: bool, interval: int) -> None:
 def ask_health(url: str, check: str = "ready") -> tuple[int, str]:
     """Returns the status of a health check, or 0, and its reason. No secret is sent, so any certificate is accepted."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    tls.check_hostname = False
+    tls.verify_mode = ssl.CERT_NONE
     opener = urllib.request.build_opener(
         urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls)
     )

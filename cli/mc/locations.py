@@ -179,7 +179,8 @@ class ServerLocation:
             self.send("PUT", headers=headers, body=b"".join(first))
             return
         begun = self.send("POST", query={"uploads": ""}, headers=headers).xml()
-        upload, parts = {"uploadId": begun.findtext("UploadId", "")}, []
+        upload = {"uploadId": begun.findtext("UploadId", "")}
+        parts = []
         with ExitStack() as on_error:
             on_error.callback(self._abort, upload)
             for number, piece in enumerate(itertools.chain(first, rest), 1):

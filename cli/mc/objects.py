@@ -123,7 +123,8 @@ def _copy(sources: Sequence[str], target: str, *, recursive: bool) -> None:
 def _mirror(source: str, target: str, *, overwrite: bool) -> None:
     """Copy the contents of a directory that the target lacks."""
     for one, into in _pair_up(parse_any_location(source), parse_any_location(target)):
-        new, old = _require(one), into.stat()
+        new = _require(one)
+        old = into.stat()
         is_outdated = old and (
             new.size != old.size or new.modified.replace(microsecond=0) > old.modified
         )

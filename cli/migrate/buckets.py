@@ -55,7 +55,8 @@ async def _catch_up(
     bucket: BucketMigration, catch_up: CatchUp, first: ListedKey | None, originals: SourceListing
 ) -> None:
     """Leaves the settings of an existing bucket alone, and creates only one that the target has never had."""
-    run, name = bucket.run, bucket.name
+    run = bucket.run
+    name = bucket.name
     is_imported = name in catch_up.volume.buckets
     if not await examine_bucket(bucket):
         if is_imported or catch_up.was_added(name):
@@ -112,7 +113,8 @@ async def _merge_listings(
     The target's listing is always ahead of the writes, so it does not show what this run has copied. Python orders
     strings by code point, which is the order of their UTF-8 bytes.
     """
-    run, highest = bucket.run, ""
+    run = bucket.run
+    highest = ""
     copies = KeyListing(run.target, bucket.name)
     try:
         copy = await copies.next()
@@ -128,7 +130,8 @@ async def _merge_listings(
         assert original is not None
         found: Sequence[ListedVersion] = []
         if copy is not None and copy.key == original.key:
-            found, copy = copy.versions, await copies.next()
+            found = copy.versions
+            copy = await copies.next()
         elif original.key < highest:  # servers that keep objects as files may list out of order
             found = await list_key(run.target, bucket.name, original.key)
         highest = max(highest, original.key)
@@ -138,7 +141,8 @@ async def _merge_listings(
 
 async def count_keys(source: MigrationSource, name: str) -> int:
     """Returns the number of keys in a bucket, including deleted ones that have versions. Raises RemoteError."""
-    listing, count = await source.listing(name, lambda _: None), 0
+    listing = await source.listing(name, lambda _: None)
+    count = 0
     while await listing.next() is not None:
         count += 1
     return count

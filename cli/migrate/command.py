@@ -133,7 +133,9 @@ def migrate_command(
     from cli.migrate.server import ServerSource  # noqa: PLC0415
     from cli.migrate.volume.source import VolumeSource  # noqa: PLC0415
 
-    target, report, volume = _url(target), MigrationReport(findings, version_ids), None
+    target = _url(target)
+    report = MigrationReport(findings, version_ids)
+    volume = None
     store: ServerSource | VolumeSource
     if "://" not in source and (
         "/" in source or "{" in source or Path(source.split(",", maxsplit=1)[0]).is_dir()

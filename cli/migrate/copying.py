@@ -62,7 +62,8 @@ class VersionCopy:
         return await transfer(trusts_etag=False)
 
     async def _put(self, *, trusts_etag: bool) -> str:
-        run, read = self.bucket.run, self.original.open
+        run = self.bucket.run
+        read = self.original.open
         async with run.transfers:
             md5 = self.version.etag if trusts_etag else await digest_of(read(), "md5")
             async with read() as original:
@@ -126,7 +127,8 @@ class VersionCopy:
 
     async def _abort_earlier_uploads(self) -> None:
         """Frees the space of what an interrupted migration has left of this key."""
-        target, query = self.bucket.run.target, {"uploads": "", "prefix": self.key}
+        target = self.bucket.run.target
+        query = {"uploads": "", "prefix": self.key}
         listing = await target.document(RemoteRequest("GET", self.bucket.name, query=query))
         for upload in listing.all("Upload"):
             if upload.child("Key").text == self.key:

@@ -59,7 +59,8 @@ async def migrate_key(
 
     Raises RemoteError if a server cannot be reached, because all other keys would then fail, too.
     """
-    run, is_first = bucket.run, True
+    run = bucket.run
+    is_first = True
 
     async def attempt() -> None:
         nonlocal originals, copies, is_first
@@ -226,7 +227,8 @@ async def _copy_missing(
     old_null = next(
         (copy for copy in copies if copy.version_id == NULL and copy.etag != UNREADABLE_ETAG), None
     )
-    current, replaced = copies[-1] if copies else None, None
+    current = copies[-1] if copies else None
+    replaced = None
     for original in missing:
         # As without versioning, new data replaces old data, but only --delete carries a deletion over.
         is_null_object = original.version_id in {NULL, ""} and not original.is_marker
@@ -242,7 +244,8 @@ async def _copy_missing(
                 raise
             bucket.report(refusal, key, original)
         else:
-            current, replaced = original, old_null if replaces else replaced
+            current = original
+            replaced = old_null if replaces else replaced
     return replaced
 
 
@@ -271,7 +274,8 @@ async def _copy(
     kept_id: str = "",
 ) -> None:
     """Adds a version or a delete marker to the target, whose newest version is believed to be `current`."""
-    run, counts = bucket.run, bucket.run.report.counts
+    run = bucket.run
+    counts = bucket.run.report.counts
     identity = {IMPORTED_VERSION: kept_id} if kept_id else {}
     if run.is_dry_run:
         counts.copied_bytes += original.size

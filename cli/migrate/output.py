@@ -21,7 +21,8 @@ _LINE_SECONDS = 30.0  # between two lines of progress if standard error is not a
 
 async def show_progress(run: Migration, buckets: Sequence[str]) -> None:
     """Shows the progress on standard error until it is cancelled. For a bar, it lists the source a second time."""
-    counts, began = run.report.counts, trio.current_time()
+    counts = run.report.counts
+    began = trio.current_time()
 
     def describe() -> str:
         rate = format_size(int(counts.copied_bytes / max(1, trio.current_time() - began)))

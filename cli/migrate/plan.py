@@ -102,7 +102,8 @@ def plan_key(
         positions[version.second, version.size, version.is_marker, etag].append(position)
 
     copies: dict[int, ListedVersion] = {}
-    surplus, last = [], -1
+    surplus = []
+    last = -1
     for copy in target:
         shape = copy.second, copy.size, copy.is_marker
         candidates = positions[*shape, copy.etag] or positions[*shape, None]

@@ -40,7 +40,8 @@ class ServerSource(MigrationSource):
     """Any S3 server."""
 
     def __init__(self, server: RemoteS3) -> None:
-        self._server, self.access_key = server, server.access_key
+        self._server = server
+        self.access_key = server.access_key
         # For each bucket, whether it is known to allow reading tags, and to announce them in x-amz-tagging-count.
         self._counts_tags: dict[str, bool] = {}
 

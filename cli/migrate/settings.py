@@ -51,7 +51,8 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
 
     All other settings follow the objects, because lifecycle rules and policies could interfere with the copying.
     """
-    run, name = bucket.run, bucket.name
+    run = bucket.run
+    name = bucket.name
     wanted = await _versioning(run.source, name)
     lock = await run.source.setting(name, "object-lock")
     has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
@@ -68,13 +69,15 @@ async def prepare_bucket(bucket: BucketMigration) -> None:
     if not run.is_dry_run and has_lock and await _read_target(run, name, "object-lock") is None:
         enabled = document("ObjectLockConfiguration", element("ObjectLockEnabled", "Enabled"))
         await _write(run, name, "object-lock", enabled)
-    bucket.is_versioned, bucket.has_lock = bool(wanted or status), has_lock
+    bucket.is_versioned = bool(wanted or status)
+    bucket.has_lock = has_lock
     bucket.has_order_keys = bucket.is_versioned and await run.source.has_order_keys(name)
 
 
 async def examine_bucket(bucket: BucketMigration) -> bool:
     """Like `prepare_bucket`, but changes nothing. Returns False if the target lacks the bucket. Raises RemoteError."""
-    run, name = bucket.run, bucket.name
+    run = bucket.run
+    name = bucket.name
     try:
         headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", name)))
     except RemoteError as error:
@@ -91,7 +94,8 @@ async def examine_bucket(bucket: BucketMigration) -> bool:
 
 
 async def _prepare_versioning(bucket: BucketMigration, status: str, wanted: str) -> None:
-    run, name = bucket.run, bucket.name
+    run = bucket.run
+    name = bucket.name
     headers, _ = await with_retries(partial(run.target.call, RemoteRequest("HEAD", name)))
     bucket.takes_ids = takes_ids(headers)
     if not bucket.takes_ids:

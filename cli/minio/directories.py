@@ -24,7 +24,8 @@ class NewDirectories:
 
     def __init__(self, volume: Path, known: frozenset[str]) -> None:
         """`known` has the names of the entries that the start of the node has handled."""
-        self._volume, self._known = volume, set(known)
+        self._volume = volume
+        self._known = set(known)
 
     async def follow(self, node: Node, emit: Emit) -> None:
         """Runs until cancelled."""

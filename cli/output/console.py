@@ -117,7 +117,8 @@ def follow_progress(
     columns = TextColumn("{task.description}", markup=False), BarColumn(), TimeRemainingColumn()
     progress = Progress(*columns, transient=True, disable=not is_live, speed_estimate_period=300)
     progress.add_task("", total=None)
-    (task,), next_line = progress.tasks, 0.0
+    (task,) = progress.tasks
+    next_line = 0.0
     started = progress.get_time()
     try:
         with progress:
@@ -127,7 +128,8 @@ def follow_progress(
                     progress.update(task.id, total=total, completed=total - work.units)
                 progress.update(task.id, description=escaped(work.description))
                 if not quiet and not is_live and progress.get_time() >= next_line:
-                    next_line, seconds = progress.get_time() + _LINE_SECONDS, task.time_remaining
+                    next_line = progress.get_time() + _LINE_SECONDS
+                    seconds = task.time_remaining
                     estimate = f"; about {format_duration(seconds)} left" if seconds else ""
                     print(task.description + estimate, flush=True)
                 time.sleep(_POLL_SECONDS)  # noqa: TID251 - a command has no event loop

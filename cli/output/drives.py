@@ -48,7 +48,8 @@ def _used(row: api.DriveInfo) -> str:
 
 def print_drive(drive: api.DriveInfo) -> None:
     """Prints the output of `drive info`."""
-    scrub, state = drive.scrub, drive.state + (f": {drive.reason}" if drive.reason else "")
+    scrub = drive.scrub
+    state = drive.state + (f": {drive.reason}" if drive.reason else "")
     position = "none" if drive.set is None else f"{drive.position} of set {drive.set}"
     rows = [
         ("node", drive.node_name),
@@ -145,7 +146,8 @@ def describe_rebuild(drive: api.DriveInfo) -> WorkLeft:
 
 def print_drive_retirement(plan: api.DriveRetirement) -> None:
     """Prints what `drive retire` is about to do."""
-    old, name = plan.old, name_drive(plan.old)
+    old = plan.old
+    name = name_drive(plan.old)
     if plan.has_begun:
         paragraph(f"{name} is already being retired")
     elif not plan.moves:

@@ -35,7 +35,8 @@ def print_layout_plan(plan: LayoutPlan) -> None:
 def print_code_plan(plan: CodePlan) -> None:
     """Prints the store before, during and after a change of the erasure code."""
     on_the_way = {"on the way": plan.on_the_way} if plan.on_the_way != plan.after else {}
-    before, after = f"now ({plan.code_before})", f"afterwards ({plan.code})"
+    before = f"now ({plan.code_before})"
+    after = f"afterwards ({plan.code})"
     _print_outlooks({before: plan.before, **on_the_way, after: plan.after})
     if plan.new_drives:
         paragraph(f"The store begins to use {plural(plan.new_drives, 'new drive')}.")

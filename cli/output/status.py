@@ -155,7 +155,8 @@ def _writes(health: SetHealth) -> str:
 
 
 def _describe_reads(status: ClusterStatus) -> str:
-    counts, unreadable = status.tolerates, status.unreadable
+    counts = status.tolerates
+    unreadable = status.unreadable
     if unreadable.objects:
         least = "at least " if unreadable.may_be_more else ""
         return (
@@ -173,7 +174,8 @@ def _describe_reads(status: ClusterStatus) -> str:
 
 
 def _describe_writes(status: ClusterStatus) -> str:
-    counts, largest = status.tolerates, min(row.largest_object_bytes for row in status.sets)
+    counts = status.tolerates
+    largest = min(row.largest_object_bytes for row in status.sets)
     answer = min(map(_writes, status.sets))  # capitals sort before "yes"
     if answer == "yes" and largest < _LARGEST_PUT:
         answer = f"limited by free space, the largest object that fits is {format_size(largest)}"
@@ -211,7 +213,8 @@ def describe_zone_tolerance(counts: FaultTolerance) -> str:
             return "may fail after the loss of one more zone"
         return f"can tolerate the loss of {plural(zones, 'more zone')}"
 
-    reads, writes = describe(counts.read_zones), describe(counts.write_zones)
+    reads = describe(counts.read_zones)
+    writes = describe(counts.write_zones)
     return f"reads and writes {reads}" if reads == writes else f"reads {reads}; writes {writes}"
 
 
@@ -225,7 +228,8 @@ def format_code_change(change: CodeChangeInfo) -> str:
         return "waiting for uploads that began with the old code"
     if change.step == "recoding":
         return f"rewriting objects, {_describe_moves(change.progress)}"
-    text, obstacle = _CODE_STEPS[change.step], change.progress.waits_because
+    text = _CODE_STEPS[change.step]
+    obstacle = change.progress.waits_because
     return f"{text}; it waits, because {obstacle}" if obstacle else text
 
 

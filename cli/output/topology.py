@@ -12,7 +12,8 @@ from cluster.admin.api.nodes import NodeInfo
 
 def print_nodes(rows: list[NodeInfo]) -> None:
     """Prints the output of `node list`."""
-    has_machines, has_zones = names_machines(rows), any(row.zone for row in rows)
+    has_machines = names_machines(rows)
+    has_zones = any(row.zone for row in rows)
     cells = [
         (
             row.name,

@@ -33,7 +33,8 @@ class OutputDirectory:
     """The target directory of a salvage, created by `open_output`. Its methods may raise OSError."""
 
     def __init__(self, root: Path, manifest: TextIO) -> None:
-        self._root, self._manifest = root, manifest
+        self._root = root
+        self._manifest = manifest
 
     def write(
         self, bucket: str, key: bytes, version_id: str, chunks: Iterable[bytes | memoryview], *,
@@ -43,7 +44,8 @@ class OutputDirectory:
 
         An empty object whose key ends with a slash stands for a directory in S3, and becomes one.
         """
-        partial, name = self._root / _PARTIAL_FILE, key.decode(errors="surrogateescape")
+        partial = self._root / _PARTIAL_FILE
+        name = key.decode(errors="surrogateescape")
         top = "unlisted" if not is_listed else "objects" if is_latest else "versions"
         wanted = f"{top}/{bucket}/{name}" + ("" if is_latest else f".{version_id}")
         try:

@@ -38,7 +38,8 @@ def read_plaintext(
             "it is encrypted, and its key was not found: pass the cluster's backup to --backup, or a state directory "
             "to --state, and include the drives that hold the cluster's configuration"
         )
-    stored, pending = found.read(), bytearray()
+    stored = found.read()
+    pending = bytearray()
     try:
         key = unwrap(secrets[encryption.key_encryption_key], encryption.wrapped, encryption.bound)
         parts = found.parts() if found.version.upload_id is not None else None
@@ -65,8 +66,10 @@ def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dic
     if version.delete_marker:
         return entry | {"delete_marker": True}
     meta = decode(version.attributes)
-    lock, encryption = meta.lock, meta.encryption
-    secret, key = secrets.get(encryption.key_encryption_key, b""), b""
+    lock = meta.lock
+    encryption = meta.encryption
+    secret = secrets.get(encryption.key_encryption_key, b"")
+    key = b""
     if secret:
         with suppress(DamagedError):  # read_plaintext reports it
             key = unwrap(secret, encryption.wrapped, encryption.bound)

@@ -150,7 +150,8 @@ def _given_keys(
     cluster: ClusterId, backup: Backup | None, state: StateDirectory | None, warnings: list[str]
 ) -> tuple[list[bytes], list[bytes]]:
     """Returns the master keys and CA private keys from the backup and the state directory. Raises ConfigError."""
-    master_keys, authority_keys = [], []
+    master_keys = []
+    authority_keys = []
     if backup is not None:
         if backup.cluster != cluster:
             raise ConfigError(

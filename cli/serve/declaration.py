@@ -20,7 +20,8 @@ from cluster.base.errors import ConfigError
 from cluster.base.supervision import Emit, keep_all_running
 
 _FIRST_SECONDS = 20.0  # the longest that the first attempts delay the opening of the S3 port
-_FIRST_DELAY_SECONDS, _MAX_DELAY_SECONDS = 0.25, 60.0
+_FIRST_DELAY_SECONDS = 0.25
+_MAX_DELAY_SECONDS = 60.0
 _TRANSIENT_STATUSES = frozenset({409, 503})
 
 
@@ -78,7 +79,8 @@ class DeclarationApplier:
         self._scope.cancel()
 
     async def _keep_applied(self) -> None:
-        delay, last_reason = _FIRST_DELAY_SECONDS, ""
+        delay = _FIRST_DELAY_SECONDS
+        last_reason = ""
         while True:
             self._is_due = trio.Event()
             changes, status, reason = await trio.to_thread.run_sync(
@@ -88,7 +90,8 @@ class DeclarationApplier:
                 self._note(self._name, "")
                 self._emit(DeclarationApplied(self._name, changes))
                 self._is_settled.set()
-                delay, last_reason = _FIRST_DELAY_SECONDS, ""
+                delay = _FIRST_DELAY_SECONDS
+                last_reason = ""
                 await self._is_due.wait()
                 continue
             # The delays so far add up to about `delay`. The other nodes may still be starting.

@@ -57,7 +57,9 @@ class FrontEnd:
         number: int = 0,
     ) -> None:
         """`refusal` returns why all requests get 503, if they do. `number` identifies the process; see SharedState."""
-        self._certificate, self._log, self._shared = certificate, log, shared
+        self._certificate = certificate
+        self._log = log
+        self._shared = shared
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
         self._max_connections = files_for_clients(own_drives)
         operations = [operation for one in extensions for operation in one.s3_operations]
@@ -125,7 +127,8 @@ class FrontEnd:
             self.service, self.server_settings(config), emit=runtime.emit, certificate=certificate,
             counts=shared.connections.for_process(number),
         )  # fmt: skip
-        self.serve, self.stop = self._server.serve, self._server.stop
+        self.serve = self._server.serve
+        self.stop = self._server.stop
         self.delegated: DelegatedS3 = DelegatedS3(self.service, context)
 
     @asynccontextmanager
@@ -168,7 +171,8 @@ class FrontEnd:
         return client_limits(config, min(config.max_connections, most))
 
     def _service_settings(self, config: Config) -> S3ServiceSettings:
-        shared, offset = self._shared, trio_clock_offset()
+        shared = self._shared
+        offset = trio_clock_offset()
         return S3ServiceSettings(
             region=config.region,
             signature_v2=config.signature_v2,

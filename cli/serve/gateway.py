@@ -52,7 +52,8 @@ _PEERS_SECONDS = 5.0  # to connect to the peers that are up, one of which may ju
 _LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN before exiting
 _STOP_NOTICE_SECONDS = 1.0  # how long a gateway that got SIGTERM waits to hear that its node stops
 # The timeouts of forwarded health checks. They are fixed, because a load balancer has its own and needs an answer.
-_HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0
+_HEALTH_SECONDS = 3.0
+_STOP_CHECK_SECONDS = 30.0
 _REQUESTS = msgspec.msgpack.Decoder(GatewayUpdate | EncodedQuery)
 _REPLIES = msgspec.msgpack.Decoder(StorageReply)
 _FILE_REPLIES = msgspec.msgpack.Decoder(list[FileReply])
@@ -94,8 +95,11 @@ class _Gateway:
         sockets: Sequence[socket.socket],
         log: Log,
     ) -> None:
-        self._shared, self._number, self._log = shared, number, log
-        self._extensions, self._events = extensions, connect_consumers(log, extensions.values())
+        self._shared = shared
+        self._number = number
+        self._log = log
+        self._extensions = extensions
+        self._events = connect_consumers(log, extensions.values())
         self._runtime = SystemRuntime(self._emit, shared.boot_ns)
         self._recorder = Recorder(log, self._events, self._runtime)
         log.on_event = self._recorder.add_log_event
@@ -104,7 +108,8 @@ class _Gateway:
             trio.SocketListener(trio.socket.from_stdlib_socket(sock))
             for sock in sockets[SOCKETS_PER_GATEWAY:]
         ]
-        self._has_update, self._is_serving = trio.Event(), trio.Event()
+        self._has_update = trio.Event()
+        self._is_serving = trio.Event()
         self._updated = trio.lowlevel.ParkingLot()
         self._update: GatewayUpdate  # the latest that was applied, once `_has_update` is set
         self._core: GatewayCore  # these exist once `_is_serving` is set
@@ -127,7 +132,9 @@ class _Gateway:
             nursery.cancel_scope.cancel()
 
     async def _serve(self) -> None:
-        state, process, shared = self._update.node, self._update.process, self._shared
+        state = self._update.node
+        process = self._update.process
+        shared = self._shared
         config = _CONFIG.decode(process.config)
         transport = GatewayTransport(state.node, self._channel)
         self._log.configure(config)
@@ -235,7 +242,9 @@ class _Gateway:
 
     async def _apply(self, update: GatewayUpdate) -> GatewayReport:
         if update.node.number >= self._update.node.number:
-            before, process, self._update = self._update.process, update.process, update
+            before = self._update.process
+            process = update.process
+            self._update = update
             self._runtime.clock_error_ms = process.clock_error_ms
             self._files.paths = process.drive_paths
             self._files.inject_delays(process.drive_delays)
@@ -282,7 +291,8 @@ class _ForwardedHealth:
     def __init__(
         self, ask: Callable[[GatewayRequest], Awaitable[StorageReply]], core: GatewayCore
     ) -> None:
-        self._ask, self.describe_faults = ask, core.describe_faults
+        self._ask = ask
+        self.describe_faults = core.describe_faults
 
     async def ready(self) -> tuple[bool, str]:
         """See Health."""

@@ -62,7 +62,8 @@ class SupervisorClient:
     """The connection of the storage process to its parent."""
 
     def __init__(self, sock: socket.socket) -> None:
-        self._sock, self._sending = sock, trio.Lock()
+        self._sock = sock
+        self._sending = trio.Lock()
 
     async def start_gateway(
         self, number: int, sockets: Sequence[socket.socket | trio.socket.SocketType]
@@ -98,10 +99,14 @@ class GatewayPool:
         certificate: Certificate | None,
     ) -> None:
         self._certificate = certificate
-        self._service, self._node = service, service.node
-        self._health, self._runtime = health, runtime
-        self._shared, self._supervisor = shared, supervisor
-        self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
+        self._service = service
+        self._node = service.node
+        self._health = health
+        self._runtime = runtime
+        self._shared = shared
+        self._supervisor = supervisor
+        self._config = config
+        self._encoded_config = msgspec.msgpack.encode(config)
         self._reloads = 0
         self._listeners: list[trio.socket.SocketType] = []
         self._serving = trio.CancelScope()
@@ -173,8 +178,10 @@ class GatewayPool:
 
     async def _run_gateway(self, number: int, started: trio.Event) -> bool:
         """Starts a gateway, and serves it until it ends or hangs. Returns whether it has ever answered."""
-        core, has_answered = self._node.core, False
-        channel, cleanup = await self._start_gateway(number), ExitStack()
+        core = self._node.core
+        has_answered = False
+        channel = await self._start_gateway(number)
+        cleanup = ExitStack()
         leases = GatewayLeases(lambda: self._node.slots.by_id)
         cleanup.callback(leases.revoke_all)
 
@@ -194,7 +201,8 @@ class GatewayPool:
             self._runtime.emit(GatewayHangs(number))
             nursery.cancel_scope.cancel()
 
-        answer, serve = partial(self._answer, leases), partial(core.server.handle, core.me)
+        answer = partial(self._answer, leases)
+        serve = partial(core.server.handle, core.me)
         with cleanup:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch)

@@ -75,7 +75,8 @@ class Log:
         self, *, as_json: bool, requests: str, fd: int = _STDERR, gateway: int | None = None
     ) -> None:
         """`gateway` is the gateway number to show in each line, or None in the storage process."""
-        self._json, self._requests = as_json, requests
+        self._json = as_json
+        self._requests = requests
         self._least: LogLevel = "info"
         self.on_event: Callable[[LogLevel, str, dict[str, Any]], None] = lambda *_: None
         self._common = {} if gateway is None else {"gateway": gateway}
@@ -110,7 +111,8 @@ class Log:
     def configure(self, config: Config) -> None:
         """Changes the settings for the lines that follow."""
         self._json = config.log_format == "json"
-        self._requests, self._least = config.log_requests, config.log_level
+        self._requests = config.log_requests
+        self._least = config.log_level
 
     def line(self, what: str, /, **facts: Any) -> None:
         """Writes one line. In the text format, a `trace` field follows on indented lines."""
@@ -136,7 +138,9 @@ class Log:
         entry = _TIMESTAMP(None, "", {"time": None, "event": what, **facts})
         if self._json:
             return f"{_JSON(None, '', entry)!s}\n"
-        time, event, trace = entry.pop("time"), entry.pop("event"), entry.pop("trace", "")
+        time = entry.pop("time")
+        event = entry.pop("event")
+        trace = entry.pop("trace", "")
         if entry["level"] == "info":
             del entry["level"]
         shown = {name: _printable(value) for name, value in entry.items() if value is not None}

@@ -69,7 +69,8 @@ if TYPE_CHECKING:
     from ext.admin_api.site import AdminListener
 
 _GREETING_SECONDS = 2.0  # the greeting waits this long for the status of the drives
-_STDOUT, _STDERR = 1, 2
+_STDOUT = 1
+_STDERR = 2
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _MAX_ADMIN_CONNECTIONS = 16  # concurrent connections to the admin socket
 _DRIVES_SECONDS = 20.0  # time to close the drives after the last request
@@ -122,9 +123,14 @@ class _Running:
         launch: Launch,
         supervisor: SupervisorClient | None,
     ) -> None:
-        self._config, self._log, self._stopping = config, log, stopping
-        self._shared, self._launch, self._supervisor = shared, launch, supervisor
-        self._extensions, self._emit = extensions, connect_consumers(log, extensions.values())
+        self._config = config
+        self._log = log
+        self._stopping = stopping
+        self._shared = shared
+        self._launch = launch
+        self._supervisor = supervisor
+        self._extensions = extensions
+        self._emit = connect_consumers(log, extensions.values())
         self._runtime = SystemRuntime(self._emit, shared.boot_ns)
         self._recorder = Recorder(log, self._emit, self._runtime)
         log.on_event = self._recorder.add_log_event
@@ -197,7 +203,10 @@ class _Running:
 
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""
-        config, runtime, emit, shared = self._config, self._runtime, self._emit, self._shared
+        config = self._config
+        runtime = self._runtime
+        emit = self._emit
+        shared = self._shared
         # Load it first, so that a mistake is reported before any drive is formatted.
         self._certificate = load_certificate(config, runtime)
         _import_optional_parts(config)
@@ -350,7 +359,8 @@ class _Running:
 
     async def _start_appliers(self, node: Node, nursery: trio.Nursery) -> None:
         """Starts applying the declarations of the command and `apply.file`, and waits for their first outcomes."""
-        planners, file = dict(self._launch.planners), self._config.apply_file
+        planners = dict(self._launch.planners)
+        file = self._config.apply_file
         if not planners and not file:
             return
         from cli.serve.declaration import DeclarationApplier, plan_file  # noqa: PLC0415 - other nodes need not load it
@@ -403,7 +413,9 @@ class _Running:
     def _make_s3_servers(
         self, service: AdminService, front_end: FrontEnd
     ) -> list[FrontEnd | GatewayPool]:
-        config, runtime, shared = self._config, self._runtime, self._shared
+        config = self._config
+        runtime = self._runtime
+        shared = self._shared
         health = NodeHealth(service.node)
         servers: list[FrontEnd | GatewayPool] = []
         if self._supervisor is not None:

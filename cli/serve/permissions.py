@@ -56,11 +56,9 @@ def become_owner(
     user = _find_owner(state, drives) or home.st_uid
     if not user:
         return NodeStaysRoot(f"root owns {find_nearest_existing(state)}")
-    group, old_group, old_groups = (
-        home.st_gid if home.st_uid == user else user,
-        os.getegid(),
-        os.getgroups(),
-    )
+    group = home.st_gid if home.st_uid == user else user
+    old_group = os.getegid()
+    old_groups = os.getgroups()
     try:
         os.setgroups([one for one in old_groups if one])
         os.setresgid(group, group, group)

@@ -40,9 +40,12 @@ class LiveConfig:
         except ConfigError as error:
             return ReloadRefused(str(error))
         toggles_https = bool(wanted.tls_certificate) != bool(self.current.tls_certificate)
-        values, changed, needs_restart = {}, [], []
+        values = {}
+        changed = []
+        needs_restart = []
         for field in attrs.fields(Config):
-            value, name = getattr(wanted, field.name), field.metadata["name"]
+            value = getattr(wanted, field.name)
+            name = field.metadata["name"]
             if value == getattr(self.current, field.name):
                 continue
             if field.metadata["reloads"] and not (toggles_https and name.startswith("s3.tls_")):

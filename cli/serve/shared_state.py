@@ -54,7 +54,9 @@ def choose_workers(config: Config) -> int:
     def buffers_for(workers: int) -> int:
         return (1 + _count_gateways(workers)) * MIN_BUFFERS_MIB
 
-    memory, workers, budget = memory_bytes(), config.workers, config.buffer_mib
+    memory = memory_bytes()
+    workers = config.workers
+    budget = config.buffer_mib
     if not workers:
         workers = fitting_workers(usable_cores(), memory)
         while 0 < budget < buffers_for(workers):

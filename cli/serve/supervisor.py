@@ -19,7 +19,8 @@ from functools import partial
 from pathlib import Path
 
 # The process names shown by top and ps, at most 15 bytes each.
-STORAGE_NAME, GATEWAY_NAME = "storectl-store", "storectl-gw"
+STORAGE_NAME = "storectl-store"
+GATEWAY_NAME = "storectl-gw"
 _SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD})
 _PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15  # <linux/prctl.h>
 _MAX_SOCKETS = 253  # per message: Linux's SCM_MAX_FD
@@ -56,7 +57,8 @@ def supervise(
     Returns:
         The exit status of the storage process, or the negated number of the signal that has killed it.
     """
-    signals, (ours, theirs) = _catch_signals(), socket.socketpair(type=socket.SOCK_SEQPACKET)
+    signals = _catch_signals()
+    (ours, theirs) = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
         storage = _fork(STORAGE_NAME, partial(run_storage, theirs))
     for sock in handed_over:
@@ -91,7 +93,8 @@ def _start_gateway(
         return False
     if not message:
         return False
-    (number,), sockets = START_GATEWAY.unpack(message), [socket.socket(fileno=fd) for fd in fds]
+    (number,) = START_GATEWAY.unpack(message)
+    sockets = [socket.socket(fileno=fd) for fd in fds]
     for pid, former in gateways.items():
         if former == number:
             os.kill(pid, signal.SIGKILL)
@@ -106,7 +109,8 @@ def _start_gateway(
 def _reap(storage: int, gateways: dict[int, int], reports: socket.socket) -> int | None:
     """Reaps the children that have exited. Returns the status of the storage process if it is one of them."""
     while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-        pid, status = ended[0], os.waitstatus_to_exitcode(ended[1])
+        pid = ended[0]
+        status = os.waitstatus_to_exitcode(ended[1])
         if pid == storage:
             return status
         if pid in gateways:

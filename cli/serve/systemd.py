@@ -9,7 +9,8 @@ import trio
 # A node that waits for other nodes or for the operator counts as started after this time. Otherwise it would hold up
 # the boot of its machine, or systemd would kill it at TimeoutStartSec (90 s by default) while it waits.
 _PATIENCE_SECONDS = 60.0
-_POLL_SECONDS_STARTING, _POLL_SECONDS = 0.1, 5.0
+_POLL_SECONDS_STARTING = 0.1
+_POLL_SECONDS = 5.0
 
 
 class ServiceManager:
@@ -27,7 +28,8 @@ class ServiceManager:
         if not self._address:
             return
         deadline = trio.current_time() + _PATIENCE_SECONDS
-        has_started, shown = False, ""
+        has_started = False
+        shown = ""
         while True:
             is_ready, status = await readiness()
             if not has_started and (is_ready or trio.current_time() >= deadline):

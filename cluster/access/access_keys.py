@@ -57,7 +57,8 @@ class AccessKeys:
             ExistsError: The id is taken.
         """
         found, _ = await self._editor.read(user_name(user), User)
-        rng, now = self._editor.runtime.rng, self._editor.runtime.wall_ms()
+        rng = self._editor.runtime.rng
+        now = self._editor.runtime.wall_ms()
         drawn = draw_key_pair(rng)
         pair = KeyPair(
             access_key=access_key or tag_key_id(drawn.access_key, self._editor.vault.key),
@@ -89,7 +90,8 @@ class AccessKeys:
         pair = KeyPair(access_key=key_id, secret_key=secret or draw_key_pair(rng).secret_key)
         if secret:
             check_given_key(key_id, secret)
-        sealed, generation = self._editor.vault.seal(pair, rng), rng.randbytes(8)
+        sealed = self._editor.vault.seal(pair, rng)
+        generation = rng.randbytes(8)
         await self._editor.change(
             key_name(key_id),
             AccessKey,

@@ -59,7 +59,9 @@ class AccessKeyLookup:
         self, *, registers: RegisterClient, vault: Vault, nursery: Background,
         settings: LeaseSettings | None = None,
     ) -> None:  # fmt: skip
-        self._registers, self._vault, self._nursery = registers, vault, nursery
+        self._registers = registers
+        self._vault = vault
+        self._nursery = nursery
         self.leases = Leases(settings if settings is not None else LeaseSettings())
         # Emptied when any record changes.
         self._answers: SizedCache[str | Session, Resolved] = SizedCache(_ANSWERS_BYTES)
@@ -181,7 +183,8 @@ class AccessKeyLookup:
                 self.leases.keep(name, known, version_ballot, began)
                 if isinstance(known, KeyPair) and known != self.root:
                     self.root = known
-                    changed, self.root_changed = self.root_changed, trio.Event()
+                    changed = self.root_changed
+                    self.root_changed = trio.Event()
                     changed.set()
         except ClusterError as error:
             what = name.decode() if name.startswith(REGISTRIES) else "the access key"

@@ -76,7 +76,8 @@ class Directory:
         self, *, registers: RegisterClient, runtime: Runtime, vault: Vault, credentials: AccessKeyLookup,
         feature_level: Callable[[], int], notify: Notify = notify_no_peers,
     ) -> None:  # fmt: skip
-        self._registers, self._runtime = registers, runtime
+        self._registers = registers
+        self._runtime = runtime
         self.editor = RecordEditor(registers, runtime, vault, credentials, notify, feature_level)
         self.roles = Roles(self.editor)
         self.access_keys = AccessKeys(self.editor)

@@ -67,7 +67,8 @@ class KeyEncryptionKeys:
         self._document: Document[tuple[KeyEncryptionKey, ...]] = Document(
             registers, KEY_ENCRYPTION_KEYS_DOCUMENT, _decoder, ()
         )
-        self._vault, self._runtime = vault, runtime
+        self._vault = vault
+        self._runtime = runtime
         self._keys: _Keys = {}
         self._decrypted: dict[bytes, bytes] = {}  # secrets by their ids
         self._unusable: set[bytes] = set()  # the ids of those that must not encrypt
@@ -168,7 +169,9 @@ class KeyEncryptionKeys:
         """Decrypts and caches a secret, and returns whether that succeeded."""
         held = self._held()
         if held is not self._master_keys:
-            self._master_keys, self._decrypted, self._unusable = held, {}, set()
+            self._master_keys = held
+            self._decrypted = {}
+            self._unusable = set()
         if held is not None and secret.secret_id not in self._decrypted:
             with suppress(SealedError):
                 opened = held.unseal(secret.sealed).secret_key
@@ -273,7 +276,9 @@ class KeyEncryptionKeys:
         """Encrypts all secrets with the current master key, and adds one to each key that would use an old secret."""
 
         def rewrap(keys: _Keys) -> _Keys:
-            previous, rng, changed = self._vault.keys.previous, self._runtime.rng, {}
+            previous = self._vault.keys.previous
+            rng = self._runtime.rng
+            changed = {}
             for name, key in keys.items():
                 newest = next((s for s in reversed(key.secrets) if self._decrypt(s)), None)
                 secrets = (
@@ -294,7 +299,8 @@ class KeyEncryptionKeys:
 
     def _with_secret(self, keys: _Keys, name: str, master_key: bytes | None = None) -> _Keys:
         rng = self._runtime.rng
-        secret_id, secret = rng.randbytes(8), rng.randbytes(32)
+        secret_id = rng.randbytes(8)
+        secret = rng.randbytes(32)
         pair = KeyPair(access_key=secret_id.hex(), secret_key=secret.hex())
         made = _Secret(secret_id, seal(pair, master_key or self._vault.key, rng))
         key = keys.get(name) or KeyEncryptionKey(name, False, self._runtime.wall_ms(), ())
@@ -303,19 +309,23 @@ class KeyEncryptionKeys:
     # -- the document
 
     async def _read(self) -> None:
-        begun, held = trio.current_time(), self._held()
+        begun = trio.current_time()
+        held = self._held()
         self._keep(await self._document.read(), begun, held)
 
     async def _change(self, change: Callable[[_Keys], _Keys]) -> None:
-        begun, held = trio.current_time(), self._held()
+        begun = trio.current_time()
+        held = self._held()
         keys = await self._document.update(lambda old: tuple(change(_by_name(old)).values()))
         self._keep(keys, begun, held)
 
     def _keep(
         self, keys: Sequence[KeyEncryptionKey], begun: float, held: MasterKeys | None
     ) -> None:
-        before, self._keys = self._keys, _by_name(keys)
-        self._read_at, self._read_with = begun, held
+        before = self._keys
+        self._keys = _by_name(keys)
+        self._read_at = begun
+        self._read_with = held
         for name in before.keys() - self._keys.keys():
             for secret in before[name].secrets:
                 self._decrypted.pop(secret.secret_id, None)

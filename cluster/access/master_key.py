@@ -158,10 +158,8 @@ class MasterKeyKeeper:
                 f"the last rotation. {RESTORE_NEWEST}. Only if there is none, move the files {KEY_FILE}* away, and "
                 "give up all that is encrypted with `storectl cluster replace-key`"
             )
-        state, problem = (
-            self._directory.path,
-            "this secret was encrypted with a different master key",
-        )
+        state = self._directory.path
+        problem = "this secret was encrypted with a different master key"
         try:
             await self._runtime.offload(self._directory.read_key)
         except SealedError as error:
@@ -204,7 +202,9 @@ class MasterKeyKeeper:
 
         Returns the rotation to it, the key, and the wrapped key or b"". Raises ConfigError or KeyServerError.
         """
-        old, new, wrapped = self._vault.key, self._runtime.rng.randbytes(KEY_BYTES), b""
+        old = self._vault.key
+        new = self._runtime.rng.randbytes(KEY_BYTES)
+        wrapped = b""
         if on_server:
             wrapped = await self._wrap(new)
         else:
@@ -313,7 +313,8 @@ class MasterKeyKeeper:
         return wrapped
 
     async def _unwrap(self, key_id: bytes, wrapped: bytes) -> bytes:
-        key, problem = b"", _NO_SERVER
+        key = b""
+        problem = _NO_SERVER
         if self._server is not None:
             try:
                 key = await self._server.unwrap(wrapped)

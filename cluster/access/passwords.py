@@ -24,7 +24,8 @@ from cluster.state.secrets import KeyPair
 if TYPE_CHECKING:
     import argon2
 
-MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 256
+MIN_PASSWORD_LENGTH = 8
+MAX_PASSWORD_LENGTH = 256
 MAX_PENDING_HASHES = 16
 _PURPOSE = "password hash"  # the associated data of the encrypted hash; no access key has a space
 
@@ -47,7 +48,8 @@ class Passwords:
             ConfigError: The password is too short or too long, or the user is one of the LDAP directory.
             NotFoundError: There is no such user.
         """
-        sealed, runtime = b"", self._editor.runtime
+        sealed = b""
+        runtime = self._editor.runtime
         if password is not None:
             if name.startswith(LDAP_USER):
                 raise ConfigError(f"user {name} has its password in the LDAP directory")
@@ -80,7 +82,8 @@ class Passwords:
             return None
         async with self._admit():
             found = await read_record(self._editor.registers, user_name(name), User)
-            user, hashed = None if found is None else found[0], ""
+            user = None if found is None else found[0]
+            hashed = ""
             if user is not None and user.password:
                 with suppress(SealedError):  # the master key has been replaced
                     hashed = self._editor.vault.unseal(user.password).secret_key

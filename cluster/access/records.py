@@ -22,13 +22,18 @@ MAX_GROUPS = 16  # per user
 BUILT_IN_POLICIES = frozenset({"consoleAdmin", "readonly", "readwrite", "writeonly"})
 
 ROOT = b"root-key"  # holds the encrypted root key pair, in the format of `AccessKey.sealed`
-USERS, KEYS, POLICIES = b"access/user/", b"access/key/", b"access/policy/"
-ACCOUNTS, GROUPS = b"access/account/", b"access/group/"
+USERS = b"access/user/"
+KEYS = b"access/key/"
+POLICIES = b"access/policy/"
+ACCOUNTS = b"access/account/"
+GROUPS = b"access/group/"
 ROLES = b"access/role/"
-TOKENS, SIGN_OUTS = b"access/token/", b"access/sign-out/"
+TOKENS = b"access/token/"
+SIGN_OUTS = b"access/sign-out/"
 PROVIDERS = b"access/providers"
 REGISTRIES = b"access/registry/"
-LDAP_GRANTS, LDAP_LINKS = b"access/ldap-grants", b"access/ldap-link/"
+LDAP_GRANTS = b"access/ldap-grants"
+LDAP_LINKS = b"access/ldap-link/"
 _NAME = re.compile(r"[A-Za-z0-9._+=@-]{1,64}")
 _KEY_ID = re.compile(ACCESS_KEY_PATTERN)
 

@@ -69,7 +69,8 @@ async def list_names(
 
 async def list_records(registers: RegisterClient, prefix: bytes, kind: type[R]) -> Sequence[R]:
     """Returns all records whose register names start with `prefix`, in order. Raises QuorumError or RecordError."""
-    names, records = await list_names(registers, prefix), dict[bytes, R]()
+    names = await list_names(registers, prefix)
+    records = dict[bytes, R]()
 
     async def read(name: bytes) -> None:
         if (found := await read_record(registers, name, kind)) is not None:

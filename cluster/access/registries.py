@@ -64,7 +64,9 @@ class Registry(Generic[_S]):
     """The entries of one kind. Every coroutine raises UnavailableError if the system set has no quorum."""
 
     def __init__(self, kind: EntryKind[_S], editor: RecordEditor, lookup: AccessKeyLookup) -> None:
-        self._kind, self._editor, self._lookup = kind.name, editor, lookup
+        self._kind = kind.name
+        self._editor = editor
+        self._lookup = lookup
         self._register = REGISTRIES + kind.name.encode()
         self._decoder = msgspec.msgpack.Decoder(kind.settings)
         self._decoded: tuple[object, Mapping[str, RegistryEntry[_S]]] = (None, {})
@@ -195,7 +197,8 @@ class Registries:
     """The registries of one process."""
 
     def __init__(self, editor: RecordEditor, lookup: AccessKeyLookup) -> None:
-        self._editor, self._lookup = editor, lookup
+        self._editor = editor
+        self._lookup = lookup
         self._opened: dict[EntryKind[Any], Registry[Any]] = {}
 
     def of(self, kind: EntryKind[_S]) -> Registry[_S]:

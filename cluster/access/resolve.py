@@ -232,7 +232,8 @@ class _Resolver:
         return self._with_policies_of(holder, [user, *enabled], of_directory)
 
     def _of_role(self, origin: RoleOrigin) -> Holder | None:
-        role, source = self._find(role_name(origin.name)), self._of_origin(origin.source)
+        role = self._find(role_name(origin.name))
+        source = self._of_origin(origin.source)
         if source is None or not isinstance(role, Role):
             return None
         if (role.role_id, role.generation) != (origin.role_id, origin.generation):

@@ -43,7 +43,8 @@ class Roles:
             ExistsError: The name is taken.
             NotFoundError: The account does not exist.
         """
-        account_id, runtime = b"", self._editor.runtime
+        account_id = b""
+        runtime = self._editor.runtime
         if account != DEFAULT_ACCOUNT:
             account_id = (await self._editor.read(account_name(account), Account))[0].account_id
         role = Role(

@@ -58,7 +58,8 @@ class Rotation(msgspec.Struct, frozen=True, array_like=True):
 
     def with_report(self, node: NodeId, problem: str, *, has_backup: bool) -> "Rotation":
         """Returns the rotation after a member has done this step, or has failed to for the reason `problem`."""
-        ready, problems = set(self.ready) - {node}, dict(self.problems)
+        ready = set(self.ready) - {node}
+        problems = dict(self.problems)
         problems.pop(node, None)
         if problem:
             problems[node] = problem

@@ -145,7 +145,9 @@ def open_session(token: str, master_key: bytes) -> Session | None:
         return None
     try:
         data = base64.urlsafe_b64decode(token + "==")
-        version, salt, sealed = data[:1], data[1 : 1 + _SALT_BYTES], data[1 + _SALT_BYTES :]
+        version = data[:1]
+        salt = data[1 : 1 + _SALT_BYTES]
+        sealed = data[1 + _SALT_BYTES :]
         session = _decoder.decode(_cipher(master_key, salt).decrypt(_NONCE, sealed, version))
     except (binascii.Error, InvalidTag, msgspec.MsgspecError):
         return None

@@ -19,7 +19,8 @@ from cluster.node.core import Core
 _MEASURE_SECONDS = 3.0
 _MOST_LISTED = 20
 # A queue is a backlog if it has this size or this age. Smaller ones come and go in a healthy store.
-_BACKLOG_BYTES, _BACKLOG_MS = 1 << 20, 60_000
+_BACKLOG_BYTES = 1 << 20
+_BACKLOG_MS = 60_000
 _STALE_SECONDS = 900.0  # a backlog of this age gets a warning
 _OVERFLOW_SHOWN_MS = 7 * 86_400_000
 
@@ -33,8 +34,10 @@ async def describe_queues(core: Core, drives: Sequence[DriveStatus]) -> QueueRep
 
 
 async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
-    limits, now_ms = core.feed.limits(drives), core.runtime.wall_ms()
-    sizes, totals = dict[str, QueueSize](), dict[int, int]()
+    limits = core.feed.limits(drives)
+    now_ms = core.runtime.wall_ms()
+    sizes = dict[str, QueueSize]()
+    totals = dict[int, int]()
 
     async def measure(set_id: int) -> None:
         found = await measure_queues(core.registers, set_id)
@@ -78,7 +81,8 @@ async def _list_queues(
     for owner, subscribers in by_owner.items():
         names = {} if owner is None else await owner.describe(subscribers)
         for one in subscribers:
-            size, overflow = sizes.get(one), overflows.get(one, Overflow())
+            size = sizes.get(one)
+            overflow = overflows.get(one, Overflow())
             dropped = 0 if owner is not None and owner.is_lossless else overflow.changes
             if size is not None or (dropped and one in names):
                 listed.append(

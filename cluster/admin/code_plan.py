@@ -37,7 +37,8 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
             the way than both now and afterwards.
     """
     layout = inventory.with_new_drives()
-    disks, refusal = disks_of(layout), f"the code cannot be changed to {target}."
+    disks = disks_of(layout)
+    refusal = f"the code cannot be changed to {target}."
     before = weakest_spaces(inventory.layout, inventory.set_bytes)
     begun = begin_code_change(layout, target)
     try:
@@ -54,7 +55,8 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     )
     if lack and not is_reversal:
         raise ConfigError(f"{refusal} {lack}")
-    now, then = tolerates(as_repaired(layout)), judge_plan(inventory, layout, after)
+    now = tolerates(as_repaired(layout))
+    then = judge_plan(inventory, layout, after)
     meanwhile = judge_plan(inventory, layout, on_the_way)
     if has_extra_positions(begun):  # the planned moves may not be made before the recoding
         meanwhile = weakest(meanwhile, judge_target_code(begun))
@@ -119,7 +121,8 @@ def _describe_lack(
 
 def _count_user_bytes(inventory: Inventory, target: Code) -> float:
     """Returns how much usable space the objects need with a code. Every position has a whole copy of their records."""
-    layout, total = inventory.layout, 0.0
+    layout = inventory.layout
+    total = 0.0
     for partition in layout.partitions:
         size = inventory.set_bytes.get(partition.set_id, 0) / (1 << partition.bits)
         records = inventory.position_bytes(partition) - size / layout.code_of(partition.id).k

@@ -34,7 +34,8 @@ def describe_code_change(
         moved_bytes=None, left_bytes=None, seconds_left=None, waits_because=obstacle
     )
     if measured.since == layout.code_since and change.step != "widening":
-        rate, left = measured.bytes_per_second, measured.left_bytes
+        rate = measured.bytes_per_second
+        left = measured.left_bytes
         progress = MoveInfo(
             moved_bytes=measured.total_bytes - left,
             left_bytes=left,
@@ -55,7 +56,8 @@ def _find_states(layout: Layout, drives: Sequence[DriveStatus]) -> list[DriveSta
 
 
 def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: RecodingProgress) -> str:
-    layout, states = core.layout, _find_states(core.layout, drives)
+    layout = core.layout
+    states = _find_states(core.layout, drives)
     if core.rebalancer.is_paused:
         return "background work is paused"
     if layout.is_gc_paused:
@@ -108,7 +110,8 @@ def _advise(disks: tuple[Disk, ...], code: Code) -> CodeAdvice | None:
 
 
 def _describe_benefit(now: Rating, better: Rating) -> str:
-    benefits, parity = [], better.m
+    benefits = []
+    parity = better.m
     if better.safety.survives_a_machine > now.safety.survives_a_machine:
         benefits.append("survive the loss of a machine")
     elif better.safety > now.safety:

@@ -48,7 +48,8 @@ def list_warnings(
     lag: WriteLag,
 ) -> list[str]:
     """Returns everything that needs an operator's attention, as seen by this node."""
-    core, layout = node.core, node.layout
+    core = node.core
+    layout = node.layout
     # A former member sees all other nodes as down, so any further advice would be wrong.
     if core.excluded.is_set():
         return [EXCLUDED]
@@ -91,7 +92,8 @@ def list_warnings(
     if node.waits is not None:
         warnings.append(node.waits.reason)
     warnings += list_recovery_warnings(layout, core.describe_lost_quorum())
-    down, gone = core.layout_drives.find_down(), core.layout_drives.find_dropped()
+    down = core.layout_drives.find_down()
+    gone = core.layout_drives.find_dropped()
     warnings += list_stall_warnings(layout, down, gone)
     if redundancy := warn_of_redundancy(layout, drives):
         warnings.append(redundancy)
@@ -102,7 +104,8 @@ def list_warnings(
 
 def _merge_local_warnings(core: Core, lag: WriteLag) -> list[str]:
     """Returns each warning that nodes have reported once, with the names of those nodes."""
-    names, reporters = node_names(core.layout.nodes), dict[str, list[str]]()
+    names = node_names(core.layout.nodes)
+    reporters = dict[str, list[str]]()
     for node, texts in lag.warnings.items():
         for text in texts:
             reporters.setdefault(text, []).append(names[node])
@@ -162,7 +165,8 @@ def _warn_of_secrets(node: Node) -> Iterator[str]:
 
 def _warn_of_nodes(core: Core) -> Iterator[str]:
     """Yields a warning for each node that is down or in maintenance, and a single one for a machine that is down."""
-    names, notices = node_names(core.layout.nodes), core.store.context.stop_notices
+    names = node_names(core.layout.nodes)
+    notices = core.store.context.stop_notices
     members = [entry for entry in core.layout.nodes if entry.node not in core.layout.excluded]
     sizes = Counter(entry.machine for entry in members if entry.machine)
     silent = Counter(
@@ -171,7 +175,9 @@ def _warn_of_nodes(core: Core) -> Iterator[str]:
         if not core.is_up(entry.node) and not _is_refusing(core.peers.node(entry.node))
     )
     for entry in members:
-        member, name, machine = entry.node, names[entry.node], entry.machine
+        member = entry.node
+        name = names[entry.node]
+        machine = entry.machine
         if core.is_up(member):
             if notices.is_in_maintenance(member, trio.current_time()):
                 yield (
@@ -244,12 +250,15 @@ def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
 
 def _warn_of_failing_disks(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
     """Yields the advice to replace each disk whose errors are growing, unless it is being retired already."""
-    layout, names = core.layout, node_names(core.layout.nodes)
+    layout = core.layout
+    names = node_names(core.layout.nodes)
     for drive in drives:
-        errors, listed = drive.errors, layout.entries.get(drive.drive)
+        errors = drive.errors
+        listed = layout.entries.get(drive.drive)
         if errors is None or not errors.is_growing or (listed and listed.state == "retiring"):
             continue
-        ref, name = layout.named_drives.get(drive.drive), drive.drive.hex()[:8]
+        ref = layout.named_drives.get(drive.drive)
+        name = drive.drive.hex()[:8]
         where = ", ".join(filter(None, [drive.path, errors.device]))
         command = (
             f"add a new one with `storectl drive add DIR`, and run `storectl drive retire {name}`"
@@ -268,10 +277,8 @@ def _warn_of_indexes(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]
         yield dependence
     for drive in drives:
         if (index := drive.index) and index.errors and index.errors.is_growing:
-            where, name = (
-                ", ".join(filter(None, [index.directory, index.errors.device])),
-                drive.drive.hex()[:8],
-            )
+            where = ", ".join(filter(None, [index.directory, index.errors.device]))
+            name = drive.drive.hex()[:8]
             yield (
                 f"the disk with the index of drive {name} ({where}) has had {index.errors.recent:,} errors in "
                 f"{RECENT_DAYS} days. Empty it with `storectl drive move-index --back`, and replace it"

@@ -84,7 +84,8 @@ def expect_index_disks(inventory: Inventory, targets: Targets) -> Mapping[DriveI
         replace(one, index=targets.get(drive, one.index))
         for drive, one in inventory.statuses.items()
     ]
-    disks, labels = find_index_disks(statuses), inventory.layout.index_disks
+    disks = find_index_disks(statuses)
+    labels = inventory.layout.index_disks
     known = {labels[drive]: disk for drive, disk in disks.items() if drive in labels}
     return disks | {
         drive: known.get(label, label)

@@ -33,7 +33,8 @@ class IndexRenewal:
     """Renews the indexes of one node's drives, each at most once a day."""
 
     def __init__(self, node: Node, emit: Callable[[object], None]) -> None:
-        self._node, self._emit = node, emit
+        self._node = node
+        self._emit = emit
         self._renewed: dict[str, float] = {}  # the Trio time of each directory's last renewal
 
     async def step(self) -> None:

@@ -52,12 +52,14 @@ async def known_drives(node: Node) -> list[KnownDrive]:
 
     It waits up to ten seconds for drives that do not answer.
     """
-    core, layout = node.core, node.layout
+    core = node.core
+    layout = node.layout
     statuses = _by_ref(node, layout, await core.drive_statuses())
     listed = set(statuses)
 
     def find_others() -> set[DriveRef]:
-        free, dropped = core.layout_drives.free_drives(), core.layout_drives.find_dropped()
+        free = core.layout_drives.free_drives()
+        dropped = core.layout_drives.find_dropped()
         refs = {DriveRef(drive, peer) for peer in free.keys() - {core.me} for drive in free[peer]}
         current = node.layout.entries.keys() - core.layout_drives.find_departed()
         kept = (*layout.all_drives(), *(one.ref for one in layout.drives if one.drive in current))
@@ -73,13 +75,15 @@ async def known_drives(node: Node) -> list[KnownDrive]:
 
 
 def _by_ref(node: Node, layout: Layout, some: Sequence[DriveStatus]) -> dict[DriveRef, DriveStatus]:
-    named, me = layout.named_drives, node.core.me
+    named = layout.named_drives
+    me = node.core.me
     return {named.get(one.drive) or DriveRef(one.drive, me): one for one in some}
 
 
 def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list[KnownDrive]:
     roles: dict[DriveId, Role] = {ref.drive: "leaving" for ref in layout.all_drives()}
-    positions, names = dict[DriveId, PositionRef](), node_names(layout.nodes)
+    positions = dict[DriveId, PositionRef]()
+    names = node_names(layout.nodes)
     for partition in layout.representatives:
         for number, position in enumerate(partition.positions):
             positions.setdefault(position.drive, PositionRef(partition.id, number))
@@ -102,7 +106,10 @@ def describe_drives(node: Node, layout: Layout, statuses: Sequence[DriveStatus])
 
 def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
     """Describes a drive for operators."""
-    status, usage, scrub, at = drive.status, drive.status.usage, drive.status.scrub, drive.position
+    status = drive.status
+    usage = drive.status.usage
+    scrub = drive.status.scrub
+    at = drive.position
     held = [one.positions[number] for one, number in layout.positions_of(drive.ref.drive)]
     held = [one for one in held if one.drive == drive.ref.drive]
     listed = layout.entries.get(drive.ref.drive)

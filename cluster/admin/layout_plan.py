@@ -30,18 +30,15 @@ def plan_layout(
     layout = _imagine(listed, add, remove)
     names = {entry.node: entry.name for entry in layout.nodes} | node_names(listed.nodes)
     hosts: dict[bytes, str] = {entry.drive: names[entry.node] for entry in layout.drives}
-    disks, before = (
-        disks_of(layout),
-        with_target_code(listed, key_spaces(listed, inventory.set_bytes)),
-    )
+    disks = disks_of(layout)
+    before = with_target_code(listed, key_spaces(listed, inventory.set_bytes))
     after = plan_final_spaces(layout, inventory.set_bytes)
     down = {ref.drive for ref in inventory.refs if inventory.state_of(ref.drive) not in ANSWERING}
     tolerance = judge_plan(inventory, layout, after, down)
-    outlook, shares = (
-        describe_outlook(layout, disks, after, tolerance),
-        forecast.shares(disks, after),
-    )
-    stored, advice = inventory.user_bytes, None
+    outlook = describe_outlook(layout, disks, after, tolerance)
+    shares = forecast.shares(disks, after)
+    stored = inventory.user_bytes
+    advice = None
     if (best := forecast.next_purchase(disks, after)) is not None:
         host = next((hosts[disk.id] for disk in disks if disk.machine == best.machine), None)
         advice = api.Advice(best.capacity, host, best.zone, best.gain_bytes)
@@ -67,7 +64,8 @@ def _imagine(
     layout: Layout, add: Sequence[api.ImaginedDrive], remove: Collection[DriveId]
 ) -> Layout:
     """Returns the layout with these drives added and retired. An unknown name stands for a node on a new machine."""
-    nodes, ids = list(layout.nodes), {name: node for node, name in node_names(layout.nodes).items()}
+    nodes = list(layout.nodes)
+    ids = {name: node for node, name in node_names(layout.nodes).items()}
     drives = [replace(e, state="retiring") if e.drive in remove else e for e in layout.drives]
     for number, drive in enumerate(add):
         if drive.capacity <= 0:

@@ -34,7 +34,8 @@ def describe_moves(core: Core, progress: MoveProgress) -> MoveInfo | None:
         return None
     if not progress.since:
         return MoveInfo(moved_bytes=None, left_bytes=None, seconds_left=None, waits_because="")
-    settings, rate = core.background.switch.settings, progress.bytes_per_second
+    settings = core.background.switch.settings
+    rate = progress.bytes_per_second
     is_paused = settings is not None and settings.is_paused
     obstacle = "background work is paused" if is_paused else _OBSTACLES[progress.obstacle]
     if not obstacle and core.layout.code_change and not SafeSteps(core.layout).can_move():

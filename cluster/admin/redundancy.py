@@ -51,7 +51,8 @@ def warn_of_redundancy(layout: Layout, drives: Sequence[DriveStatus]) -> str:
     if not shared:
         return ""
     tolerance = tolerates(layout, disks=shared)
-    directories, disks = tolerance.drives, tolerance.disks
+    directories = tolerance.drives
+    disks = tolerance.disks
     if disks == directories:
         return ""
     sharers = Counter(shared.values())

@@ -52,7 +52,8 @@ async def _release_if_in_the_way(node: Node, old: DriveId) -> None:
     A rebuild that also waits for any other drive is no reason, because the return of this one may save it. Raises
     ConfigError.
     """
-    core, layout = node.core, node.layout
+    core = node.core
+    layout = node.layout
     down = core.layout_drives.find_down()
     if old not in down:
         return

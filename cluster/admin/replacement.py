@@ -78,7 +78,8 @@ async def plan_replacement(
     failed = find_known_drive(drives, old, node.core.me)
     if lost := node.core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so no drive can be replaced. {LAST_RESORT}")
-    at, has_partitions = failed.position, node.layout.feature_level >= SECOND_LEVEL
+    at = failed.position
+    has_partitions = node.layout.feature_level >= SECOND_LEVEL
     if not is_replaceable(node.layout, failed):
         raise ConfigError(f"{failed.name} holds no objects, so there is nothing to replace")
     if failed.status.state in ANSWERING and not force:
@@ -160,7 +161,8 @@ def _assign_position(
     force: bool,
     accept_data_loss: bool,
 ) -> Layout:
-    held, before = find_positions(layout, old), layout.entries.get(old)
+    held = find_positions(layout, old)
+    before = layout.entries.get(old)
     if not held and (before is None or before.state != "failed"):
         raise ConfigError(f"drive {old.hex()[:8]} has been replaced in the meantime")
     if layout.feature_level >= SECOND_LEVEL:

@@ -56,7 +56,8 @@ async def check_retirement(
 
 def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
     """Returns the progress of a node's retirement, whether or not that has begun."""
-    layout, down = node.layout, node.core.layout_drives.find_down()
+    layout = node.layout
+    down = node.core.layout_drives.find_down()
     positions = [position for one in layout.partitions for position in one.positions]
     failed = {one.drive for one in positions if one.node == target} & down
     degraded = {

@@ -75,7 +75,8 @@ def _warn_of_older_nodes(layout: Layout, leaving: Sequence[NodeId]) -> Iterator[
 def list_revocation_warnings(layout: Layout, record: RotationRecord | None) -> Iterator[str]:
     """Yields the steps that remain after a revocation. `record` is None if it has not been read yet. Pure."""
     if record is not None and (exposed := record.list_exposed(len(layout.revoked))):
-        rotation, command = record.rotation, f"storectl cluster rotate {' '.join(exposed)}"
+        rotation = record.rotation
+        command = f"storectl cluster rotate {' '.join(exposed)}"
         advice = f"run `{command} --backup FILE`"
         if rotation is not None and rotation.revocations < len(layout.revoked):
             advice = f"it may also have those of the rotation in progress, so end that, and then {advice}"

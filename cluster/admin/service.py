@@ -79,7 +79,8 @@ class OperationTable:
         self._by_route: dict[str, AdminOperation[Any]] = {}
         actions = set()
         for operation in operations:
-            route, action = operation.request.route, operation.request.action()
+            route = operation.request.route
+            action = operation.request.action()
             if route in self._by_route or action in actions:
                 raise ValueError(f"the admin operation {action} ({route}) is defined twice")
             self._by_route[route] = operation
@@ -129,7 +130,8 @@ class AdminContext:
             The answers by the names of their nodes, and the names of those that did not answer within five seconds.
         """
         core = self.node.core
-        names, answers = node_names(core.layout.nodes), dict[NodeId, _R]()
+        names = node_names(core.layout.nodes)
+        answers = dict[NodeId, _R]()
         if self.caller.via:
             return {names[core.me]: await answer_here()}, []
         entries = find_node(core.layout, only) if only else core.layout.nodes
@@ -159,7 +161,8 @@ class AdminContext:
             OutcomeUnknownError: The connection broke while the other node was executing a change.
         """
         core = self.node.core
-        peer, name = core.peers.node(target), name_of(core.layout, target)
+        peer = core.peers.node(target)
+        name = name_of(core.layout, target)
         if self.caller.via:
             raise UnavailableError(f"the request concerns node {name} after all; try again")
         if not peer.is_up:
@@ -174,7 +177,8 @@ class AdminContext:
             self.caller.name,
             core.layout.epoch,
         )
-        reply, problem = None, "it did not answer in time"
+        reply = None
+        problem = "it did not answer in time"
         try:
             with trio.move_on_after(_FORWARD_SECONDS), peer.while_up():
                 async with peer.open_call(message, seconds=_FORWARD_SECONDS) as call:
@@ -243,7 +247,8 @@ class AdminService:
             request = decode_admin_request(kind, message.body)
             await core.agreement.wait_for(message.epoch, _LAYOUT_SECONDS)
             if kind.is_forwardable:
-                status, body = 200, msgspec.json.encode(await self.execute(request, caller))
+                status = 200
+                body = msgspec.json.encode(await self.execute(request, caller))
             else:
                 status, body = 400, f"{kind.action()} cannot be forwarded".encode()
         except AdminError as error:

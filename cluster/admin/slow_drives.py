@@ -15,7 +15,8 @@ def warn_of_slow_drives(
     layout: Layout, drives: Sequence[DriveStatus], slow: Collection[DriveId]
 ) -> Iterator[str]:
     """Yields a warning for each slow drive in service, or a single one for a node all of whose drives are slow."""
-    names, hosts = node_names(layout.nodes), {ref.drive: ref.node for ref in layout.holders}
+    names = node_names(layout.nodes)
+    hosts = {ref.drive: ref.node for ref in layout.holders}
     by_node = defaultdict[NodeId, list[DriveStatus]](list)
     for drive in drives:
         if drive.drive in hosts and drive.state in STAGING:

@@ -47,7 +47,8 @@ def describe_unequal(drives: Sequence[DriveStatus]) -> str:
     sizes = sorted((one.usage.total, one.path) for one in drives if one.usage and one.usage.total)
     if not sizes or sizes[0][0] >= sizes[-1][0] * _EQUAL_ENOUGH:
         return ""
-    (least, small), (most, large) = sizes[0], sizes[-1]
+    (least, small) = sizes[0]
+    (most, large) = sizes[-1]
     return (
         f"the drives are of unequal size: {small} has {least / most:.0%} of the size of {large}. When it is "
         "full, new objects take more space on the other drives. `storectl layout plan` shows which further drive "

@@ -50,7 +50,8 @@ def find_shared_state_disks(
     node: Node, drives: Iterable[tuple[NodeId, DriveStatus]]
 ) -> Iterator[SharedStateDisk]:
     """Yields the shared disk of each node that also has drives elsewhere. Any other node fails as a whole anyway."""
-    layout, by_node = node.layout, defaultdict[NodeId, list[DriveStatus]](list)
+    layout = node.layout
+    by_node = defaultdict[NodeId, list[DriveStatus]](list)
     for host, drive in drives:
         by_node[host].append(drive)
     for host, own in by_node.items():
@@ -80,7 +81,9 @@ def _can_fetch_keys(node: Node, host: NodeId) -> bool:
 
 def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[str]:
     """Yields the warnings of the status. Only the node itself knows of the disk of a drive that has left it."""
-    layout, me, disk = node.layout, node.core.me, node.state_disk
+    layout = node.layout
+    me = node.core.me
+    disk = node.state_disk
     hosts = {ref.drive: ref.node for ref in layout.named_drives.values()}
     for shared in find_shared_state_disks(
         node, ((hosts.get(one.drive, me), one) for one in drives)
@@ -104,7 +107,8 @@ def list_state_warnings(node: Node, drives: Sequence[DriveStatus]) -> Iterator[s
 
 def warn_of_state_fault(node: Node) -> str:
     """Returns the warning for a state directory that cannot be written or repaired, or an empty string."""
-    fault, move = node.state_disk.describe_fault(), advise_move(node.state_disk.state.path)
+    fault = node.state_disk.describe_fault()
+    move = advise_move(node.state_disk.state.path)
     return (
         fault
         and f"{fault}. Free some space on its disk or, if that is failing, move to another one. {move}"
@@ -117,13 +121,15 @@ async def check_new_drive(node: Node, directory: Path, *, force: bool) -> str:
     Without `force`, raises ConfigError if the node's start command would not find the drive after the loss of the
     disk with the state directory.
     """
-    disk, name = node.state_disk, name_of(node.layout, node.core.me)
+    disk = node.state_disk
+    name = name_of(node.layout, node.core.me)
     is_here = await disk.holds(directory)
     roots = node.slots.find_open_roots()
     sharers = [root for root in roots if root in disk.sharers] + [directory] * is_here
     if not 0 < len(sharers) <= len(roots):
         return ""
-    fact, advice = describe_sharing(disk.state.path, name, sharers[0]), advise_move(disk.state.path)
+    fact = describe_sharing(disk.state.path, name, sharers[0])
+    advice = advise_move(disk.state.path)
     if disk.is_only_trace and not (is_here or force):
         raise ConfigError(
             f"{fact}, and nothing else would record the new drive. If that disk failed, the node's start command would "
@@ -165,7 +171,8 @@ def check_disk_is_freed(drive: DriveStatus, node_name: str, staying: Sequence[Dr
 
     Such a drive is usually retired so that the disk can go. `staying` are the other drives that are not being retired.
     """
-    state, disks = drive.state_directory, {one.usage.disk for one in staying if one.usage}
+    state = drive.state_directory
+    disks = {one.usage.disk for one in staying if one.usage}
     if state and drive.state in ANSWERING and drive.usage and drive.usage.disk not in disks:
         raise ConfigError(
             f"{describe_sharing(state, node_name, drive.path)}, so the node would still need that disk for its keys. "

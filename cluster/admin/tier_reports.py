@@ -40,7 +40,8 @@ async def describe_tier_scrubs(core: Core) -> list[TierScrub] | None:
 
 def describe_tier_scrub(core: Core, tier: str, health: TierHealth) -> TierScrub:
     """Returns the scrub of one tier."""
-    scrub, problem = health.scrub, health.outage or None
+    scrub = health.scrub
+    problem = health.outage or None
     is_requested = scrub.request < core.background.switch.scrub_request
     if core.layout.feature_level < SECOND_LEVEL:
         problem = "tiers are scrubbed only after `storectl cluster upgrade`"

@@ -62,12 +62,16 @@ class RepairTrend:
 
     def __init__(self) -> None:
         self._window = _Window[int]()
-        self._repaired, self._queued, self._sampled_at = 0, 0, 0.0
+        self._repaired = 0
+        self._queued = 0
+        self._sampled_at = 0.0
 
     def update(self, now: float, queued: int) -> RepairProgress | None:
         """Takes the length of the queue. Returns None if that is 0."""
         if not queued or now - self._sampled_at > _FORGET_SECONDS:
-            self._window, self._repaired, self._queued = _Window(), 0, 0
+            self._window = _Window()
+            self._repaired = 0
+            self._queued = 0
         self._sampled_at = now
         if not queued:
             return None

@@ -69,7 +69,8 @@ def _describe(layout: Layout, names: Mapping[bytes, str], lost: LostData) -> Unr
 
 
 def _find_held_up(layout: Layout, lost: LostData) -> list[HeldUpWork]:
-    partition, work = layout.find_partition(lost.partition), list[HeldUpWork]()
+    partition = layout.find_partition(lost.partition)
+    work = list[HeldUpWork]()
     if partition is None:
         return work
     if not all(one.is_settled for one in partition.positions):

@@ -40,7 +40,8 @@ class SizedCache(Generic[_K, _V]):
             return
         while self._used + size > self._budget:
             self.discard(next(iter(self._values)))
-        self._values[key], self._sizes[key] = value, size
+        self._values[key] = value
+        self._sizes[key] = size
         self._used += size
 
     def discard(self, key: _K) -> None:

@@ -60,11 +60,13 @@ class HybridClock:
         """Returns a ballot above all ballots that were generated or merged before."""
         now = self._steady_ms() + self._lead_ms
         if now > self._hlc:
-            self._hlc, self._logical = now, 0
+            self._hlc = now
+            self._logical = 0
         elif self._logical < MAX_LOGICAL:
             self._logical += 1
         else:
-            self._hlc, self._logical = self._hlc + 1, 0
+            self._hlc = self._hlc + 1
+            self._logical = 0
         return Ballot(self._hlc, self._logical, self.proposer)
 
     def advance_past(self, ballot: Ballot) -> None:

@@ -49,7 +49,8 @@ def _respell(text: str, spell: Callable[[str], str]) -> str:
         f"{text[:80]!r} is not a distinguished name such as cn=staff,ou=groups,dc=example,dc=com"
     )
     names: list[list[str]] = [[]]
-    position, end = 0, ","
+    position = 0
+    end = ","
     while end:
         pair = _PAIR.match(text, position) if len(text) <= MAX_DN_LENGTH else None
         if pair is None:
@@ -59,7 +60,8 @@ def _respell(text: str, spell: Callable[[str], str]) -> str:
         except UnicodeError:
             raise invalid from None
         names[-1].append(f"{pair['type'].lower()}={_escape(spell(value))}")
-        position, end = pair.end(), pair["end"]
+        position = pair.end()
+        end = pair["end"]
         if end == ",":
             names.append([])
     return ",".join("+".join(sorted(pairs)) for pairs in names)

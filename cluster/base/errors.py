@@ -102,7 +102,8 @@ class NotFoundError(ClusterError):
 
     def __init__(self, kind: str, name: str = "") -> None:
         super().__init__(f"no such {kind}" + (f": {name}" if name else ""))
-        self.kind, self.name = kind, name
+        self.kind = kind
+        self.name = name
 
 
 class BucketDeletedError(NotFoundError):
@@ -117,7 +118,9 @@ class DeleteMarkerError(NotFoundError):
 
     def __init__(self, version_id: bytes | None, mtime_ms: int, *, asked: bool) -> None:
         super().__init__("key")
-        self.version_id, self.mtime_ms, self.asked = version_id, mtime_ms, asked
+        self.version_id = version_id
+        self.mtime_ms = mtime_ms
+        self.asked = asked
 
 
 class DisabledError(ClusterError):

@@ -9,7 +9,9 @@ class DecayingSum:
     """A sum whose terms decay exponentially. At a steady rate, it equals what is added within `seconds`."""
 
     def __init__(self, seconds: float) -> None:
-        self._seconds, self._sum, self._added_at = seconds, 0.0, -math.inf
+        self._seconds = seconds
+        self._sum = 0.0
+        self._added_at = -math.inf
 
     def read(self, now: float) -> float:
         """Returns the sum."""
@@ -17,7 +19,8 @@ class DecayingSum:
 
     def add(self, amount: float, now: float) -> None:
         """Adds a term."""
-        self._sum, self._added_at = self.read(now) + amount, now
+        self._sum = self.read(now) + amount
+        self._added_at = now
 
 
 class Patience:
@@ -25,7 +28,8 @@ class Patience:
 
     def __init__(self, least_seconds: float, factor: float = 8, most_seconds: float = 30) -> None:
         self.seconds = self._least_seconds = least_seconds
-        self._factor, self._most_seconds = factor, most_seconds
+        self._factor = factor
+        self._most_seconds = most_seconds
 
     def add(self, delay_seconds: float) -> None:
         """Records how long an answer took."""

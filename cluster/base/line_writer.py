@@ -24,7 +24,9 @@ class LineWriter:
         self, fd: int, loss_line: Callable[[int], str], *, capacity: int = _CAPACITY
     ) -> None:
         """Starts the thread. `loss_line` formats the line that reports the number of lost lines."""
-        self._fd, self._loss_line, self._capacity = fd, loss_line, capacity
+        self._fd = fd
+        self._loss_line = loss_line
+        self._capacity = capacity
         self._changed = threading.Condition()
         self._waiting: list[str] = []
         self._size = 0  # characters in `_waiting`
@@ -63,8 +65,11 @@ class LineWriter:
                     self._changed.wait()
                 if not (self._waiting or self._dropped):
                     return
-                text, dropped = "".join(self._waiting), self._dropped
-                self._waiting, self._size, self._dropped = [], 0, 0
+                text = "".join(self._waiting)
+                dropped = self._dropped
+                self._waiting = []
+                self._size = 0
+                self._dropped = 0
             lost += self._write(text) + dropped
             if lost and not self._write(self._loss_line(lost)):
                 lost = 0

@@ -39,7 +39,10 @@ class Meter:
 
     def __init__(self, name: str, help_text: str, *labels: str, limit: int = 1000) -> None:
         assert name not in METERS
-        self.name, self.help, self.labels, self.limit = name, help_text, labels, limit
+        self.name = name
+        self.help = help_text
+        self.labels = labels
+        self.limit = limit
         self.series: dict[LabelValues, Numbers] = {}
         METERS[name] = self
 
@@ -91,7 +94,8 @@ class HistogramMeter(Meter):
         self, name: str, help_text: str, *labels: str, bounds: Sequence[float] = LATENCY_BOUNDS
     ) -> None:
         super().__init__(name, help_text, *labels)
-        self.bounds, self.width = bounds, len(bounds) + 2
+        self.bounds = bounds
+        self.width = len(bounds) + 2
 
     def observe(self, value: float, labels: LabelValues = ()) -> None:
         """Counts one observation."""

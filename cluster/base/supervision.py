@@ -90,7 +90,8 @@ class Background:
     """A nursery for work that outlives its request. An error in one task does not affect the others."""
 
     def __init__(self, nursery: trio.Nursery, emit: Emit) -> None:
-        self._nursery, self._emit = nursery, emit
+        self._nursery = nursery
+        self._emit = emit
 
     def start_soon(self, work: Callable[..., Awaitable[object]], *args: Any) -> None:
         """Starts a task like trio.Nursery.start_soon, but emits its error instead of propagating it."""
@@ -107,7 +108,9 @@ class Ticker:
     """
 
     def __init__(self, nursery: Background, seconds: float, tick: Callable[[float], bool]) -> None:
-        self._nursery, self._seconds, self._tick = nursery, seconds, tick
+        self._nursery = nursery
+        self._seconds = seconds
+        self._tick = tick
         self._is_running = False
 
     def start(self) -> None:

@@ -108,5 +108,6 @@ class ThreadPool:
 
 def _wake(job: _Job, result: outcome.Outcome[object]) -> None:
     if job.task is not None:
-        task, job.task = job.task, None
+        task = job.task
+        job.task = None
         trio.lowlevel.reschedule(task, result)

@@ -36,7 +36,8 @@ class AbsentDrive:
 
     def __init__(self, status: DriveStatus, shards: UnindexedShards | None = None) -> None:
         """`status` holds the drive's state, such as MISSING or FAULTY, and the reason for it."""
-        self._status, self._shards = status, shards
+        self._status = status
+        self._shards = shards
         self.state_directory = ""  # see DriveStatus
         self.errors: ErrorCounter | None = None  # only a drive of this node has them
 

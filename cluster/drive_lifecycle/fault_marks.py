@@ -103,7 +103,8 @@ class FaultMarks:
 
     def __init__(self, state: Path) -> None:
         """Reads the marks from a state directory. This blocks, and raises ConfigError if the file is unreadable."""
-        self._path, self._writer = state / MARKS_FILE, trio.CapacityLimiter(1)
+        self._path = state / MARKS_FILE
+        self._writer = trio.CapacityLimiter(1)
         self.problem = ""  # why the last write has failed
         try:
             self._stored = _decoder.decode(read_mirrored(self._path))

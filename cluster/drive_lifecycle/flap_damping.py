@@ -24,7 +24,8 @@ class FlapDamping:
         Failures in quick succession cost 0, 1, 3, 7, ... units, up to LONGEST_HOLD_SECONDS.
         """
         earlier: float = self._penalty * 0.5 ** (max(0.0, now - self._updated) / HALF_LIFE_SECONDS)
-        self._penalty, self._updated = min(earlier + 1, _HIGHEST_PENALTY), now
+        self._penalty = min(earlier + 1, _HIGHEST_PENALTY)
+        self._updated = now
         factor: float = 2**earlier - 1
         return min(self.unit_seconds * factor, LONGEST_HOLD_SECONDS)
 

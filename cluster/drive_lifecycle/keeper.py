@@ -74,7 +74,8 @@ OPENING_ERRORS = (OSError, apsw.Error, IndexVersionError, DriveError)
 _INDEX_ATTEMPTS = 3  # openings that fail on a working disk before the index is given up
 _SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 # A corrupt index is verified again after this time, or after this multiple of the time that its last opening took.
-_RECHECK_SECONDS, _RECHECK_FACTOR = 10.0, 10
+_RECHECK_SECONDS = 10.0
+_RECHECK_FACTOR = 10
 _LONGEST_RETRY_SECONDS = 60.0  # longest delay after a slow, failed verification
 
 
@@ -134,8 +135,11 @@ class SlotKeeper:
     """The supervisor of one drive. `known` is set once the drive has opened or has failed to open."""
 
     def __init__(self, slot: Slot, owner: SlotOwner) -> None:
-        self._slot, self._owner, self._emit = slot, owner, owner.runtime.emit
-        self.drive_id, self.known = slot.member.drive, trio.Event()
+        self._slot = slot
+        self._owner = owner
+        self._emit = owner.runtime.emit
+        self.drive_id = slot.member.drive
+        self.known = trio.Event()
         # Injected faults persist across reopens, as real ones do.
         self.injector = DiskFaultInjector()
         self.mark = owner.marks.get(self.drive_id)
@@ -152,9 +156,11 @@ class SlotKeeper:
         )
         self._damping = FlapDamping(owner.settings.hung_seconds)
         self._hold_seconds = self._retry_seconds = self._opening_seconds = 0.0
-        self._requested, self._attempted = trio.Event(), trio.Event()
+        self._requested = trio.Event()
+        self._attempted = trio.Event()
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
-        self._is_serving, self._rebuilt_at = False, -math.inf
+        self._is_serving = False
+        self._rebuilt_at = -math.inf
         self._has_served = False  # then `acknowledged` is exact
         self._index_failures = 0
         self._file_threads = FileThreads(self.injector)
@@ -215,7 +221,8 @@ class SlotKeeper:
 
     def move_index(self, drive: LocalDrive, directory: Path | None) -> None:
         """Begins to move the index of this drive, which must be in service, into a directory or back to the drive."""
-        root, token = drive.directory.root, self._owner.runtime.rng.randbytes(4)
+        root = drive.directory.root
+        token = self._owner.runtime.rng.randbytes(4)
         self._move = root, name_place(directory, self.drive_id, token) if directory else root
         drive.health.leave_for_move()
 
@@ -274,15 +281,18 @@ class SlotKeeper:
 
     def _end_attempt(self) -> None:
         if self._is_serving or not self._requested.is_set() or self.fault is FaultKind.ROLLBACK:
-            attempted, self._attempted = self._attempted, trio.Event()
+            attempted = self._attempted
+            self._attempted = trio.Event()
             attempted.set()
 
     # -- reporting
 
     def describe(self) -> AbsentDrive:
         """Returns a placeholder for the drive whose reason explains the fault and its remedy."""
-        slot, mark = self._slot, self.mark
-        state, reason = slot.state, slot.reason
+        slot = self._slot
+        mark = self.mark
+        state = slot.state
+        reason = slot.reason
         if mark is not None and (mark.kind is not FaultKind.HANG or reason == mark.reason):
             state = DriveState.HUNG if mark.kind is FaultKind.HANG else DriveState.FAULTY
             reason = mark.explain(reason)
@@ -298,7 +308,8 @@ class SlotKeeper:
         self._owner.publish(self.describe())
 
     def _report_not_opened(self) -> None:
-        absent, device = self.describe(), self.errors.name_device(self._slot.reason)
+        absent = self.describe()
+        device = self.errors.name_device(self._slot.reason)
         self._emit(DriveNotOpened(str(absent.root), absent.state, absent.reason, device))
 
     # -- in service
@@ -324,7 +335,8 @@ class SlotKeeper:
         if not isinstance(self._slot.path, DriveUrl):
             self.errors.device = await self._offload(partial(name_device, self._slot.path))
         begun = trio.current_time()
-        drive, self._retry_seconds = None, 0.0
+        drive = None
+        self._retry_seconds = 0.0
         try:
             async with self._open(self._slot) as drive:
                 self.index_away_since = None
@@ -351,7 +363,8 @@ class SlotKeeper:
     def _open(
         self, slot: Slot, *, quarantine: bool = False
     ) -> AbstractAsyncContextManager[IndexedDrive]:
-        owner, member = self._owner, slot.member
+        owner = self._owner
+        member = slot.member
         acknowledged = 0 if quarantine else self._acknowledged
         if isinstance(slot.path, DriveUrl):
             opening = DriveOpening(
@@ -385,8 +398,11 @@ class SlotKeeper:
         )
 
     async def _enter_service(self, drive: IndexedDrive) -> None:
-        self._is_serving, self._hold_seconds, self.mark = True, 0.0, None
-        self._has_served, self._index_failures = True, 0
+        self._is_serving = True
+        self._hold_seconds = 0.0
+        self.mark = None
+        self._has_served = True
+        self._index_failures = 0
         self._acknowledged = drive.storage.durable  # that of a restored copy may have been higher
         self._owner.publish(drive)
         if self.known.is_set():
@@ -444,7 +460,8 @@ class SlotKeeper:
 
     def _is_confined_to_index(self, error: Exception) -> bool:
         """Returns whether an opening has failed in the index, on a disk that reads and writes other files. Blocking."""
-        root, files = self._slot.path, self._owner.files
+        root = self._slot.path
+        files = self._owner.files
         if isinstance(root, DriveUrl) or not can_read(root, files):
             return False
         with suppress(OSError):
@@ -463,7 +480,8 @@ class SlotKeeper:
 
     async def _wait_until_taken_back(self) -> None:
         """Keeps the drive in quarantine whenever it can be opened, until a forced recovery readmits it."""
-        owner, cleared = self._owner, replace(self._slot.member, faulty="")
+        owner = self._owner
+        cleared = replace(self._slot.member, faulty="")
         await self._store_rollback()
         while True:
             slot = await self._find(replace(self._slot, member=cleared))
@@ -473,7 +491,9 @@ class SlotKeeper:
             self.show()
             self._stay_out()
             await trio.sleep(owner.search_seconds)
-        self._slot, self.mark, self._acknowledged = slot, None, 0
+        self._slot = slot
+        self.mark = None
+        self._acknowledged = 0
 
     async def _quarantine(self, slot: Slot) -> bool:
         """Exposes the drive to forced recovery. Returns True once it is readmitted, or False if its disk fails."""
@@ -515,7 +535,8 @@ class SlotKeeper:
         while self._slot.state is not DriveState.ACTIVE:
             with trio.move_on_after(max(owner.search_seconds, self._retry_seconds)):
                 await self._requested.wait()
-            self._requested, self._retry_seconds = trio.Event(), 0.0
+            self._requested = trio.Event()
+            self._retry_seconds = 0.0
             self._slot = await self._find(self._slot)
             if self._slot.state is not DriveState.ACTIVE:
                 self.show()

@@ -23,7 +23,8 @@ class QuarantinedDrive(AbsentDrive):
         """`drive` must have been opened with `quarantine`; `status` describes its fault."""
         super().__init__(replace(status, is_quarantined=True), shards)
         self._drive = drive
-        self.layout, self.fenced = drive.layout, drive.fenced
+        self.layout = drive.layout
+        self.fenced = drive.fenced
 
     def submit(self, request: Request, reply: ReplyTo) -> None:
         """See Drive. Body rows may be served to any reader, because the reader verifies their digests."""

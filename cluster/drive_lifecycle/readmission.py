@@ -106,10 +106,12 @@ async def readmit_stopped(
     answering = call_for_directories(
         _probe, only_directories(s.path for s in slots if s.state is DriveState.ACTIVE)
     )
-    marks, results = FaultMarks(state.path), []
+    marks = FaultMarks(state.path)
+    results = []
     for slot in slots:
         drive = slot.member.drive
-        name, before = partial(Readmission, drive.hex(), str(slot.path)), marks.get(drive)
+        name = partial(Readmission, drive.hex(), str(slot.path))
+        before = marks.get(drive)
         if isinstance(slot.path, DriveUrl):
             problem = _NOT_OFFLINE
         elif slot.state is DriveState.FAULTY:

@@ -61,8 +61,12 @@ class DriveSlots:
         marks: FaultMarks,
         search_seconds: float,
     ) -> None:
-        self.plan, self.runtime, self._nursery = plan, runtime, nursery
-        self.settings, self.files, self.marks = settings, files, marks
+        self.plan = plan
+        self.runtime = runtime
+        self._nursery = nursery
+        self.settings = settings
+        self.files = files
+        self.marks = marks
         self.search_seconds = search_seconds
         # Whether the drive's set cannot do without it, which overrides flap damping.
         self.is_needed: Callable[[DriveId], bool] = lambda _: False
@@ -70,7 +74,8 @@ class DriveSlots:
         self.by_id: Mapping[DriveId, IndexedDrive | AbsentDrive] = {}
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
-        self._changed, self._has_news = trio.Event(), trio.Event()
+        self._changed = trio.Event()
+        self._has_news = trio.Event()
         self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
@@ -86,7 +91,8 @@ class DriveSlots:
 
     def _use(self, drives: Mapping[DriveId, IndexedDrive | AbsentDrive]) -> None:
         self.by_id = drives  # copy on write; running requests keep the old mapping
-        changed, self._changed = self._changed, trio.Event()
+        changed = self._changed
+        self._changed = trio.Event()
         changed.set()
 
     async def wait_changed(self) -> None:

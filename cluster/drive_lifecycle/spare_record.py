@@ -93,7 +93,8 @@ class SpareRecord(msgspec.Struct, frozen=True):
         record = StateDirectory(self.path).read_record()
         if record is None:
             return None
-        owner, named = (record.cluster, record.node), _find_owners(self.named)
+        owner = (record.cluster, record.node)
+        named = _find_owners(self.named)
         former = Path(record.directory.path) if record.directory is not None else state
         is_elsewhere = os.access(former / NODE_FILE, os.R_OK) and may_hold_node(
             StateDirectory(former), record

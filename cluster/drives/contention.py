@@ -36,8 +36,10 @@ class ClientWaits:
     def __init__(self) -> None:
         self._waiting = 0
         self.in_cluster: Callable[[], float] = self.average  # the sum over all processes
-        self._average, self._updated_at = 0.0, -math.inf
-        self._run_queue_seconds, self._sampled_at = 0.0, -math.inf
+        self._average = 0.0
+        self._updated_at = -math.inf
+        self._run_queue_seconds = 0.0
+        self._sampled_at = -math.inf
 
     def average(self) -> float:
         """Returns the exponential moving average of the number of waiting requests."""
@@ -73,4 +75,5 @@ class ClientWaits:
     def _update(self) -> None:
         now = trio.current_time()
         kept = math.exp((self._updated_at - now) / AVERAGE_SECONDS)
-        self._average, self._updated_at = kept * self._average + (1 - kept) * self._waiting, now
+        self._average = kept * self._average + (1 - kept) * self._waiting
+        self._updated_at = now

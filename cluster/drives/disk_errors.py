@@ -14,9 +14,11 @@ from cluster.base.wire import Text, Uint63
 
 RECENT_DAYS = 30
 # The errors are growing if there were so many recent ones, or if they came on so many different days.
-_MANY_ERRORS, _MANY_DAYS = 10, 3
+_MANY_ERRORS = 10
+_MANY_DAYS = 3
 # A place that nothing can repair stays known for as long as scrubs keep finding it.
-_PLACE_DAYS, _MAX_PLACES = 100, 256
+_PLACE_DAYS = 100
+_MAX_PLACES = 256
 _DAY_MS = 86_400_000
 
 
@@ -61,7 +63,8 @@ class ErrorHistory(msgspec.Struct, frozen=True, kw_only=True):
 
     def add(self, kind: DiskErrorKind, place: str, message: str, now_ms: int) -> "ErrorHistory":
         """Returns the history after an error, which counts unless its place is known. An empty place is never known."""
-        today, places = now_ms // _DAY_MS, self.places
+        today = now_ms // _DAY_MS
+        places = self.places
         if place:
             if places.get(place) == today:
                 return self

@@ -86,7 +86,8 @@ def order_by_arrival(
     """Sorts `nearest` by when a shard of `size` bytes would arrive over limited links, so local parity comes first."""
 
     def predict(position: int) -> float:
-        cost, inflow = drives[position].cost, drives[position].inflow
+        cost = drives[position].cost
+        inflow = drives[position].inflow
         if inflow is None or inflow.is_stale(now):
             return cost
         return cost + inflow.predict_seconds(size)

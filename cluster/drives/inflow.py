@@ -9,7 +9,8 @@ _SAMPLE_BYTES = 128 << 10  # fewer may arrive in one burst on any link
 _SAMPLE_SECONDS = 0.5
 _LIMITED_SECONDS, _MOST_SECONDS = 0.5, 4.0  # see `_excess`
 # A link counts as slow until it has been measured, because that is the cheaper mistake.
-_FIRST_RATE, _FIRST_SECONDS = 500e3, 1.5
+_FIRST_RATE = 500e3
+_FIRST_SECONDS = 1.5
 _STALE_SECONDS = 10.0
 
 
@@ -22,7 +23,8 @@ class Inflow:
         # The recent time in which shards were arriving, less the time in which all reads waited for the peer's drives.
         self._excess = _FIRST_SECONDS
         self._byte_seconds = 1 / _FIRST_RATE  # averaging times, not rates, shows a slowdown at once
-        self._sampled_bytes, self._sampled_seconds = 0, 0.0
+        self._sampled_bytes = 0
+        self._sampled_seconds = 0.0
         self._is_measured = False
         self._updated_at = 0.0
 
@@ -85,7 +87,8 @@ class Inflow:
             self._take_sample()
 
     def _advance(self, now: float) -> None:
-        seconds, self._updated_at = now - self._updated_at, now
+        seconds = now - self._updated_at
+        self._updated_at = now
         if self._open:
             self._sampled_seconds += seconds
         if self._arriving:
@@ -97,4 +100,5 @@ class Inflow:
         sample = max(self._sampled_seconds / self._sampled_bytes, 1 / _FAST_RATE)
         self._byte_seconds = (self._byte_seconds + sample) / 2 if self._is_measured else sample
         self._is_measured = True
-        self._sampled_bytes, self._sampled_seconds = 0, 0.0
+        self._sampled_bytes = 0
+        self._sampled_seconds = 0.0

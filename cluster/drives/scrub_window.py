@@ -9,7 +9,10 @@ import msgspec
 
 from cluster.base.errors import ConfigError
 
-_MINUTE_MS, _DAY_MINUTES, _DAY_MS, _WEEK_MS = 60_000, 1440, 86_400_000, 7 * 86_400_000
+_MINUTE_MS = 60_000
+_DAY_MINUTES = 1440
+_DAY_MS = 86_400_000
+_WEEK_MS = 7 * 86_400_000
 _DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 _EPOCH_DAY = _DAYS.index("Thu")
 _EVERY_DAY = 0b111_1111
@@ -44,11 +47,13 @@ class ScrubWindow(msgspec.Struct, frozen=True, array_like=True):
     def end_ms(self, now_ms: int, work_ms: int) -> int:
         """Returns when work ends that begins now, and proceeds only while the window is open."""
         weeks = max(0, work_ms - 1) // self._weekly_ms
-        work_ms, spans = work_ms - weeks * self._weekly_ms, self._spans(now_ms)
+        work_ms = work_ms - weeks * self._weekly_ms
+        spans = self._spans(now_ms)
         while work_ms > 0:
             start, stop = next(spans)
             start = max(start, now_ms)
-            now_ms, work_ms = start + work_ms, work_ms - (stop - start)
+            now_ms = start + work_ms
+            work_ms = work_ms - (stop - start)
             now_ms = min(now_ms, stop)
         return now_ms + weeks * _WEEK_MS
 
@@ -79,7 +84,8 @@ def parse_scrub_window(text: str) -> ScrubWindow:
         )
     days = 0
     for part in (found[1] or "Mon-Sun").split(","):
-        first, last = _DAYS.index(part[:3]), _DAYS.index(part[-3:])
+        first = _DAYS.index(part[:3])
+        last = _DAYS.index(part[-3:])
         for day in range(first, first + (last - first) % 7 + 1):
             days |= 1 << day % 7
     start, end = (int(time[:-3]) * 60 + int(time[-2:]) for time in found.group(2, 3))

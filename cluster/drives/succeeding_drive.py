@@ -21,7 +21,8 @@ class SucceedingDrive:
     """A Drive that reads shards from its predecessor when it cannot supply them itself."""
 
     def __init__(self, drive: Drive, former: Drive) -> None:
-        self.successor, self.former = drive, former
+        self.successor = drive
+        self.former = former
         self.submit = drive.submit
         self.open_stage = drive.open_stage
         self.report_bad_shard = drive.report_bad_shard

@@ -20,7 +20,8 @@ from cluster.drives.scrub_window import ScrubWindow
 from cluster.drives.window import Window
 
 # The average numbers of waiting requests at which background work begins to yield, and yields fully.
-LIGHT_WAITING, BUSY_WAITING = 0.1, 0.33
+LIGHT_WAITING = 0.1
+BUSY_WAITING = 0.33
 TARGET_QUEUE_SECONDS = 0.010  # target queueing delay of a commit
 LATE_SECONDS = 10.0  # work that is overdue for longer, and is not catching up, speeds up
 _CLOCK_SECONDS = 60.0  # a wait for the wall clock notices within this time that it was set
@@ -28,7 +29,8 @@ LEAST_SHARE = 1 / 64  # smallest fraction of the time for work on a congested dr
 _BASE_SECONDS = 60.0  # the quickest commit is remembered for one to two such periods
 # The window of repairs is counted in requests. A piece counts as one, and as one more for each _REQUEST_BYTES.
 _REQUEST_BYTES = 2 << 20
-_LEAST_WINDOW, _FULL_WINDOW = 4, 64
+_LEAST_WINDOW = 4
+_FULL_WINDOW = 64
 _WINDOW_PER_WAITING = 0.75
 
 
@@ -87,7 +89,8 @@ class CongestionControl:
         `late_seconds` is how long the oldest remaining work has been due, and infinite for work that cannot wait.
         """
         if now - self._period_began >= _BASE_SECONDS:
-            self._quickest, self._period_began = (math.inf, self._quickest[0]), now
+            self._quickest = (math.inf, self._quickest[0])
+            self._period_began = now
         self._quickest = (min(self._quickest[0], commit_seconds), self._quickest[1])
         is_congested = commit_seconds - min(self._quickest) > TARGET_QUEUE_SECONDS
         falls_behind = late_seconds > LATE_SECONDS and late_seconds >= self._late_seconds
@@ -198,7 +201,8 @@ class BackgroundSwitch:
 
     def wake(self) -> None:
         """Ends all waits, as a change of the settings does."""
-        changed, self._changed = self._changed, trio.Event()
+        changed = self._changed
+        self._changed = trio.Event()
         changed.set()
 
 
@@ -222,8 +226,10 @@ class Throttle:
             return 0.0  # the window alone limits it to its share
         if priority not in self._congestion:
             return worked * least * self.switch.contention
-        before, load = self._last_load[priority], self.load()
-        self._last_load[priority], factor = load, 0.0
+        before = self._last_load[priority]
+        load = self.load()
+        self._last_load[priority] = load
+        factor = 0.0
         if load.commits != before.commits:  # otherwise the time of commits is out of date
             control = self._congestion[priority]
             factor = control.delay_factor(load.commit_seconds, late_seconds, trio.current_time())
@@ -235,12 +241,14 @@ class Throttle:
         self, priority: Priority, begun: float, *, moved: float = 0.0, late_seconds: float = 0.0
     ) -> None:
         """Waits after a piece of work that began at the Trio time `begun`, and read or wrote `moved` bytes."""
-        switch, delay = self.switch, self.delay(priority, trio.current_time() - begun, late_seconds)
+        switch = self.switch
+        delay = self.delay(priority, trio.current_time() - begun, late_seconds)
         if priority in _CLEANUPS:
             await trio.sleep(delay)
             return
         self._charge(moved, begun)
-        paid_at, settings = self._paid_at, switch.settings
+        paid_at = self._paid_at
+        settings = switch.settings
         if priority is Priority.SCRUB and delay:
             async with switch.scrub_delays:
                 await switch.sleep(delay)
@@ -273,7 +281,8 @@ class Throttle:
     def _charge(self, moved: float, begun: float) -> float:
         """Charges bytes to the speed limit. Returns for how many seconds after `begun` earlier work has used it up."""
         if self._speed != self.switch.speed:
-            self._speed, self._paid_at = self.switch.speed, begun
+            self._speed = self.switch.speed
+            self._paid_at = begun
         start = max(self._paid_at, begun) if self._speed < math.inf else begun
         self._paid_at = start + moved / self._speed
         return start - begun

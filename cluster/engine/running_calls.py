@@ -98,7 +98,8 @@ class RunningCalls:
 
         The age is measured from the first poll that saw the call.
         """
-        step, self._polled_at = min(now - self._polled_at, _MAX_POLL_SECONDS), now
+        step = min(now - self._polled_at, _MAX_POLL_SECONDS)
+        self._polled_at = now
         calls = self._calls.copy()
         seen = self._ages
         self._ages = {number: seen[number] + step if number in seen else 0.0 for number in calls}

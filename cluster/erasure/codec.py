@@ -44,9 +44,12 @@ class Codec:
     def __init__(self, k: int, m: int, identity: str = CODEC) -> None:
         if split_codec(identity)[0] != CODEC:
             raise CorruptError(f"this node does not know the code {identity!r}, only {CODEC!r}")
-        self.k, self.m, self.n = k, m, k + m
+        self.k = k
+        self.m = m
+        self.n = k + m
         positions = shard_positions(identity, self.n)
-        self.data_positions, self.parity_positions = positions[:k], positions[k:]
+        self.data_positions = positions[:k]
+        self.parity_positions = positions[k:]
         self._fragment_at = {position: number for number, position in enumerate(positions)}
         self._driver = _driver_for(k, m) if m else None
         self._headers: dict[int, list[bytes]] = {}  # fragment headers by block length
@@ -85,8 +88,10 @@ class Codec:
             return []
         assert self._driver is not None
         _RECONSTRUCTED.add(length * len(missing))
-        headers, number = self._headers_for(length), self._fragment_at.__getitem__
-        chosen, wanted = sorted(blocks, key=number)[: self.k], sorted(map(number, missing))
+        headers = self._headers_for(length)
+        number = self._fragment_at.__getitem__
+        chosen = sorted(blocks, key=number)[: self.k]
+        wanted = sorted(map(number, missing))
         fragments = [b"".join((headers[number(position)], blocks[position])) for position in chosen]
         try:
             rebuilt = self._driver.reconstruct(fragments, wanted)

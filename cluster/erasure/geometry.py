@@ -55,7 +55,8 @@ class Geometry(msgspec.Struct, frozen=True, kw_only=True):
 
     def chunks_for(self, start: int, stop: int) -> Iterator[range]:
         """Yields the stripes that hold the bytes [start, stop), as one range per chunk."""
-        needed, per_chunk = self.stripes_for(start, stop), self.stripes_per_chunk
+        needed = self.stripes_for(start, stop)
+        per_chunk = self.stripes_per_chunk
         first = needed.start
         while first < needed.stop:
             end = min((first // per_chunk + 1) * per_chunk, needed.stop)

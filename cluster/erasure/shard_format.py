@@ -158,7 +158,8 @@ def pack_owner(header: ShardHeader) -> bytes:
 
 def unpack_owner(data: bytes, data_id: bytes) -> tuple[RowKey, int | None]:
     """Returns the owner's row key and set from an owner entry. Raises ShardFormatError if it is corrupt."""
-    packed, crc = data[:-CRC_BYTES], data[-CRC_BYTES:]
+    packed = data[:-CRC_BYTES]
+    crc = data[-CRC_BYTES:]
     if len(packed) < _HOME.size or _CRC.pack(crc32c.crc32c(packed, crc32c.crc32c(data_id))) != crc:
         raise ShardFormatError("the shard's owner entry is damaged")
     home = _HOME.unpack_from(packed)[0]

@@ -18,7 +18,8 @@ async def read_backlog_of(
     registers: RegisterClient, set_ids: Sequence[int], prefix: str
 ) -> FeedBacklog:
     """Returns the backlogs of the subscribers whose names start with `prefix`. Raises ClusterError."""
-    as_of_ms, backlogs = registers.wall_ms(), dict[str, QueueBacklog]()
+    as_of_ms = registers.wall_ms()
+    backlogs = dict[str, QueueBacklog]()
 
     def add(subscriber: str, changes: int, oldest_ms: int) -> None:
         if subscriber.startswith(prefix):

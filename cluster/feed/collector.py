@@ -37,13 +37,16 @@ class ChangeCollector:
     """Collects the changes of one set on one node, while `run` is running."""
 
     def __init__(self, registers: RegisterClient, set_id: int, settings: FeedSettings) -> None:
-        self._registers, self._set_id, self._settings = registers, set_id, settings
+        self._registers = registers
+        self._set_id = set_id
+        self._settings = settings
         self._ready: dict[RowKey, ChosenChanges] = {}
         # To be searched, each for the changes of these partitions that have this age.
         self._overdue: dict[Outbox, dict[PartitionId, float]] = {}
         # A write may bring back changes that it read before they were dropped. This avoids most such duplicates.
         self._queued: SizedCache[RowKey, Ballot] = SizedCache(_QUEUED_BYTES)
-        self._woken, self._pause = trio.Event(), trio.CancelScope()
+        self._woken = trio.Event()
+        self._pause = trio.CancelScope()
 
     def add_chosen(self, row: RowKey, chosen: Register) -> None:
         """Takes a chosen state that has changes."""
@@ -68,7 +71,8 @@ class ChangeCollector:
             self._pause = trio.move_on_at(trio.current_time() + self._settings.batch_seconds)
             with suppress(ClusterError):
                 await self._queue_ready()
-            overdue, self._overdue = self._overdue, {}
+            overdue = self._overdue
+            self._overdue = {}
             for outbox, ages in overdue.items():
                 with suppress(ClusterError, DriveError, trio.TooSlowError):
                     await self._search(outbox, ages)
@@ -76,7 +80,8 @@ class ChangeCollector:
                 await trio.sleep_forever()
 
     async def _queue_ready(self) -> None:
-        ready, self._ready = self._ready, {}
+        ready = self._ready
+        self._ready = {}
         await self._queue(ready)
 
     async def _search(self, outbox: Outbox, ages: Mapping[PartitionId, float]) -> None:
@@ -99,7 +104,8 @@ class ChangeCollector:
 
     async def _queue_overdue(self, copies: Sequence[ScanRow]) -> None:
         """Reads only the rows about which nothing is known, so that a node that lags does not add to its own load."""
-        known, unknown = dict[RowKey, ChosenChanges](), list[RowKey]()
+        known = dict[RowKey, ChosenChanges]()
+        unknown = list[RowKey]()
         for copy in copies:
             through = self._queued.get(copy.row)
             if through is not None and through.pack() >= (copy.ballot or b""):

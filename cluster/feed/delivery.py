@@ -73,12 +73,17 @@ class SetDelivery:
         emit: Emit,
         is_leader: Callable[[RowKey], bool],
     ) -> None:
-        self._registers, self._set_id, self._consumer = registers, set_id, consumer
-        self._settings, self._emit, self._is_leader = settings, emit, is_leader
+        self._registers = registers
+        self._set_id = set_id
+        self._consumer = consumer
+        self._settings = settings
+        self._emit = emit
+        self._is_leader = is_leader
         self._label = consumer.prefix.rstrip(":")
         self._queues: dict[str, _Progress] = {}
         self._nursery: trio.Nursery | None = None
-        self._scope, self._is_used = trio.CancelScope(), trio.Event()
+        self._scope = trio.CancelScope()
+        self._is_used = trio.Event()
 
     async def run(self) -> None:
         """Runs until `stop` is called."""
@@ -147,12 +152,15 @@ class SetDelivery:
         """Alternates between batches of deferred and of fresh segments, until there are none of either."""
         while progress.fresh or progress.retry or progress.next_round:
             if progress.retry is None and trio.current_time() >= progress.next_round_at:
-                progress.retry, progress.next_round = progress.next_round, None
-                progress.next_round_at, progress.rounds = math.inf, progress.rounds + 1
+                progress.retry = progress.next_round
+                progress.next_round = None
+                progress.next_round_at = math.inf
+                progress.rounds = progress.rounds + 1
             if progress.retry is not None:
                 progress.retry = await self._persist(queue, progress, progress.retry, is_retry=True)
             if progress.fresh is not None:
-                start, progress.fresh = progress.fresh, None
+                start = progress.fresh
+                progress.fresh = None
                 following = await self._persist(queue, progress, start, is_retry=False)
                 progress.fresh = _earlier(progress.fresh, following)
             elif progress.retry is None and progress.next_round is not None:

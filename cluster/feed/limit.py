@@ -142,7 +142,8 @@ class QueueLimiter:
             if self.layout().feature_level < SECOND_LEVEL:
                 await trio.sleep(_RETRY_SECONDS)
                 continue
-            self._is_due, self._bytes_until_due = trio.Event(), _LEAST_STEP
+            self._is_due = trio.Event()
+            self._bytes_until_due = _LEAST_STEP
             with suppress(ClusterError):
                 step = min(await self._enforce() // 2, _MOST_STEP)
                 self._bytes_until_due += max(step - _LEAST_STEP, 0)
@@ -159,7 +160,8 @@ class QueueLimiter:
         }
         if not sizes:
             return 0
-        limit, total = await self.find_limit(), sum(size.bytes for size in sizes.values())
+        limit = await self.find_limit()
+        total = sum(size.bytes for size in sizes.values())
         if total <= limit:
             return limit - total
         target = int(limit * _TRIMMED_TO)
@@ -169,10 +171,8 @@ class QueueLimiter:
 
     async def _trim(self, subscriber: str, wanted: int) -> None:
         """Removes the oldest segments of a queue until `wanted` changes are gone."""
-        queue, owner = (
-            ChangeQueue(self.registers, self.set_id, subscriber),
-            self.find_owner(subscriber),
-        )
+        queue = ChangeQueue(self.registers, self.set_id, subscriber)
+        owner = self.find_owner(subscriber)
         assert owner is not None and owner.on_overflow is not None  # noqa: PT018
         start = queue.start
         while wanted > 0:
@@ -182,12 +182,14 @@ class QueueLimiter:
                 await self._remove(queue, segments, len(changes), are_lost=not owner.is_lossless)
             if following is None:
                 return
-            start, wanted = following, wanted - len(changes)
+            start = following
+            wanted = wanted - len(changes)
 
     async def _remove(
         self, queue: ChangeQueue, segments: Sequence[QueueSegment], count: int, *, are_lost: bool
     ) -> None:
-        name, now_ms = queue.subscriber, self.registers.wall_ms()
+        name = queue.subscriber
+        now_ms = self.registers.wall_ms()
 
         def add(old: dict[str, Overflow]) -> dict[str, Overflow]:
             new = old | {name: Overflow(old.get(name, Overflow()).changes + count, now_ms)}
@@ -204,7 +206,8 @@ def plan_overflow(sizes: Mapping[str, QueueSize], target: int) -> dict[str, int]
 
     The shares are max-min fair: a queue that is smaller than an equal share of what is left loses nothing.
     """
-    plan, left = dict[str, int](), target
+    plan = dict[str, int]()
+    left = target
     for done, (name, size) in enumerate(sorted(sizes.items(), key=lambda one: one[1].bytes)):
         kept = min(size.bytes, left // (len(sizes) - done))
         left -= kept

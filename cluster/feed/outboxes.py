@@ -31,7 +31,8 @@ from cluster.register.records import PendingChange
 OUTBOX_PAGE_ROWS = 256
 _AT_ONCE = 32  # reads of rows, or appends to queues
 _DROPS_AT_ONCE = 512  # rows
-_FLUSH_POLLS, _FLUSH_POLL_SECONDS = 10, 0.1
+_FLUSH_POLLS = 10
+_FLUSH_POLL_SECONDS = 0.1
 _QUEUED = CounterMeter(
     "feed_queued_changes_total",
     "The changes of objects that this node has added to the queues of their subscribers.",
@@ -51,7 +52,8 @@ async def queue_changes(
     """Appends changes to their queues, and then tells the drives to drop them. Raises ClusterError."""
     queues: defaultdict[str, list[ObjectChange]] = defaultdict(list)
     for row, chosen in rows.items():
-        bucket_id, key = bucket_of(row), object_key(owner_row(row))
+        bucket_id = bucket_of(row)
+        key = object_key(owner_row(row))
         for change in chosen.changes:
             for subscriber, label in change.recipients:
                 queues[subscriber].append(address_change(change, bucket_id, key, label))
@@ -126,7 +128,8 @@ async def flush_bucket(registers: RegisterClient, set_id: int, bucket: BucketId)
     It first gives the set's leader a moment to do so, which avoids duplicates.
     """
     end = successor(bucket)
-    start, stop = RowKey(bucket), None if end is None else RowKey(end)
+    start = RowKey(bucket)
+    stop = None if end is None else RowKey(end)
     for _ in range(_FLUSH_POLLS):
         if await scan_outboxes(registers, set_id, start, stop) == ([], None):
             return

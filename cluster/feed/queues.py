@@ -61,7 +61,9 @@ class ChangeQueue:
     """The queue of one subscriber in one set. Any number of nodes may use it at once. Methods raise ClusterError."""
 
     def __init__(self, registers: RegisterClient, set_id: int, subscriber: str) -> None:
-        self._registers, self._set_id, self.subscriber = registers, set_id, subscriber
+        self._registers = registers
+        self._set_id = set_id
+        self.subscriber = subscriber
         self.start = RowKey(queue_id(subscriber))
         self.first_row = segment_row(
             subscriber, 0, BALLOT_ZERO
@@ -90,7 +92,8 @@ class ChangeQueue:
         found, following = await Scanner(self._registers).scan(
             [self._set_id], span, _SEGMENTS_AT_ONCE
         )
-        segments, count = list[QueueSegment](), 0
+        segments = list[QueueSegment]()
+        count = 0
         for item in found:
             if count >= least:
                 return segments, item.row
@@ -140,7 +143,8 @@ class ChangeQueue:
         attributes: bytes = b"",
         expect: tuple[Precondition, ...] = (),
     ) -> None:
-        data, size = _encoder.encode(changes), len(changes)
+        data = _encoder.encode(changes)
+        size = len(changes)
         await self._registers.write_value(
             self._ref(row), data, expect=expect, size=size, attributes=attributes
         )

@@ -53,7 +53,9 @@ class ChangeFeed(SubscriberQueues):
         settings: FeedSettings | None = None,
     ) -> None:
         super().__init__(registers, layout)
-        self._own, self._drive_statuses, self._emit = own, drive_statuses, emit
+        self._own = own
+        self._drive_statuses = drive_statuses
+        self._emit = emit
         self._settings = settings if settings is not None else FeedSettings()
         self._collectors: dict[int, ChangeCollector] = {}
         # By set: the outbox of each partition's first voting drive, if this node has it.
@@ -126,7 +128,8 @@ class ChangeFeed(SubscriberQueues):
 
         The ranks begin at another position in each partition, which spreads the leaders over the nodes.
         """
-        members, own = self._registers.members_of(partition), self._own()
+        members = self._registers.members_of(partition)
+        own = self._own()
         if not members.readers:  # a forced recovery has replaced all drives of the partition
             return {}
         first = (set_of(partition) + (partition >> SET_BITS)) % len(members.readers)
@@ -140,7 +143,8 @@ class ChangeFeed(SubscriberQueues):
 
     def _rank_outboxes(self, set_id: int) -> dict[Outbox, dict[PartitionId, int]]:
         """Returns this node's outboxes in a set, each with its rank in each of its partitions."""
-        layout, ranks = self._layout(), dict[Outbox, dict[PartitionId, int]]()
+        layout = self._layout()
+        ranks = dict[Outbox, dict[PartitionId, int]]()
         places = (place for drive in self._own() for place, _ in layout.positions_of(drive))
         for partition in dict.fromkeys(one.id for one in places if one.set_id == set_id):
             for rank, outbox in self._own_outboxes(partition).items():
@@ -148,7 +152,8 @@ class ChangeFeed(SubscriberQueues):
         return ranks
 
     def _review(self, set_id: int, nursery: trio.Nursery) -> None:
-        ranks, settings = self._rank_outboxes(set_id), self._settings
+        ranks = self._rank_outboxes(set_id)
+        settings = self._settings
         if ranks and set_id not in self._collectors:
             collector = self._collectors[set_id] = ChangeCollector(
                 self._registers, set_id, settings

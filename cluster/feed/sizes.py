@@ -44,11 +44,14 @@ async def _measure(
     registers: RegisterClient, set_id: int, first: RowKey, counts: Counts
 ) -> QueueSize:
     queue = ChangeQueue(registers, set_id, segment_subscriber(first))
-    oldest_ms, changes, size = segment_oldest_ms(first), 0, 0
+    oldest_ms = segment_oldest_ms(first)
+    changes = 0
+    size = 0
     for point in _SAMPLE_POINTS if counts.versions > _SAMPLED_SEGMENTS else _SAMPLE_POINTS[:1]:
         since_ms = oldest_ms + int(point * max(0, registers.wall_ms() - oldest_ms))
         for segment in await queue.list_segments(since_ms, _SAMPLED_SEGMENTS):
             assert segment.body is not None
-            changes, size = changes + segment.size, size + segment.body.size
+            changes = changes + segment.size
+            size = size + segment.body.size
     total = counts.bytes * size // max(changes, 1) + counts.versions * SEGMENT_BYTES
     return QueueSize(counts.bytes, total, oldest_ms)

@@ -16,7 +16,8 @@ class SubscriberQueues:
     """The part of the change feed that needs no drives of its own."""
 
     def __init__(self, registers: RegisterClient, layout: Callable[[], Layout]) -> None:
-        self._registers, self._layout = registers, layout
+        self._registers = registers
+        self._layout = layout
 
     async def backlog(self, prefix: str) -> FeedBacklog:
         """Returns the backlogs, in the whole cluster, of the subscribers whose names start with `prefix`.
@@ -47,7 +48,8 @@ class SubscriberQueues:
         """Returns up to `limit` of the oldest changes in a subscriber's queue. Raises ClusterError."""
         found: list[ObjectChange] = []
         for set_id in self._set_ids():
-            queue, count = ChangeQueue(self._registers, set_id, subscriber), len(found)
+            queue = ChangeQueue(self._registers, set_id, subscriber)
+            count = len(found)
             cursor: RowKey | None = queue.start
             while cursor is not None and len(found) < count + limit:
                 segments, cursor = await queue.read(cursor)

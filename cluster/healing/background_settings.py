@@ -43,7 +43,8 @@ class BackgroundControl:
         self._document = Document(
             registers, BACKGROUND_DOCUMENT, _decoder, BackgroundSettings(), BACKGROUND_HEADER
         )
-        self.switch, self._notify = switch, notify
+        self.switch = switch
+        self._notify = notify
         self._read_seconds = read_seconds
         self._outdated = trio.Event()
 

@@ -236,7 +236,8 @@ class Copier(msgspec.Struct, frozen=True):
         The row is written back at a fresh ballot, which exceeds any ballot that the corrupt copy can have had. The
         drive is then sent the same ACCEPT again, including the body rows that the other drives did not need.
         """
-        epoch, ref = self.epoch, healing_ref(row, self.set_id)
+        epoch = self.epoch
+        ref = healing_ref(row, self.set_id)
         register = await self.registers.confirm(ref, rewrite=True)
         bodies = await self._bodies(row, register.state, {})
         if bodies is None or self.epoch != epoch:
@@ -269,7 +270,8 @@ class Copier(msgspec.Struct, frozen=True):
         without: Sequence[BodyId] = (),
     ) -> Mapping[BodyId, bytes] | None:
         """Returns all body rows of a state, or None if one cannot be read."""
-        ref, bodies = healing_ref(row, self.set_id), dict(have)
+        ref = healing_ref(row, self.set_id)
+        bodies = dict(have)
         for version in state.versions:
             if (
                 version.body is not None

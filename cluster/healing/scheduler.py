@@ -84,10 +84,15 @@ class Healing:
         `count_outages` returns the number of known outages of this node and its peers, and `may_sleep` whether the
         scrub window is closed.
         """
-        self._agreement, self._registers = agreement, registers
-        self._is_routable, self._may_sleep = is_routable, may_sleep
-        self._own, self._emit, self._settings = own, emit, settings
-        self._throttle, self._count_outages = throttle, count_outages
+        self._agreement = agreement
+        self._registers = registers
+        self._is_routable = is_routable
+        self._may_sleep = may_sleep
+        self._own = own
+        self._emit = emit
+        self._settings = settings
+        self._throttle = throttle
+        self._count_outages = count_outages
         self.layout_changer = LayoutChanger(
             me, agreement, registers, layout_drives, is_routable, own, settings
         )
@@ -126,12 +131,15 @@ class Healing:
 
     async def _change_layout(self) -> None:
         """Advances layout changes: continuously while rows are being copied, and otherwise with exponential backoff."""
-        driver, longest = self.layout_changer, self._settings.layout_change_seconds
+        driver = self.layout_changer
+        longest = self._settings.layout_change_seconds
         pause = longest
         while True:
             with trio.move_on_after(pause) as waiting:
                 await self._agreement.wait_changed()
-            begun, layout, pages = trio.current_time(), self._agreement.current, driver.copied_pages
+            begun = trio.current_time()
+            layout = self._agreement.current
+            pages = driver.copied_pages
             await driver.step()
             if driver.copied_pages > pages:
                 pause = self._delay_since(begun)
@@ -149,7 +157,8 @@ class Healing:
         pause = seconds
         while True:
             await trio.sleep(pause)
-            begun, wanted = trio.current_time(), None
+            begun = trio.current_time()
+            wanted = None
             with suppress(ClusterError):  # no quorum now: the next round tries again
                 wanted = await work()
             delay = self._delay_since(begun)
@@ -199,7 +208,8 @@ class Healing:
 
     def _is_in_sync(self, set_id: int) -> bool:
         """Returns whether this node has all drives of a set, and none of them has missed a row."""
-        own, members = self._own(), self._registers.directory.of_set(set_id).drives
+        own = self._own()
+        members = self._registers.directory.of_set(set_id).drives
         return all(one.drive_id in own and own[one.drive_id].is_in_sync for one in members)
 
     async def _scan_rows(self) -> float | None:
@@ -221,7 +231,8 @@ class Healing:
                 for one in copier.partitions_of(drive.drive_id)
                 if self._first_of(voters_of(layout, one).refs) == drive.drive_id
             }
-            after_ms, may_sleep = self._settings.purge_after_ms, self._may_sleep()
+            after_ms = self._settings.purge_after_ms
+            may_sleep = self._may_sleep()
             with suppress(DriveError):  # the other drives go on
                 pauses.append(
                     await scan.step(copier, drive, layout, after_ms, leads, may_sleep=may_sleep)
@@ -252,12 +263,15 @@ class Healing:
 
         That call must be so long ago that the raised floor cannot refuse a proposal that is still running.
         """
-        layout, copier = self._agreement.current, Copier(self._registers, SYSTEM, self._settings)
-        earlier, self._vanished = self._vanished, {}
+        layout = self._agreement.current
+        copier = Copier(self._registers, SYSTEM, self._settings)
+        earlier = self._vanished
+        self._vanished = {}
         for refs in group_drives(layout):
             if self._first_of(refs) not in self._own():
                 continue
-            group, drives = frozenset(refs), [self._layout_drives.drive(ref) for ref in refs]
+            group = frozenset(refs)
+            drives = [self._layout_drives.drive(ref) for ref in refs]
             found = await find_vanished_buckets(copier, layout, drives)
             before = earlier.get(group, VanishedBuckets())
             vanished = replace(before, buckets=before.buckets & found.buckets)
@@ -278,7 +292,8 @@ class Healing:
         self, copier: Copier, drive: Drive, cursors: Mapping[DriveId, RowKey]
     ) -> list[Drive]:
         """Returns the peers to ask for hints in this round: a few in turn, and those whose hints are being read."""
-        peers, (start, _) = self._peers(copier, drive), span_of(copier.set_id)
+        peers = self._peers(copier, drive)
+        (start, _) = span_of(copier.set_id)
         turns = -(-len(peers) // _PEERS_PER_ROUND)
         return [
             peer

@@ -285,7 +285,8 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
         From the end of the recoding on, that must be the present code, or one that an outage has made of it.
         """
-        change, code = self.code_change, self.code_of(partition.id)
+        change = self.code_change
+        code = self.code_of(partition.id)
         if self.code_since == 1 or (change is not None and change.step in {"widening", "recoding"}):
             return body.n <= partition.width
         return body.n == code.n and body.k <= code.k

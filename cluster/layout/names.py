@@ -46,7 +46,8 @@ def node_names(nodes: Sequence[NodeEntry]) -> NodeNames:
     with_port = Counter((entry.name, _split(entry.address)[1]) for entry in named)
     names = NodeNames()
     for entry in named:
-        name, port = entry.name, _split(entry.address)[1]
+        name = entry.name
+        port = _split(entry.address)[1]
         if with_name[name] > 1:
             name += f":{port}" if port and with_port[name, port] == 1 else f"#{entry.node}"
         names[entry.node] = name

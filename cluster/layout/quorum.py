@@ -56,7 +56,8 @@ class Electorate(msgspec.Struct, frozen=True):
 
 def all_vote(n: int) -> Electorate:
     """Returns the electorate in which all n drives vote."""
-    everyone, quorum = (1 << n) - 1, Quorum(n)
+    everyone = (1 << n) - 1
+    quorum = Quorum(n)
     return Electorate(Group(everyone, quorum.read), (Group(everyone, quorum.accept),))
 
 

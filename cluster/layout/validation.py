@@ -74,13 +74,15 @@ def _check_nodes(layout: Layout) -> None:
 
 
 def _check_sets(layout: Layout) -> None:
-    count, sets = len(layout.partitions), layout.by_set
+    count = len(layout.partitions)
+    sets = layout.by_set
     _check(1 <= count <= MAX_PARTITIONS, f"{count} partitions")
     in_order = tuple(one for partitions in sets.values() for one in partitions)
     _check(in_order == layout.partitions, "the partitions are out of order")
     before = -1
     for set_id, partitions in sets.items():
-        first, code = partitions[0], partitions[0].code or Code(layout.k, layout.m)
+        first = partitions[0]
+        code = partitions[0].code or Code(layout.k, layout.m)
         is_next = before < set_id <= max(before, layout.last_removed_set or -1) + 1
         _check(is_next and not set_id >> SET_BITS, f"partition {first.id} is out of order")
         before = set_id
@@ -174,7 +176,8 @@ def _check_system(layout: Layout) -> None:
         drives = {ref.drive for ref in refs}
         _check(len(drives) == len(refs), "a drive appears twice among the system drives")
         _check(all(len(drive) == DRIVE_ID_BYTES for drive in drives), "the id of a system drive")
-    following, leaving = layout.system_next, layout.system_previous
+    following = layout.system_next
+    leaving = layout.system_previous
     changing = bool(following or leaving)
     _check(not (following and leaving), "two changes of the system drives at once")
     _check(

@@ -64,18 +64,21 @@ def _reduced_electorate(positions: Sequence[Position]) -> Electorate:
     members = sum(1 << i for i, position in enumerate(positions) if position.recovery != "lost")
     refilling = sum(position.recovery == "refilling" for position in positions)
     count, quorum = max(1, members.bit_count()), Quorum(len(positions))  # no quorum is ever empty
-    read, accept = min(count, quorum.read + refilling), min(count, quorum.accept)
+    read = min(count, quorum.read + refilling)
+    accept = min(count, quorum.accept)
     return Electorate(Group(members, read), (Group(members, accept),))
 
 
 def _system_voters(layout: Layout) -> Voters:
     if layout.system_set == SYSTEM:
-        refs, electorate = layout.system, all_vote(len(layout.system))
+        refs = layout.system
+        electorate = all_vote(len(layout.system))
         if layout.system_forced:
             electorate = Electorate(Group(electorate.read.members, len(refs)), electorate.accept)
     else:
         present = voters_of(layout, layout.system_set)
-        refs, electorate = present.refs, present.electorate
+        refs = present.refs
+        electorate = present.electorate
     joint = [others for others in (layout.system_next, layout.system_previous) if others]
     everyone = tuple(dict.fromkeys((*refs, *(ref for others in joint for ref in others))))
     groups = (Group(_bitmap(everyone, others), Quorum(len(others)).accept) for others in joint)

@@ -66,7 +66,8 @@ class AddressBook:
 
     def confirm(self, node: NodeId, address: str) -> bool:
         """Records that a member is at this address. Returns whether its address has changed."""
-        before, stored = self.address_of(node), self._in_layout(node)
+        before = self.address_of(node)
+        stored = self._in_layout(node)
         if stored is None:
             return False
         self._confirmed[node] = address, stored

@@ -63,13 +63,16 @@ class FailureDetector:
     def on_answer(self, now: float) -> bool:
         """Handles the answer to a ping. Returns whether the peer was down."""
         was_down = not self.is_up
-        self.is_up, self.reason, self._silent_since = True, "", now
+        self.is_up = True
+        self.reason = ""
+        self._silent_since = now
         return was_down
 
     def on_failure(self, now: float, reason: str) -> bool:
         """Handles a failed ping or connection attempt. Returns whether the peer was up."""
         was_up = self.is_up
-        self.is_up, self.reason = False, reason
+        self.is_up = False
+        self.reason = reason
         if was_up:
             self.outages += 1
             self._down_since = now

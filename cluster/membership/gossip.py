@@ -62,8 +62,11 @@ class Gossip:
         list_suspects: Callable[[], tuple[NodeId, ...]],
         emit: Emit,
     ) -> None:
-        self._layouts, self._addresses = layouts, addresses
-        self._ping_now, self._list_suspects, self._emit = ping_now, list_suspects, emit
+        self._layouts = layouts
+        self._addresses = addresses
+        self._ping_now = ping_now
+        self._list_suspects = list_suspects
+        self._emit = emit
         self._asked_in: dict[NodeId, int] = {}  # our epoch when each peer's layout was last fetched
         self._offered: dict[NodeId, bytes] = {}  # the last layout of each peer that awaits adoption
         self._has_offers = trio.Event()
@@ -96,7 +99,9 @@ class Gossip:
     async def _adopt_offers(self) -> None:
         while True:
             await self._has_offers.wait()
-            offered, self._offered, self._has_offers = self._offered, {}, trio.Event()
+            offered = self._offered
+            self._offered = {}
+            self._has_offers = trio.Event()
             for peer, data in offered.items():
                 try:
                     await self._layouts.adopt(data)

@@ -46,8 +46,12 @@ class PeerMonitor:
             is_told: Returns whether another process watches the peer for this one, which then pings only on demand.
             on_news: Called when the peer comes up or goes down, and repeatedly while it is late.
         """
-        self._name, self._settings, self._emit = name, settings, emit
-        self._probe, self._is_told, self._on_news = probe, is_told, on_news
+        self._name = name
+        self._settings = settings
+        self._emit = emit
+        self._probe = probe
+        self._is_told = is_told
+        self._on_news = on_news
         self.detector = FailureDetector(
             settings, trio.current_time(), f"node {name()} has not answered yet"
         )
@@ -67,7 +71,8 @@ class PeerMonitor:
         """
         self.ping_now()
         while True:
-            sent_at, was_up = trio.current_time(), self.detector.is_up
+            sent_at = trio.current_time()
+            was_up = self.detector.is_up
             if self._ping_wanted.is_set() or not self._is_told():
                 self._ping_wanted = trio.Event()
                 async with trio.open_nursery() as nursery:
@@ -86,10 +91,12 @@ class PeerMonitor:
 
     async def _time_out(self, sent_at: float, ping: trio.CancelScope) -> None:
         """Ends the ping at its deadline, which the lateness of this process extends (Dadgar et al., Lifeguard)."""
-        detector, now = self.detector, sent_at
+        detector = self.detector
+        now = sent_at
         deadline = detector.deadline(sent_at)
         while now < deadline:
-            slept_at, wake_at = now, min(deadline, now + _POLL_SECONDS)
+            slept_at = now
+            wake_at = min(deadline, now + _POLL_SECONDS)
             await trio.sleep_until(wake_at)
             now = trio.current_time()
             if now > slept_at + 2 * _POLL_SECONDS or (detector.is_up and self._is_told()):

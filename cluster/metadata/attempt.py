@@ -54,7 +54,8 @@ class EarlyPrepare:
     """
 
     def __init__(self, members: Members, timer: RoundTimer, message: Prepare) -> None:
-        self.members, self.message = members, message
+        self.members = members
+        self.message = message
         self.sent_at = trio.current_time()
         self.answers: list[tuple[int, Reply]] = []
         self.on_reply: Callable[[int, Reply], bool] | None = None
@@ -74,7 +75,8 @@ class EarlyPrepare:
             self.round.hedge_at = self.sent_at + hedge_seconds
             self.round.on_hedge = self._ask_others
             await self.round.wait(round_seconds, self._needs_slow_drives)
-            self._is_awaited, self.round.on_hedge = False, None
+            self._is_awaited = False
+            self.round.on_hedge = None
             self.round.reopen()
         return not self._is_fenced and self.members.electorate.read.is_met(self._promised)
 
@@ -87,7 +89,8 @@ class EarlyPrepare:
         return self._is_fenced or read.is_met(self._promised) or read.is_lost(self._refused)
 
     def _ask_others(self) -> None:
-        others, self.unasked = self.unasked, ()
+        others = self.unasked
+        self.unasked = ()
         for index in others:
             self.round.ask(index, self.message)
 
@@ -168,8 +171,10 @@ class Attempt:
             self._broadcast(message, voters[:nearest])
         else:
             # Drop the reference, because `early` is about to refer back to this attempt.
-            early, self._early = self._early, None
-            self._unasked, self._round.hedge_at = early.unasked, early.sent_at + hedge_seconds
+            early = self._early
+            self._early = None
+            self._unasked = early.unasked
+            self._round.hedge_at = early.sent_at + hedge_seconds
             self._use_early(early)
         try:
             await self._wait(round_seconds, self._needs_slow_drives if is_patient else None)
@@ -202,7 +207,8 @@ class Attempt:
 
     def _broadcast(self, message: Request, indexes: Iterable[int]) -> None:
         # Local drives often reply synchronously from `submit`, so the next step is deferred until the loop ends.
-        is_first, self._is_sending = not self._is_sending, True
+        is_first = not self._is_sending
+        self._is_sending = True
         for index in indexes:
             self._round.ask(index, message)
             if self._held_step is not None:
@@ -212,7 +218,8 @@ class Attempt:
             self._follow_held_step()
 
     def _ask_others(self) -> None:
-        others, self._unasked = self._unasked, ()
+        others = self._unasked
+        self._unasked = ()
         if others and self._sent is None and self._ended is None:
             self._broadcast(self._prepare, others)
 
@@ -227,14 +234,16 @@ class Attempt:
 
     def _follow_held_step(self) -> None:
         if self._held_step is not None:
-            step, self._held_step = self._held_step, None
+            step = self._held_step
+            self._held_step = None
             self._follow(step)
 
     def _follow(self, step: Step) -> None:
         if isinstance(step, Send):
             assert isinstance(step.message, Accept)
             self._sent = step.message
-            self._round.shielded, self._round.on_hedge = True, None
+            self._round.shielded = True
+            self._round.on_hedge = None
             self._broadcast(step.message, range(len(self._members.drives)))
         else:
             self._ended = step
@@ -262,7 +271,8 @@ class Attempt:
 
     async def _supply_bodies(self) -> None:
         assert self._sent is not None
-        lacking, self._need_bodies = self._need_bodies, []
+        lacking = self._need_bodies
+        self._need_bodies = []
         fetched = await self._fetch_bodies(self._sent.state)
         for index in lacking:
             if fetched is None:

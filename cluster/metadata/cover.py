@@ -109,7 +109,8 @@ class CoverQuery:
     def __init__(
         self, cover: Cover, ask: AskCover, timer: RoundTimer, overtaken: OvertakenDrives
     ) -> None:
-        self.cover, self.refusals = cover, Refusals(cover.epoch)
+        self.cover = cover
+        self.refusals = Refusals(cover.epoch)
         self.pages: dict[int, Page] = {}
         self.counts: dict[int, DriveCounts] = {}
         self._ask = ask
@@ -155,7 +156,8 @@ class CoverQuery:
         return self.refusals.is_final or self.has_quorum or not self._pending
 
     def _needs_slow_drives(self) -> bool:
-        expected, reads = self._round.expected, self.cover.reads
+        expected = self._round.expected
+        reads = self.cover.reads
         return all(
             (reads[key].members & expected).bit_count() >= lacking
             for key, lacking in self._unanswered.items()
@@ -166,7 +168,9 @@ class CoverQuery:
         self._ask_more(is_hedge=True)
 
     def _ask_more(self, *, is_hedge: bool = False) -> None:
-        voted, chosen, left = self.cover.voted, list[int](), list[int]()
+        voted = self.cover.voted
+        chosen = list[int]()
+        left = list[int]()
         for index in self._unasked:
             if is_hedge:
                 is_needed = any(key in self._unanswered for key in voted[index])

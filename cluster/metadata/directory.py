@@ -31,14 +31,16 @@ class CurrentMembers:
     """The MemberDirectory of the current layout. It caches its answers until that, or the node's drives, change."""
 
     def __init__(self, layout: Callable[[], Layout], drives_of: DrivesOf) -> None:
-        self._layout, self._drives_of = layout, drives_of
+        self._layout = layout
+        self._drives_of = drives_of
         self._cached_for: Layout | None = None
         self._members: dict[PartitionId, Members] = {}
         self._covers: dict[tuple[PartitionId, bool], Cover] = {}
 
     def of_partition(self, partition: PartitionId) -> Members:
         """Returns the drives of a partition, or of the system registers."""
-        now, drives = self._layout(), self._drives_of(partition)
+        now = self._layout()
+        drives = self._drives_of(partition)
         if now is not self._cached_for:
             self._members.clear()
             self._covers.clear()
@@ -64,7 +66,8 @@ class CurrentMembers:
         layout = self._layout()
         is_whole = owner is None and set_id in layout.masks
         first = PartitionId(set_id) if owner is None else partition_of(layout.masks, set_id, owner)
-        members, cover = self.of_partition(first), self._covers.get((first, is_whole))
+        members = self.of_partition(first)
+        cover = self._covers.get((first, is_whole))
         if cover is None or cover.partitions[first] is not members:
             ids = [one.id for one in layout.by_set[set_id]] if is_whole else [first]
             cover = Cover(set_id, layout.masks, {one: self.of_partition(one) for one in ids})

@@ -106,18 +106,24 @@ class QuorumQuery:
         While `first_reply` shows that lookups queue at the disks, keys are spread over all drives that are equally
         near, no drive is asked in case it is needed, and the hedge is later. One slow drive does not affect that time.
         """
-        self._request, self._beside = request, beside or request
-        self.members, self._clock = members, clock
+        self._request = request
+        self._beside = beside or request
+        self.members = members
+        self._clock = clock
         self.has_lone_state = False  # see lone_states; `find_newest` sets it
         self.needed = members.electorate.read.needed
         self._wanted = self._wanted_with_shards = max(self.needed, shards)
-        self._first_reply, self._begun = first_reply, trio.current_time()
-        order, readers = order_by_node if shards else order_by_distance, members.readers
+        self._first_reply = first_reply
+        self._begun = trio.current_time()
+        order = order_by_node if shards else order_by_distance
+        readers = members.readers
         if first_reply.seconds > _QUEUEING_SECONDS:
             first = crc32c.crc32c(request.row) % len(readers)
-            self._wanted, readers = self.needed, [*readers[first:], *readers[:first]]
+            self._wanted = self.needed
+            readers = [*readers[first:], *readers[:first]]
         readers = overtaken.put_last(members.drives, order(members.drives, readers))
-        self._readers, self._overtaken = readers, overtaken
+        self._readers = readers
+        self._overtaken = overtaken
         self._asked_before_hedge: Sequence[int] = ()
         self._pending = self._answered = 0
         self._unasked = len(readers)
@@ -165,7 +171,8 @@ class QuorumQuery:
     def find_newest(self) -> tuple[Register, bool]:
         """Returns the newest state among the replies, and whether they show that it is chosen."""
         registers = {index: value.register for index, value in self.values.items()}
-        lone, self.has_lone_state = find_lone_holder(registers), False
+        lone = find_lone_holder(registers)
+        self.has_lone_state = False
         if lone is not None and may_be_purged(registers[lone].ballot, self._clock.tick().hlc):
             if len(registers) > max(self.needed, LEAST_TO_OUTVOTE):
                 del registers[lone]
@@ -246,10 +253,12 @@ class BodySearch:
         is_whole: Callable[[bytes], bool],
         timer: RoundTimer,
     ) -> None:
-        self._request, self._is_whole = request, is_whole
+        self._request = request
+        self._is_whole = is_whole
         self._order = iter(order_by_distance(members.drives, range(len(members.drives))))
         self._pending = 0
-        self._read_quorum, self._lacking = members.electorate.read, 0
+        self._read_quorum = members.electorate.read
+        self._lacking = 0
         self._hedge_seconds = 0.0
         self._round = Round(members.drives, self._on_reply, timer)
         self.data: bytes | None = None

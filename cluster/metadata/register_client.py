@@ -139,17 +139,20 @@ class RegisterClient:
         `locks` are the per-key write locks that the processes of this node share.
         """
         current = CurrentMembers(layout, drives_of)
-        self.layout, self.members_of = layout, current.of_partition
+        self.layout = layout
+        self.members_of = current.of_partition
         self.directory: MemberDirectory = current
         self.clock = clock
         self.wall_ms = runtime.wall_ms  # for user-visible dates only
-        self.rng, self.emit = runtime.rng, runtime.emit
+        self.rng = runtime.rng
+        self.emit = runtime.emit
         self._runtime = runtime
         self._settings = settings if settings is not None else RegisterSettings()
         self._fetch_layout = fetch_layout
         self.timer = RoundTimer(self._settings.slow_seconds)
         # Cold lookups overtake each other all the time, while a listing should stay on the drives that it has warmed.
-        self._overtaken, self._overtaken_in_scans = OvertakenDrives(), OvertakenDrives()
+        self._overtaken = OvertakenDrives()
+        self._overtaken_in_scans = OvertakenDrives()
         self._first_reply = SmoothedLatency()
         self._contended = SharedReads[Reading]()
         self._locks = WriteLocks(locks)
@@ -224,9 +227,11 @@ class RegisterClient:
     async def _read_newest(
         self, ref: RegisterRef, *, bodies: bool, shards: bool, ask_all: bool
     ) -> _Newest:
-        settings, tried = self._settings, 0
+        settings = self._settings
+        tried = 0
         while True:
-            members, tried = self.members_for(ref), tried + 1
+            members = self.members_for(ref)
+            tried = tried + 1
             k = self._count_data_shards(ref) if shards else 0
             request = Query(
                 row=ref.row, epoch=members.epoch, bucket_epoch=ref.bucket_epoch, bodies=bodies,
@@ -279,14 +284,17 @@ class RegisterClient:
             QuorumError: Too few drives of a partition replied.
             StaleBucketError: The bucket is fenced at a higher epoch.
         """
-        settings, tried = self._settings, 0
-        hedge_seconds, round_seconds = settings.hedge_seconds, settings.round_seconds
+        settings = self._settings
+        tried = 0
+        hedge_seconds = settings.hedge_seconds
+        round_seconds = settings.round_seconds
         if usual_seconds is not None:
             longest = max(round_seconds / 2, settings.slow_seconds / 4)
             hedge_seconds = min(max(_SCAN_HEDGES * hedge_seconds, 3 * usual_seconds), longest)
             round_seconds = max(round_seconds, 2 * hedge_seconds)
         while True:
-            cover, tried = self.directory.of_set(set_id, owner), tried + 1
+            cover = self.directory.of_set(set_id, owner)
+            tried = tried + 1
             query = CoverQuery(cover, ask, self.timer, self._overtaken_in_scans)
             begun = trio.current_time()
             await query.run(hedge_seconds=hedge_seconds, round_seconds=round_seconds)
@@ -366,7 +374,8 @@ class RegisterClient:
             QuorumError: Too few drives replied, and nothing took effect.
             OutcomeUnknownError: The mutation may or may not take effect.
         """
-        row, locks = ref.row, self._locks
+        row = ref.row
+        locks = self._locks
         # `confirm` takes no lock, because the lock's holder may need it to fetch the layout.
         is_ours = locks.try_acquire(row)
         if not is_ours:
@@ -408,7 +417,8 @@ class RegisterClient:
     async def _release(self, ref: RegisterRef, versions: Sequence[Version]) -> Release:
         """Queues the deletion of the copies of these versions, and returns the permission to drop them (I25)."""
         now_ms = self.clock.tick().hlc
-        until_ms, owner = now_ms + self.op_ttl_ms, owner_row(ref.row)
+        until_ms = now_ms + self.op_ttl_ms
+        owner = owner_row(ref.row)
         tasks = [
             TierTask(
                 TaskKind.RELEASE, copy.tier, copy.copy_id, owner, ref.set_id, v.version_id, until_ms
@@ -453,7 +463,8 @@ class RegisterClient:
         Raises:
             StaleBucketError: The record is stale, or no read quorum has promised. The caller should look the bucket up.
         """
-        early, settings = self.prepare(ref), self._settings
+        early = self.prepare(ref)
+        settings = self._settings
         if early is None:
             raise StaleBucketError
         try:
@@ -539,7 +550,8 @@ class RegisterClient:
             UnavailableError: There is no read quorum, or no drive returns the content.
             CorruptError: No copy of the content matches its digest.
         """
-        ref, unreadable = self.system_ref(name), None
+        ref = self.system_ref(name)
+        unreadable = None
         while True:
             reading = await self.read(ref, bodies=True)
             live = reading.state.live

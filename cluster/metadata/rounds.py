@@ -83,7 +83,8 @@ class Round:
     def _finish(self) -> None:
         self._done = True
         if self._task is not None:
-            task, self._task = self._task, None
+            task = self._task
+            self._task = None
             trio.lowlevel.reschedule(task)
 
     @property
@@ -192,7 +193,8 @@ class RoundTimer:
 
     def call_later(self, seconds: float, call: Callable[[], None]) -> None:
         """Calls `call` after about `seconds`. All callers must use the same delay, which keeps the queue in order."""
-        due, self._slack = trio.current_time() + seconds, seconds * _LATENESS
+        due = trio.current_time() + seconds
+        self._slack = seconds * _LATENESS
         self._calls.append((due, call))
         self._wake_by(due + self._slack)
 
@@ -218,14 +220,17 @@ class RoundTimer:
                 waiting.expire()
 
     def _check(self, now: float) -> None:
-        self._sleep, self._checked_at, self._due = trio.CancelScope(), now, math.inf
+        self._sleep = trio.CancelScope()
+        self._checked_at = now
+        self._due = math.inf
         while self._calls and self._calls[0][0] <= now:
             self._calls.popleft()[1]()
         if self._calls:
             self._wake_by(self._calls[0][0] + self._slack)
         for waiting in list(self._rounds):
             if waiting.on_hedge is not None and now >= waiting.hedge_at:
-                hedge, waiting.on_hedge = waiting.on_hedge, None
+                hedge = waiting.on_hedge
+                waiting.on_hedge = None
                 hedge()
             if now >= waiting.deadline and not waiting.extend(now):
                 waiting.expire()

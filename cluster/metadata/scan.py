@@ -96,7 +96,8 @@ class Scanner:
 
     def __init__(self, registers: RegisterClient, deadline: float = math.inf) -> None:
         """Without a `deadline` (see `is_page_due`), every page but the last is full."""
-        self._registers, self._deadline = registers, deadline
+        self._registers = registers
+        self._deadline = deadline
         self._query_seconds = 0.0  # the duration of the last query
         self.skipped: set[RowKey] = set()  # by `Span.skips_corrupt`, also beyond the end of a page
 
@@ -190,7 +191,8 @@ class Scanner:
         found: list[ScannedRow] = []
         cursor: RowKey | None = span.start
         dead = Skip.NOT_LIVE if only_live else Skip.GONE
-        skip, rows = dead, limit
+        skip = dead
+        rows = limit
         while cursor is not None and len(found) < limit and not self._is_due(found):
             if span.stop is not None and cursor >= span.stop:
                 return found, None
@@ -221,7 +223,8 @@ class Scanner:
                     or skip is Skip.NOTHING
                     or merged.is_dead(dead)
                 ):
-                    cursor, skip = merged.row, Skip.NOTHING
+                    cursor = merged.row
+                    skip = Skip.NOTHING
                     break
                 if item is not None:
                     found.append(item)
@@ -368,14 +371,16 @@ def _horizon(query: CoverQuery) -> RowKey | None:
 
 def _count_complete(query: CoverQuery) -> int:
     """Returns about how many rows the pages have below their horizon."""
-    horizon, cover = _horizon(query), query.cover
+    horizon = _horizon(query)
+    cover = query.cover
     index, page = next(one for one in query.pages.items() if one[1].next == horizon)
     return len(page.rows) * len(cover.partitions) // len(cover.voted[index])
 
 
 def _count_asked(query: CoverQuery) -> Callable[[RowKey], int]:
     """Returns a function that counts the drives that have replied for the partition of a row."""
-    replied, cover = sum(1 << index for index in query.pages), query.cover
+    replied = sum(1 << index for index in query.pages)
+    cover = query.cover
     counts = {key: (group.members & replied).bit_count() for key, group in cover.reads.items()}
     if len(distinct := set(counts.values())) == 1:
         count = distinct.pop()
@@ -396,7 +401,8 @@ def _chosen_item(row: ScanRow, *, only_live: bool) -> ScannedRow | None:
 
 def _complete_rows(query: CoverQuery) -> tuple[RowKey | None, list[_MergedRow]]:
     """Returns the row key below which the pages are jointly complete, and the merged rows below it, in order."""
-    pages, horizon = query.pages, _horizon(query)
+    pages = query.pages
+    horizon = _horizon(query)
     first, *others = (page.rows for page in pages.values())
     if all(rows == first for rows in others):
         # Fast path when nothing is being written: whole pages are equal, so rows need no comparison.

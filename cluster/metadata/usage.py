@@ -54,7 +54,8 @@ async def _read_set(
         query = await registers.query_set(
             set_id, lambda epoch, _: ReadCounts(buckets=buckets, epoch=epoch, set_id=set_id)
         )
-        cover, totals = query.cover, list[Sequence[Counts]]()
+        cover = query.cover
+        totals = list[Sequence[Counts]]()
         questions = []
         for index, partitions in _choose_drives(query).items():
             if len(partitions) == len(cover.voted[index]):
@@ -75,8 +76,10 @@ async def _read_set(
 
 def _choose_drives(query: CoverQuery) -> dict[int, list[PartitionId]]:
     """Chooses for each partition a drive that has missed the fewest rows. The result is empty if one has none."""
-    cover, missed = query.cover, _count_missed(query)
-    mask, chosen = cover.masks.get(cover.set_id, 0), dict[PartitionId, int]()
+    cover = query.cover
+    missed = _count_missed(query)
+    mask = cover.masks.get(cover.set_id, 0)
+    chosen = dict[PartitionId, int]()
     for index in sorted(
         query.counts, key=lambda at: (missed[cover.drives[at].drive_id], -len(cover.voted[at]))
     ):
@@ -96,7 +99,8 @@ def _choose_drives(query: CoverQuery) -> dict[int, list[PartitionId]]:
 
 def _count_missed(query: CoverQuery) -> Counter[DriveId]:
     """Counts the rows that each drive has missed, according to the hints of all that have replied."""
-    cover, missed = query.cover, Counter[DriveId]()
+    cover = query.cover
+    missed = Counter[DriveId]()
     for reply in query.counts.values():
         for hint, partition in zip(reply.hints, reply.hinted or repeat(cover.set_id), strict=False):
             members = cover.partitions.get(PartitionId(partition))

@@ -17,7 +17,8 @@ from cluster.base.ids import RowKey
 from cluster.base.memory_files import create_memory_file
 
 # Poll intervals for the process that is next in line, and for the others.
-_NEXT_POLL_SECONDS, _LATER_POLL_SECONDS = 0.001, 0.005
+_NEXT_POLL_SECONDS = 0.001
+_LATER_POLL_SECONDS = 0.005
 
 
 class ProcessLocks:
@@ -97,7 +98,8 @@ class WriteLocks:
         else:
             self._queues[row] = _Queue()
             is_first.set()
-        queue, since = self._queues[row], trio.current_time()
+        queue = self._queues[row]
+        since = trio.current_time()
         try:
             while True:
                 with trio.move_on_at(since + seconds) as waiting:

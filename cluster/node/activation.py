@@ -20,7 +20,8 @@ from cluster.state.directory import StateDirectory
 
 _FIRST_RETRY_SECONDS = 0.05
 _PEERS_SECONDS = 3.0  # how long to wait for peers before the first attempt
-_REGISTER_SECONDS, _REGISTER_POLL_SECONDS = 10.0, 0.01
+_REGISTER_SECONDS = 10.0
+_REGISTER_POLL_SECONDS = 0.01
 
 
 class RegistrationLate(msgspec.Struct, frozen=True):
@@ -106,7 +107,8 @@ class Activation(msgspec.Struct, frozen=True):
         serve clients even if the layout cannot be changed. Drives that hold no position yet are not awaited: the
         rebalancer lists them later on purpose.
         """
-        node, core = self.node, self.node.core
+        node = self.node
+        core = self.node.core
         node.is_registering = True
         with trio.move_on_after(_REGISTER_SECONDS) as limit:
             while not (

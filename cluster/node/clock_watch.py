@@ -98,7 +98,10 @@ class ClockWatch:
         runtime: Runtime,
     ) -> None:
         """`peer_clock` returns the latest reading of a peer's clock, or None if the peer is down."""
-        self._me, self._layout, self._peer_clock, self._runtime = me, layout, peer_clock, runtime
+        self._me = me
+        self._layout = layout
+        self._peer_clock = peer_clock
+        self._runtime = runtime
         self._hybrid = hybrid
         self._detector = JumpDetector(self._offset_ms(), runtime.steady_ms())
         self._history = ClockHistory()

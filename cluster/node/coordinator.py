@@ -100,9 +100,12 @@ class Coordinator(abc.ABC):
             writes: The write counters of the node's drives, or None if writes are not counted.
             addresses: The address book that the transport uses. From now on it follows this process's layout.
         """
-        self.me, self.runtime = me, runtime
-        self._transport, self._settings = transport, settings
-        host, no_drives = None if own is None else me, dict[DriveId, HostedDrive]()
+        self.me = me
+        self.runtime = runtime
+        self._transport = transport
+        self._settings = settings
+        host = None if own is None else me
+        no_drives = dict[DriveId, HostedDrive]()
         self._own = own or (lambda: no_drives)
         background = Background(nursery, runtime.emit)
         self.clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
@@ -191,7 +194,8 @@ class Coordinator(abc.ABC):
         layout = self.layout
         for partition in partitions or (*(one.id for one in layout.representatives), SYSTEM):
             members = self.registers.members_of(partition)
-            unable, electorate = members.unable(), members.electorate
+            unable = members.unable()
+            electorate = members.electorate
             if electorate.cannot_accept(unable):
                 lacking = "read and write" if electorate.read.is_lost(unable) else "write"
                 voting = (electorate.read.members & ~unable).bit_count()

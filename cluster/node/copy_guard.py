@@ -73,8 +73,12 @@ class CopyGuard:
         process: int,
     ) -> None:
         """`seen` returns the last watermarks of a peer's drives, and `process` is the random id of this process."""
-        self._me, self._addresses, self._own, self._seen = me, addresses, own, seen
-        self._runtime, self._process = runtime, process
+        self._me = me
+        self._addresses = addresses
+        self._own = own
+        self._seen = seen
+        self._runtime = runtime
+        self._process = process
         self.takes_over_from = ""  # see Claim
         self._challenges = OrderedDict[int, None]()  # those that this node has answered
         # Why each process was refused. A running copy commits, too, and may come to look current.
@@ -154,7 +158,8 @@ class CopyGuard:
         self, node: NodeId, host: str, claim: Claim, seen: Watermarks, *, is_running: bool
     ) -> None:
         """Raises CopyError unless a process that does not answer at the node's address may take the node's place."""
-        address, process = self._addresses.address_of(node), (node, claim.process, host)
+        address = self._addresses.address_of(node)
+        process = (node, claim.process, host)
         reason = self._refused.get(process, "")
         if is_running:
             reason = f"{A_COPY}, and the original is running at {address}"

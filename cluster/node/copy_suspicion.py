@@ -43,7 +43,8 @@ class CopySuspicion:
     """Sets and clears `OutboundWork.sign_of_copy`. Call `examine` before the node serves, and then `keep`."""
 
     def __init__(self, core: Core, slots: DriveSlots) -> None:
-        self._core, self._slots = core, slots
+        self._core = core
+        self._slots = slots
         self._hardware: tuple[str, ...] = ()
         self._was_logged = False
         self._writing = trio.Lock()

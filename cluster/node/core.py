@@ -114,7 +114,9 @@ class Core(Coordinator):
 
     def _create_guards(self) -> None:
         """Creates the components that ask the peers whether this node is a copy, and whether its clock is right."""
-        me, own, runtime = self.me, self._own, self.runtime
+        me = self.me
+        own = self._own
+        runtime = self.runtime
         self.copies = CopyGuard(
             me, self.addresses, own, lambda node: self.peers.node(node).watermarks, runtime,
             process=self._identity.start,
@@ -138,7 +140,9 @@ class Core(Coordinator):
 
     def _create_healing(self) -> None:
         """Creates the components that restore missing rows and shards, and collect garbage."""
-        own, settings, switch = self._own, self._settings.healing, self.background.switch
+        own = self._own
+        settings = self._settings.healing
+        switch = self.background.switch
         self.reference_checks = ReferenceCheckWorker(
             registers=self.registers,
             drives_of=self.layout_drives.drives_of,
@@ -168,7 +172,8 @@ class Core(Coordinator):
 
     def _create_data_movers(self) -> None:
         """Creates the components that move data to another code or to other drives."""
-        settings, switch = self._settings.healing, self.background.switch
+        settings = self._settings.healing
+        switch = self.background.switch
         self.recoder = Recoder(self.store.context, self._own, settings, switch)
         notices = self.store.context.stop_notices
         self.rebalancer = Rebalancer(
@@ -209,7 +214,8 @@ class Core(Coordinator):
 
         All drives are queried concurrently.
         """
-        layout, own = self.layout, self._own()
+        layout = self.layout
+        own = self._own()
         dropped = self.layout_drives.find_dropped()
         # The health of a retired drive that holds nothing does not matter.
         idle = {one.drive for one in layout.drives if one.state == "retiring"} | dropped

@@ -43,10 +43,8 @@ async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) 
     reported = ""
     while all(drive.layout is None for drive in slots.drives):
         if roots := slots.find_without_index():
-            before, noted = (
-                slots.by_id,
-                await slots.runtime.offload(partial(read_noted_layouts, roots)),
-            )
+            before = slots.by_id
+            noted = await slots.runtime.offload(partial(read_noted_layouts, roots))
             if any(len(layout.nodes) > 1 for layout in noted):
                 return
             if slots.by_id is not before:

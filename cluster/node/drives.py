@@ -30,8 +30,10 @@ class NodeDrives:
     def __init__(
         self, slots: DriveSlots, state: StateDirectory, agreement: LayoutAgreement, runtime: Runtime
     ) -> None:
-        self._slots, self._state = slots, state
-        self._agreement, self._runtime = agreement, runtime
+        self._slots = slots
+        self._state = state
+        self._agreement = agreement
+        self._runtime = runtime
         self._record_lock = trio.Lock()
         self._followed = agreement.current
 
@@ -116,8 +118,10 @@ class NodeDrives:
 
     async def wait_changed(self) -> None:
         """Waits until the layout changes, or a drive of this node enters or leaves service."""
-        slots, agreement = self._slots, self._agreement
-        drives, layout = slots.by_id, agreement.current
+        slots = self._slots
+        agreement = self._agreement
+        drives = slots.by_id
+        layout = agreement.current
 
         async def watch(source: DriveSlots | LayoutAgreement) -> None:
             if slots.by_id is drives and agreement.current is layout:

@@ -23,7 +23,8 @@ class NodeHealth:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._checking = trio.Lock()
-        self._can_stop, self._cached_until = False, -math.inf
+        self._can_stop = False
+        self._cached_until = -math.inf
 
     async def ready(self) -> tuple[bool, str]:
         """See Health."""
@@ -68,7 +69,8 @@ class NodeHealth:
         return self._node.core.describe_faults()
 
     def _describe_unreadable_set(self) -> str:
-        layout, core = self._node.layout, self._node.core
+        layout = self._node.layout
+        core = self._node.core
         for partition in (*(one.id for one in layout.representatives), SYSTEM):
             members = self._node.registers.members_of(partition)
             if members.electorate.read.is_lost(members.unable()):

@@ -26,7 +26,8 @@ class Maintenance:
     """This node's intent to stop, which does not survive a restart. `run` must be running."""
 
     def __init__(self, context: StoreContext, gate: StopGate) -> None:
-        self._context, self._gate = context, gate
+        self._context = context
+        self._gate = gate
         self._intent = StopIntent.WITHDRAW
         self._nodes = [context.node_id]  # as the gate takes them
         self._kept_until = 0.0  # Trio time
@@ -38,7 +39,8 @@ class Maintenance:
     @property
     def is_on(self) -> bool:
         """Whether this node is in maintenance. It then still serves requests, but reports itself as not ready."""
-        notices, me = self._context.stop_notices, self._context.node_id
+        notices = self._context.stop_notices
+        me = self._context.node_id
         return notices.is_in_maintenance(me, trio.current_time())
 
     async def enter(self, *, force: bool = False) -> Obstacle | None:
@@ -58,7 +60,9 @@ class Maintenance:
                 self._kept_until = trio.current_time() + _PREPARED_SECONDS
 
     async def _find_obstacle(self) -> Obstacle | None:
-        gate, nodes, intent = self._gate, self._nodes, self._intent
+        gate = self._gate
+        nodes = self._nodes
+        intent = self._intent
         if intent is StopIntent.WITHDRAW:
             # After the announcement, new objects get fewer data shards. Check first, so that this does not last
             # throughout a long repair.
@@ -88,7 +92,8 @@ class Maintenance:
         async with self._attempt:
             if self._intent is not StopIntent.WITHDRAW:
                 return Obstacle("its node is in maintenance, or about to stop")
-            gate, (draining, until) = self._gate, self._draining
+            gate = self._gate
+            (draining, until) = self._draining
             is_checked = draining == drive and trio.current_time() < until
             if not is_checked and (obstacle := await gate.check_drive(drive)):
                 return obstacle
@@ -118,7 +123,8 @@ class Maintenance:
             return  # no other node could take over
         with trio.move_on_after(seconds):
             async with self._attempt:
-                self._kept_until, nodes = math.inf, self._nodes
+                self._kept_until = math.inf
+                nodes = self._nodes
                 intent = StopIntent.MAINTAIN if self.is_on else StopIntent.PREPARE
                 outlooks = await self._announce(intent)
                 while any(one.uploads for one in outlooks.values()):

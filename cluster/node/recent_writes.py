@@ -89,8 +89,10 @@ class RecentWrites:
         return discount_late_records(list(map(correct, drives)), sets, complete_since)
 
     def _sample(self) -> int:
-        core, before = self._core, self._out_at
-        now_ms, self._out_at = core.clock.tick().hlc, {}
+        core = self._core
+        before = self._out_at
+        now_ms = core.clock.tick().hlc
+        self._out_at = {}
         for partition in core.layout.representatives:
             for drive in core.layout_drives.drives_of(partition.id):
                 is_out = drive.state is not DriveState.ACTIVE
@@ -109,11 +111,13 @@ def discount_late_records(
 
     `complete_since` returns the hybrid time after which all writes have stored their shards on a drive.
     """
-    by_id, catching_up = {drive.drive: drive for drive in drives}, 0
+    by_id = {drive.drive: drive for drive in drives}
+    catching_up = 0
     for members in sets:
         hints_after, hints = max(map(complete_since, members)), 0  # a hint may be for any of them
         for drive in [by_id[one] for one in members if one in by_id]:
-            backlog, discounted = drive.backlog, drive
+            backlog = drive.backlog
+            discounted = drive
             if drive.holds_hints and backlog.oldest_hint_ms > hints_after:
                 hints = max(hints, backlog.hints)  # all drives that have the row hold the same hint
                 discounted = replace(drive, holds_hints=False)

@@ -59,7 +59,8 @@ def warn_of_two_machines(layout: Layout) -> str:
 
 def list_remaining_steps(layout: Layout) -> list[str]:
     """Returns the steps that the operator still has to take after a forced recovery, in order."""
-    names, excluded = node_names(layout.nodes), layout.excluded
+    names = node_names(layout.nodes)
+    excluded = layout.excluded
     lost = {p.ref for one in layout.partitions for p in one.positions if p.recovery == "lost"}
     used = {ref.node for ref in layout.all_drives()}
     steps = []

@@ -48,7 +48,8 @@ from cluster.register.shared import is_shared
 MISSING_OBJECTS_FILE = "missing-objects.jsonl"
 OLDER_OBJECTS_FILE = "older-objects.jsonl"
 _DELETIONS_AT_ONCE = 32
-_JOURNAL_SECONDS, _POLL_SECONDS = 10.0, 0.01
+_JOURNAL_SECONDS = 10.0
+_POLL_SECONDS = 0.01
 
 
 class RecoveredFromCopy(msgspec.Struct, frozen=True):
@@ -121,7 +122,8 @@ async def _delete_without_data(
     spilled: list[RowKey] = []
 
     async def delete(lost: tuple[HeadRow, Version]) -> None:
-        (head, version), bucket = lost, buckets.get(bucket_of(lost[0].row))
+        (head, version) = lost
+        bucket = buckets.get(bucket_of(lost[0].row))
         same = (
             AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),
         )
@@ -137,7 +139,8 @@ async def _delete_without_data(
                 ref = healing_ref(head.row, core.layout.used_sets[0])
                 await core.registers.commit(ref, DeleteVersion(), expect=same)
 
-    count, has_kept = 0, False
+    count = 0
+    has_kept = False
     cursor: RowKey | None = RowKey(b"")
     while cursor is not None:
         find = partial(CopiedShards.find_without_data, start=cursor)

@@ -69,8 +69,10 @@ class SecretRotation:
         on_change: Callable[[], None],
     ) -> None:
         """`on_change` is called when the node's secrets may have changed."""
-        self._core, self._keyring = core, keyring
-        self._state, self._master_key = keyring.directory, keyring.master_key
+        self._core = core
+        self._keyring = keyring
+        self._state = keyring.directory
+        self._master_key = keyring.master_key
         self.authority = AuthorityKeeper(
             core, self._state.path, member, partial(_fetch_authorities, core)
         )
@@ -82,7 +84,8 @@ class SecretRotation:
             ""  # the warning that this node's authority is from before the last rotation
         )
         self._done: tuple[object, ...] | None = None  # the position whose step this node has done
-        self._problem, self._check_at = "", 0.0
+        self._problem = ""
+        self._check_at = 0.0
         self._working = trio.Lock()
         self._woken = trio.Event()
         core.server.share_secrets = self._share_secrets
@@ -110,10 +113,10 @@ class SecretRotation:
             before = await self.read()
             _refuse_second(before)
             await core.directory.access_keys.check_master_key()
-            rotation, wrapped_keys = (
-                Rotation("prepare", core.runtime.wall_ms(), revocations=len(core.layout.revoked)),
-                before.wrapped_keys,
+            rotation = Rotation(
+                "prepare", core.runtime.wall_ms(), revocations=len(core.layout.revoked)
             )
+            wrapped_keys = before.wrapped_keys
             try:
                 await self._do_step(before)
                 self._done = None  # so that new secrets are removed again if the start fails
@@ -189,7 +192,8 @@ class SecretRotation:
     async def _take_turn(self) -> None:
         record = self.record = await self.read()
         self.has_read = True
-        rotation, problem = record.rotation, ""
+        rotation = record.rotation
+        problem = ""
         try:
             await self._do_step(record)
             if rotation is not None and await self._advance(record, rotation):

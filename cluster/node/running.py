@@ -76,7 +76,8 @@ class Node:
         self.core = core
         self.keyring = keyring
         self.member = member  # None if the node has no peer port
-        self.registers, self.store = core.registers, core.store
+        self.registers = core.registers
+        self.store = core.store
         self.recent_writes = RecentWrites(core)
         self.suspicion = suspicion
         self.waits: NodeWaits | None = None
@@ -126,7 +127,8 @@ class Node:
         A node that was down during its removal never receives the new layout. It infers the removal when no peer is up
         and a majority refuses it as a non-member. A minority that does so may merely have an outdated layout.
         """
-        me, layout = self.plan.node, self.layout
+        me = self.plan.node
+        layout = self.layout
         if me in layout.revoked or all(entry.node != me for entry in layout.nodes):
             return True
         peers = self.core.peers.known()
@@ -161,7 +163,8 @@ class Node:
         Runs until cancelled.
         """
         while True:
-            drives, k = self.slots.by_id, self.layout.k
+            drives = self.slots.by_id
+            k = self.layout.k
             is_done = await self.keyring.master_key.renew_shares()
             if self.member is not None:
                 roots = self.slots.find_open_directories()
@@ -181,13 +184,16 @@ class Node:
         """Records why the start cannot finish. Clients get 503 until it does."""
         match error:
             case _ if self.core.excluded.is_set():
-                what, error = "the operator: this node was excluded", ConfigError(EXCLUDED)
+                what = "the operator: this node was excluded"
+                error = ConfigError(EXCLUDED)
             case _ if self.is_removed:
-                what, error = "the operator: this node was removed", ConfigError(REMOVED)
+                what = "the operator: this node was removed"
+                error = ConfigError(REMOVED)
             case CorruptRowError() | LostDocumentError():
                 what = "drives: too few have intact records of the layout and the keys"
                 if len(self.core.registers.members_of(SYSTEM).readers) == 1:
-                    what, error = "the operator: the index is damaged", ConfigError(_SALVAGE)
+                    what = "the operator: the index is damaged"
+                    error = ConfigError(_SALVAGE)
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"
             case KeyServerError():
@@ -250,10 +256,8 @@ class Node:
     async def stop_while_refused(self) -> None:
         """Serves no clients while the peers refuse this node as a copy. Runs until cancelled."""
         while True:
-            before, self.copy_refusal = (
-                self.copy_refusal,
-                find_refusal(self.core, self.copy_refusal),
-            )
+            before = self.copy_refusal
+            self.copy_refusal = find_refusal(self.core, self.copy_refusal)
             if self.copy_refusal and not before:
                 self._emit(NodeWaits("the operator: this node is a copy", self.copy_refusal))
             await trio.sleep(RETRY_SECONDS)

@@ -14,7 +14,9 @@ def list_services(
     node: Node, config: Config, peer_watermarks: PeerWatermarks
 ) -> dict[str, Callable[[], Awaitable[object]]]:
     """Returns the services by the names under which their failures are logged."""
-    core, member, recorded = node.core, node.member, node.entry_recorded
+    core = node.core
+    member = node.member
+    recorded = node.entry_recorded
     services: dict[str, Callable[[], Awaitable[object]]] = {
         "root credentials": node.keyring.follow,
         "file of the root credentials": node.keyring.finish_saving,

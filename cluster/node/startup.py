@@ -100,7 +100,8 @@ async def open_node(
     for found in plan.left_out:
         runtime.emit(DirectoryLeftOut(str(found.path), found.detail))
     async with AsyncExitStack() as stack:
-        background, counted = BackgroundSwitch(), WriteCounts(plan.node, write_counters)
+        background = BackgroundSwitch()
+        counted = WriteCounts(plan.node, write_counters)
         peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
         settings = await runtime.offload(
             partial(
@@ -206,7 +207,8 @@ async def _start_core(
     core: Core, config: Config, state: StateDirectory, slots: DriveSlots, nursery: trio.Nursery
 ) -> CopySuspicion:
     """Starts the core's services, but first turns outbound work off if the drives were copied or moved."""
-    suspicion, record = CopySuspicion(core, slots), await core.runtime.offload(state.read_record)
+    suspicion = CopySuspicion(core, slots)
+    record = await core.runtime.offload(state.read_record)
     await suspicion.examine(record.drives if record else {}, is_enabled=config.suspect_copies)
     await core.agreement.open()
     for drive in slots.drives:

@@ -47,7 +47,10 @@ class StateDisk:
         core: Core,
         scrub: StateScrub,
     ) -> None:
-        self.state, self._spare, self._slots, self._core = state, spare, slots, core
+        self.state = state
+        self._spare = spare
+        self._slots = slots
+        self._core = core
         self.scrub = scrub
         self._disk = _find_disk(state.path)
         self.sharers: set[DriveLocation] = set()
@@ -57,7 +60,8 @@ class StateDisk:
         self._can_keep_spare = home.is_dir() and os.access(home, os.W_OK) and not self._holds(home)
         # No start command outlives the system disk.
         self.is_system_disk = self._holds(Path("/"))
-        self._needs_spare, self.spare_problem = False, ""
+        self._needs_spare = False
+        self.spare_problem = ""
         self._kept: tuple[NodeRecord, bool] | None = None
         self._record: NodeRecord | None = None
         self._record_version: tuple[int, int, int] | None = None
@@ -91,7 +95,8 @@ class StateDisk:
         found = await self._core.runtime.offload(search)
         self.sharers.update(path for path, is_here in found.items() if is_here)
         while True:
-            drives, layout = self._slots.by_id, self._core.layout
+            drives = self._slots.by_id
+            layout = self._core.layout
             await self.refresh()
             if self._slots.by_id is drives and self._core.layout is layout:
                 with trio.move_on_after(_POLL_SECONDS):
@@ -147,7 +152,8 @@ class StateDisk:
             status = (self.state.path / NODE_FILE).stat()
             version = status.st_ino, status.st_ctime_ns, status.st_size
         if version is None or version != self._record_version:
-            self._record, self._record_version = self.state.read_record(), version
+            self._record = self.state.read_record()
+            self._record_version = version
         return self._record
 
     def _holds(self, directory: Path) -> bool:

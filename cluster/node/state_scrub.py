@@ -30,7 +30,8 @@ class StateScrub:
     """The scrubber of one state directory. `unrepaired` is the damage that its last pass has left."""
 
     def __init__(self, state: Path, runtime: Runtime) -> None:
-        self._state, self._runtime = state, runtime
+        self._state = state
+        self._runtime = runtime
         self.unrepaired: list[FileDamage] = []
 
     async def run(self, core: Core) -> None:

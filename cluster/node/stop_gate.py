@@ -57,8 +57,12 @@ class StopGate:
         warnings: Mapping[str, str],
     ) -> None:
         self._warnings = warnings
-        self._context, self._peers, self._drives = context, peers, drives
-        self._own, self._settings, self._gateways = own, settings, gateways
+        self._context = context
+        self._peers = peers
+        self._drives = drives
+        self._own = own
+        self._settings = settings
+        self._gateways = gateways
 
     async def check(self, nodes: Collection[NodeId], *, spared_ms: int = 0) -> Obstacle | None:
         """Returns why these nodes cannot stop, or None if they can. Changes nothing, and takes up to 25 s.
@@ -77,7 +81,8 @@ class StopGate:
 
     async def announce(self, nodes: Collection[NodeId], intent: StopIntent) -> Outlooks:
         """Announces the intent to this node and then to all peers that are up, and collects replies for up to 3 s."""
-        request, me = rpc.AnnounceStop(tuple(nodes), intent), self._context.node_id
+        request = rpc.AnnounceStop(tuple(nodes), intent)
+        me = self._context.node_id
         outlooks = {me: await self.answer(me, request)}
 
         async def notify(peer: RemoteNode) -> None:
@@ -94,7 +99,9 @@ class StopGate:
 
     async def answer(self, sender: NodeId, request: rpc.AnnounceStop) -> rpc.StopOutlook:
         """Records an announcement, and returns this node's view of the cluster, including that of its gateways."""
-        notices, now, intent = self._context.stop_notices, trio.current_time(), request.intent
+        notices = self._context.stop_notices
+        now = trio.current_time()
+        intent = request.intent
         nodes = [NodeId(node) for node in request.nodes]
         is_notice = intent in {StopIntent.PREPARE, StopIntent.MAINTAIN}
         if is_notice:
@@ -125,10 +132,8 @@ class StopGate:
     ) -> Obstacle | None:
         """Returns an obstacle if too few drives would remain in the view of any node. `drives` stop as well."""
         layout = self._context.layout()
-        stopping, absences = (
-            drives_on(layout, nodes).union(drives),
-            self._list_absences(nodes, outlooks),
-        )
+        stopping = drives_on(layout, nodes).union(drives)
+        absences = self._list_absences(nodes, outlooks)
         whole = describe_shortfall(layout, stopping)
         refs = layout.all_drives()
         full = {ref.drive for ref in refs if self._drives.drive(ref).state in FULL}
@@ -185,7 +190,8 @@ class StopGate:
         ignored: range,
     ) -> str:
         """Checks each stage by which a drive learns of a missing shard: hints, reference checks, its repair queue."""
-        context, layout = self._context, self._context.layout()
+        context = self._context
+        layout = self._context.layout()
         absent = self._list_absences(nodes, outlooks).keys()
         stopping = drives_on(layout, nodes).union(drives) - absent
         gone = stopping | absent

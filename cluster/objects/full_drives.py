@@ -24,7 +24,8 @@ class FullDrives:
         """
         full = 0
         for position, drive in enumerate(drives):
-            state, drive_id = drive.state, drive.drive_id
+            state = drive.state
+            drive_id = drive.drive_id
             if state in FULL or state is DriveState.EXHAUSTED:
                 self._full.add(drive_id)
             elif state in STAGING:

@@ -14,7 +14,8 @@ KEPT = 128  # latency samples from which the percentiles are computed
 _RECOMPUTE_AFTER = 16  # new samples after which the percentiles are recomputed
 _WEIGHT = 1 / 4  # of the newest sample in a drive's moving average
 # A drive is slow if its mean latency exceeds both this multiple of the median and this many seconds.
-_SLOW_FACTOR, _SLOW_SECONDS = 4, 0.02
+_SLOW_FACTOR = 4
+_SLOW_SECONDS = 0.02
 _RETRY_SLOW_SECONDS = 10.0  # a slow drive is tried again after this long without a read
 _FIRST_DELAY = 0.1  # the hedging delay until there are enough samples
 _BURST = 10.0  # capacity of the token bucket, in hedged reads
@@ -34,7 +35,8 @@ class ReadTimes:
     """
 
     def __init__(self, share: float, least_seconds: float) -> None:
-        self._share, self._least = share, least_seconds
+        self._share = share
+        self._least = least_seconds
         self._tokens = _BURST if share else 0.0
         self._recent: deque[float] = deque(maxlen=KEPT)
         self._fresh = 0  # samples since the percentiles were computed

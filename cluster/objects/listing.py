@@ -143,7 +143,8 @@ async def _entries(
     if behind and is_unresolved(behind):
         found = await resolve_version(context.registers, context.key_ref(bucket, key), behind)
         behind = found[:ORDER_BYTES] if found and found != behind else None
-    current, versions = state.versions[0].version_ballot, versions_after(state.versions, behind)
+    current = state.versions[0].version_ballot
+    versions = versions_after(state.versions, behind)
     if state.spilled is not None:
         ref = context.key_ref(bucket, key)
         current, versions = await read_versions(context.registers, ref, state, behind, count)

@@ -60,7 +60,8 @@ async def create_upload(
     context: StoreContext, bucket: Bucket, key: bytes, attributes: bytes
 ) -> UploadId:
     """Opens an upload. Raises QuotaExceededError, StorageFullError, TooManyUploadsError."""
-    runtime, registers = context.runtime, context.registers
+    runtime = context.runtime
+    registers = context.registers
     ref = context.key_ref(bucket, key)
     registers.members_for(ref).require_free_space()
     upload_id = UploadId(runtime.rng.randbytes(16))
@@ -197,7 +198,8 @@ def _make_version(
 
 async def abort_upload(context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId) -> None:
     """Closes an upload, whose parts then become garbage. Raises NotFoundError("upload")."""
-    ref, mutation = context.key_ref(bucket, key), AbortUpload(upload_id=upload)
+    ref = context.key_ref(bucket, key)
+    mutation = AbortUpload(upload_id=upload)
     write = partial(context.registers.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),))
     await context.quotas.commit(bucket, key, mutation, write)
 

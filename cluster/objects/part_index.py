@@ -30,7 +30,8 @@ class PartIndex(Generic[_P_co]):
     """
 
     def __init__(self, offsets: Sequence[int], part_at: Callable[[int], _P_co]) -> None:
-        self.offsets, self._part_at = offsets, part_at
+        self.offsets = offsets
+        self._part_at = part_at
 
     def __len__(self) -> int:
         return len(self.offsets) - 1
@@ -59,5 +60,6 @@ def index_parts(parts: Sequence[_P_co]) -> PartIndex[_P_co]:
 
 def index_part_list(data: bytes) -> PartIndex[Part]:
     """Returns the index of a long part list. It keeps the parts encoded, which takes a third of the memory."""
-    offsets, encoded = index_parts(decode_parts(data)).offsets, _list_decoder.decode(data)
+    offsets = index_parts(decode_parts(data)).offsets
+    encoded = _list_decoder.decode(data)
     return PartIndex(offsets, lambda index: _part_decoder.decode(encoded[index]))

@@ -49,7 +49,9 @@ class RecordCache:
         counters_of: Callable[[RegisterRef], WriteCounters | None] = lambda _: None,
     ) -> None:
         """Creates an empty cache. `counters_of` returns the write counters of a register; see WriteCounts.read."""
-        self._read, self._left, self._counters_of = read, budget, counters_of
+        self._read = read
+        self._left = budget
+        self._counters_of = counters_of
         # An int counts the reads of a key that is not cached yet.
         self._entries: OrderedDict[RowKey, _Entry | int] = OrderedDict()
         self._shared = SharedReads[Reading]()
@@ -59,7 +61,8 @@ class RecordCache:
 
         With `shards`, it usually has the shards of that version, too, if they are small.
         """
-        counters, entry = self._counters_of(ref), self._find(ref.row)
+        counters = self._counters_of(ref)
+        entry = self._find(ref.row)
         if entry is not None and entry.counters == counters and not (shards and entry.lacks_shards):
             return entry.reading
         reading = await self._read(ref, bodies=True, shards=shards)

@@ -12,7 +12,8 @@ from cluster.drives.drive import Drive, DriveError
 
 # A download is announced after one or two ticks, and then at the interval. The drives remember a read for five
 # seconds, and an announcement for a minute.
-_TICK_SECONDS, _INTERVAL_SECONDS = 1.5, 25.0
+_TICK_SECONDS = 1.5
+_INTERVAL_SECONDS = 25.0
 
 
 class WatchedDownload(Protocol):

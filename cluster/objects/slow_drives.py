@@ -18,9 +18,12 @@ from cluster.base.ids import DriveId
 
 # A drive may always take this much longer than the others. The second value applies if a body needs a weaker code to do
 # without it, so that one machine with slower disks does not cost all objects their redundancy.
-_SLACK_SECONDS, _COSTLY_SLACK_SECONDS = 0.05, 2.0
+_SLACK_SECONDS = 0.05
+_COSTLY_SLACK_SECONDS = 2.0
 _LEAK = 0.25  # the seconds of lag that are forgiven in each second without any
-_FIRST_HOLD_SECONDS, _LONGEST_HOLD_SECONDS, _BACKOFF = 2.0, 32.0, 4
+_FIRST_HOLD_SECONDS = 2.0
+_LONGEST_HOLD_SECONDS = 32.0
+_BACKOFF = 4
 _RELAPSE_SECONDS = 30.0  # a breaker that opens again within this time stays open for longer
 _TRIAL_SHARE = 1 / 16  # of its time that a single client may lose to trials
 _IDLE_SECONDS = 10.0  # a breaker closes if no write comes for its trial
@@ -76,7 +79,8 @@ def find_laggards(times: Sequence[BusyTime], *, fewest: int, needed: int) -> int
     """
     ordered = sorted(times)
     for count in range(fewest, len(ordered)):
-        others, slower = ordered[:count], ordered[count:]
+        others = ordered[:count]
+        slower = ordered[count:]
         if any(one.round_trip for one in slower) and not any(one.round_trip for one in others):
             continue
         usual = others[-1].seconds
@@ -125,7 +129,8 @@ class SlowDrives:
             return False
         is_relapse = now < one.closes_at + _RELAPSE_SECONDS
         hold = _BACKOFF * one.hold if is_relapse else _FIRST_HOLD_SECONDS
-        one.lag, one.hold = 0.0, min(hold, _LONGEST_HOLD_SECONDS)
+        one.lag = 0.0
+        one.hold = min(hold, _LONGEST_HOLD_SECONDS)
         _schedule_trial(one, now + one.hold)
         return True
 
@@ -152,4 +157,5 @@ class SlowDrives:
 
 
 def _schedule_trial(breaker: _Breaker, time: float) -> None:
-    breaker.trial_at, breaker.closes_at = time, time + _IDLE_SECONDS
+    breaker.trial_at = time
+    breaker.closes_at = time + _IDLE_SECONDS

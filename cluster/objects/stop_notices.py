@@ -59,7 +59,8 @@ class StopNotices:
                 observer()
             self._number += 1
             notice = self._notices[sender] = _Notice(nodes, self._number, self._settled_at)
-        notice.in_maintenance, notice.expires_at = in_maintenance, now + NOTICE_SECONDS
+        notice.in_maintenance = in_maintenance
+        notice.expires_at = now + NOTICE_SECONDS
 
     def drop(self, sender: NodeId) -> None:
         """Forgets the sender's notice, if there is one."""

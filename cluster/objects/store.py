@@ -240,7 +240,8 @@ class ObjectStore:
         """Sets the quota of some buckets of one account, and updates its ledger."""
         if not buckets:
             return
-        quotas, owner = self.context.quotas, buckets[0].owner
+        quotas = self.context.quotas
+        owner = buckets[0].owner
         if quota is not None:
             await quotas.begin(owner, buckets)
         changed: list[Bucket] = []

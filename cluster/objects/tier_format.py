@@ -60,9 +60,11 @@ class Frames(msgspec.Struct, frozen=True):
 
     def verify(self, number: int, frame: bytes | bytearray) -> memoryview:
         """Returns the block of a frame. Raises CorruptError."""
-        block, tag = memoryview(frame)[:-TAG_BYTES], bytes(frame[-TAG_BYTES:])
+        block = memoryview(frame)[:-TAG_BYTES]
+        tag = bytes(frame[-TAG_BYTES:])
         if not hmac.compare_digest(tag, self._tag(number, block)):
-            tier, name = self.tiered.tier, self.tiered.copy_id.hex()
+            tier = self.tiered.tier
+            name = self.tiered.copy_id.hex()
             raise CorruptError(f"block {number} of the copy {name} in the tier {tier} is corrupt")
         return block
 

@@ -33,7 +33,8 @@ class TierUnavailableError(UnavailableError):
 
     def __init__(self, tier: str, reason: str) -> None:
         super().__init__(f"the tier {tier} is unavailable: {reason}")
-        self.tier, self.reason = tier, reason
+        self.tier = tier
+        self.reason = reason
 
 
 class CopyContent(Protocol):

@@ -28,10 +28,12 @@ class OfflineCopies:
 
         A reader yields only verified blocks, and raises CorruptError at the first one that it cannot.
         """
-        name, tiered = self.name_of(version), version.tiered
+        name = self.name_of(version)
+        tiered = version.tiered
         if name is None or tiered is None:
             return []
-        paths, frames = (one / name for one in self._directories), Frames(tiered, version.size)
+        paths = (one / name for one in self._directories)
+        frames = Frames(tiered, version.size)
         # Unlike Path.is_file, this raises no error for a directory that cannot be searched.
         return [_read_frames(path, frames) for path in filter(os.path.isfile, paths)]
 

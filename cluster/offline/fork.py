@@ -130,7 +130,8 @@ class CopiedNode:
 
     def find_own_identity(self) -> ForkIdentity | None:
         """Returns the identity of the fork to which the state directory and some of the drives belong, if any."""
-        form, authority = self.newest, self.state.read_authority()
+        form = self.newest
+        authority = self.state.read_authority()
         if not (form.ancestors and authority and self.record):
             return None
         if self.record.cluster != form.cluster:
@@ -155,7 +156,8 @@ class CopiedNode:
 
     def check(self, identity: ForkIdentity, backup: Backup | None) -> None:
         """Raises ConfigError unless all parts belong to the fork or to its parent, and the master key is at hand."""
-        related, state = {identity.parent, identity.cluster}, self.state
+        related = {identity.parent, identity.cluster}
+        state = self.state
         fork = f"the fork is one of cluster {identity.parent.hex()[:8]}"
         for path, form in self.formats.items():
             if form.cluster not in related:
@@ -224,7 +226,8 @@ class CopiedNode:
 
         Raises ConfigError if a node has started with a new state directory meanwhile.
         """
-        state, files = self.state, FileOps()
+        state = self.state
+        files = FileOps()
         if not state.path.exists():
             create_directory(state.path, 0o700)
         write_fork_identity(state.path / FORK_FILE, identity)
@@ -252,7 +255,9 @@ class CopiedNode:
         sync_directory(state.path)
 
     def _fork_state(self, identity: ForkIdentity, paths: Mapping[DriveId, Path]) -> None:
-        state, old, authority = self.state, self.record, identity.authority
+        state = self.state
+        old = self.record
+        authority = identity.authority
         write_mirrored(state.path / AUTHORITY_FILE, authority.certificate + authority.key)
         if old is not None and old.cluster == identity.cluster:
             return  # the node may have started since, and its peers then know its key
@@ -343,7 +348,8 @@ def _read_indexes(
     formats: Mapping[Path, Format], indexes: Mapping[Path, Path]
 ) -> tuple[Layout, KeyEvidence]:
     with ExitStack() as stack:
-        drives, problem = [], ""
+        drives = []
+        problem = ""
         for path, form in formats.items():
             index = None
             with suppress(UnreadableIndexError):  # the node rebuilds it

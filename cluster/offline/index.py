@@ -40,16 +40,19 @@ class ReadOnlyIndex:
             pages = RawPages(root / INDEX_FILE, FileOps())
         except OSError as error:
             raise UnreadableIndexError(str(error)) from error
-        self.close, has_header = pages.close, pages.is_intact(1, pages.read(1))
+        self.close = pages.close
+        has_header = pages.is_intact(1, pages.read(1))
         if has_header and pages.version not in {None, SCHEMA_VERSION}:
             self.close()
             raise UnreadableIndexError(f"it has the unknown version {pages.version}")
         roots = pages.find_roots()
         self._trees = {name: RawTree(pages, name, roots[name]) for name in _TABLES}
-        self._has_cuts, self._losses = False, NO_LOSSES
+        self._has_cuts = False
+        self._losses = NO_LOSSES
         with suppress(msgspec.DecodeError):  # the checksum of its page has failed
             stored = self.value(LOSSES)
-            self._has_cuts, self._losses = stored is not None, decode_losses(stored)
+            self._has_cuts = stored is not None
+            self._losses = decode_losses(stored)
         self._lacks_rows = pages.has_lost_commits or not has_header or bool(self._losses.ranges)
 
     @property
@@ -104,7 +107,8 @@ class ReadOnlyIndex:
                 yield max(versions, key=attrgetter("ballot"))
 
     def _scan(self, start: RowKey, stop: RowKey | None) -> Iterator[HeadRow]:
-        lost, size = [PageBounds((gap.start,), (gap.stop,)) for gap in self._losses.ranges], 0
+        lost = [PageBounds((gap.start,), (gap.stop,)) for gap in self._losses.ranges]
+        size = 0
         for columns in self._trees["head"].scan(
             PageBounds((start,), (stop,) if stop else None), lost
         ):

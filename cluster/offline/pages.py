@@ -17,7 +17,9 @@ from cluster.engine.local.log_check import StoredLog
 from cluster.engine.local.scrub.direct_file import DirectFile
 
 # See section 1.3 of https://sqlite.org/fileformat2.html.
-_MAGIC, _USER_VERSION, _HEADER_BYTES = b"SQLite format 3\0", slice(60, 64), 100
+_MAGIC = b"SQLite format 3\0"
+_USER_VERSION = slice(60, 64)
+_HEADER_BYTES = 100
 
 
 class RawPages:
@@ -34,10 +36,8 @@ class RawPages:
         with ExitStack() as stack:
             self._file = stack.enter_context(closing(DirectFile(index, files)))
             if (path := find_log(index)) is not None:
-                log, file = (
-                    StoredLog(path, files),
-                    stack.enter_context(closing(DirectFile(path, files))),
-                )
+                log = StoredLog(path, files)
+                file = stack.enter_context(closing(DirectFile(path, files)))
                 self.has_lost_commits = bool(log.describe_loss())
                 for frame in log.frames[: log.end.committed]:
                     self._logged[frame.page] = file, offset_of_frame(frame.number + 1) - PAGE_BYTES
@@ -80,7 +80,8 @@ class RawPages:
 
     def mark_free(self) -> bytearray:
         """Returns a flag for each page number, which is set if the intact part of the free list has the page."""
-        is_free, first = bytearray(self.count + 1), self._read_intact(1)
+        is_free = bytearray(self.count + 1)
+        first = self._read_intact(1)
         start = count_free_pages(first)[0] if first else 0
         for number, trunk in follow_trunks(start, self._read_intact):
             for page in number, *trunk.leaves:

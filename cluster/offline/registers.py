@@ -89,7 +89,8 @@ class OfflineRegisters:
         System registers are also read from the drives that held them earlier, because an outdated bucket name is better
         than none.
         """
-        self._set_id, self._masks = set_id, {} if layout is None else layout.masks
+        self._set_id = set_id
+        self._masks = {} if layout is None else layout.masks
         self._voters: dict[PartitionId, Voters] = {}
         holders: dict[PartitionId, set[DriveId]] = {}
         if layout is not None:
@@ -155,7 +156,8 @@ class OfflineRegisters:
         Every read quorum has every acknowledged row unless its tombstone was purged, and a purge raises the floors of
         the drives.
         """
-        ballot, holders = copies[0][0].ballot, {source.drive for _, source in copies}
+        ballot = copies[0][0].ballot
+        holders = {source.drive for _, source in copies}
         others = [one for one in self._sources if one.drive not in holders and one.is_intact]
         purgers = [one for one in others if one.gc_floor >= ballot]
         return self._is_read_quorum(self._locate(copies[0][0].row), purgers)

@@ -39,7 +39,9 @@ class OfflineShards:
     """
 
     def __init__(self, layout: Layout | None, found: OfflineDrives) -> None:
-        self._layout, self._drives, self._files = layout, found.drives, _WithSetAside()
+        self._layout = layout
+        self._drives = found.drives
+        self._files = _WithSetAside()
         self._origin = found.origin if layout is None else layout.origin
 
     def read_unlisted(self, header: ShardHeader, payload_bytes: int) -> Iterator[memoryview]:
@@ -66,7 +68,8 @@ class OfflineShards:
             CorruptError: A stripe has fewer than k intact blocks, or a digest does not match. This can happen after the
                 last byte, so the caller must not trust any bytes until the iterator is exhausted.
         """
-        whole, found = _whole(part), bytearray()
+        whole = _whole(part)
+        found = bytearray()
         listed = (
             self._list_digests(owner, whole) if len(whole.run) > 1 else ()
         )  # or the root suffices
@@ -83,7 +86,8 @@ class OfflineShards:
         self, owner: RowKey, piece: Piece, digests: bytes | None
     ) -> tuple[list[memoryview], bytes]:
         """Returns the plaintext of a stripe and its digest. Parity is only read if the data blocks do not suffice."""
-        part, blocks = piece.part, _Blocks()
+        part = piece.part
+        blocks = _Blocks()
         for position in piece.positions:
             block = self._read_block(owner, piece, position)
             if block is None:
@@ -99,7 +103,8 @@ class OfflineShards:
         raise CorruptError(f"only {len(blocks)} of the {part.k} needed shards are readable")
 
     def _read_block(self, owner: RowKey, piece: Piece, position: int) -> list[memoryview] | None:
-        header, first = piece.shard(owner, position), piece.run.start
+        header = piece.shard(owner, position)
+        first = piece.run.start
         lengths = [piece.shape.block_bytes(first)]
         for drive in self._holders(owner, piece.part, position):
             if drive.index is not None and is_row_shard(first, lengths):

@@ -125,7 +125,8 @@ class OfflineStore:
     def __init__(self, found: OfflineDrives, tier_copies: Sequence[Path] = ()) -> None:
         """See OfflineCopies for `tier_copies`. Without a readable layout, the rows of all drives are used."""
         self.layout = layout = _find_layout(found)
-        self._found, self._copies = found, OfflineCopies(found.origin, tier_copies)
+        self._found = found
+        self._copies = OfflineCopies(found.origin, tier_copies)
         self._system = OfflineRegisters(layout, SYSTEM, found.drives)
         sets = layout.by_set if layout else [SYSTEM]
         self._sets = {set_id: OfflineRegisters(layout, set_id, found.drives) for set_id in sets}
@@ -173,11 +174,14 @@ class OfflineStore:
             if body is None:
                 self._nameless_bodies += 1
                 continue
-            owner, data_id = body.header.owner, body.header.data_id
+            owner = body.header.owner
+            data_id = body.header.data_id
             if is_shared(owner):
-                bucket, key = "_deduplicated", data_id.hex().encode()
+                bucket = "_deduplicated"
+                key = data_id.hex().encode()
             elif not self._is_replaced(owner, data_id):
-                bucket, key = self._name_of(bucket_of(owner)), object_key(owner)
+                bucket = self._name_of(bucket_of(owner))
+                key = object_key(owner)
             else:
                 continue
             if bucket:

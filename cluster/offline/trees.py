@@ -61,7 +61,9 @@ class RawTree:
     """One table. `is_damaged` is set once a read has met a gap. The caller must verify the rows."""
 
     def __init__(self, pages: RawPages, name: str, root: int) -> None:
-        self._pages, self._name, self._root = pages, name, root
+        self._pages = pages
+        self._name = name
+        self._root = root
         self._node = lru_cache(_CACHED_PAGES)(self._parse)
         self.is_damaged = False
 
@@ -121,7 +123,8 @@ class RawTree:
     @cached_property
     def _orphans(self) -> list[tuple[int, PageBounds]]:
         """The top page of each detached subtree, with its keys. The search needs a byte of memory for each page."""
-        is_known, tops = self._pages.mark_free(), dict[int, PageBounds]()
+        is_known = self._pages.mark_free()
+        tops = dict[int, PageBounds]()
         for item in self._walk([self._root], PageBounds(), PageBounds()):
             if isinstance(item, int):
                 is_known[item] = True
@@ -164,7 +167,9 @@ class RawTree:
         return tuple(key) if tuple(map(type, key)) == types else None
 
     def _read_payload(self, cell: Cell) -> bytes:
-        payload, page, seen = bytearray(cell.local), cell.overflow, {0}
+        payload = bytearray(cell.local)
+        page = cell.overflow
+        seen = {0}
         while len(payload) < cell.size and page not in seen:
             seen.add(page)
             content = self._pages.read(page)

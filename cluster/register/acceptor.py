@@ -270,7 +270,8 @@ class Acceptor:
             # A corrupt row is repaired by a full state above every ballot that it can have held.
             if ballot <= max(fenced, self.corrupt_bound(message.row)):
                 return ROW_DAMAGED
-            held, is_repair = Register(), True
+            held = Register()
+            is_repair = True
         promised = self._promises.get(message.row, self._promise_floor)
         if ballot < promised or ballot < held.ballot or ballot <= fenced:
             return Nack(self.low(message.row, held))
@@ -346,7 +347,8 @@ class Acceptor:
             return ROW_DAMAGED
         if changed:
             return RowChanged()
-        ballot, state = message.ballot, message.state
+        ballot = message.ballot
+        state = message.state
         if ballot < held.ballot or not (message.chosen or holding.is_copying):
             return Nack(held.ballot)
         if ballot == held.ballot:
@@ -462,7 +464,8 @@ def _own_parts(holding: Holding, parts: Iterable[Part]) -> tuple[Part, ...]:
     file whose index row was lost in a crash. A drive that is handing its position over queues them too, because
     a forced recovery may give the position back to it.
     """
-    set_id, position = holding.set_id, holding.position
+    set_id = holding.set_id
+    position = holding.position
     return tuple(part for part in parts if part.set_id == set_id and position < part.k + part.m)
 
 
@@ -470,7 +473,8 @@ def _new_parts(
     message: Accept, held: Register, bodies_held: Collection[BodyId], *, missed: bool
 ) -> tuple[Part, ...]:
     """Returns the parts of an accepted state that the drive may see for the first time."""
-    state, ballot = message.state, message.ballot
+    state = message.state
+    ballot = message.ballot
     # Versions that return from a spill register may also be new to this drive.
     is_new = missed or _adds_older_versions(held.state, state, ballot)
     parts = all_parts(state) if is_new else introduced_parts(state, ballot)

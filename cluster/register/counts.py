@@ -73,11 +73,14 @@ def count_register(row: RowKey, state: KeyState) -> Counts:
     The `bytes` of a segment of a queue are the number of its changes.
     """
     if is_object(row):
-        key, objects = row[BUCKET_ID_BYTES + 1 :], int(state.live is not None)
+        key = row[BUCKET_ID_BYTES + 1 :]
+        objects = int(state.live is not None)
     elif is_spill(row):
-        key, objects = row[SPILL_ROW_BYTES:], 0
+        key = row[SPILL_ROW_BYTES:]
+        objects = 0
     elif is_segment(row):
-        key, objects = b"", 0
+        key = b""
+        objects = 0
     else:
         return NO_COUNTS
     markers = size = quota_bytes = tiered_bytes = 0

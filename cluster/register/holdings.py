@@ -86,7 +86,9 @@ class Holdings:
         layout: Layout | None = None,
         record: HoldingsRecord | None = None,
     ) -> None:
-        self.drive, self.layout, self.record = drive, layout, record
+        self.drive = drive
+        self.layout = layout
+        self.record = record
         self.roles = {one.partition: one for one in roles}
         self.masks: Mapping[int, int] = {} if record is None else record.masks
         self.stale = frozenset() if record is None else record.stale
@@ -212,7 +214,8 @@ class Holdings:
         roles = {one.partition: one for one in _find_roles(layout, drive)}
         if layout.feature_level < SECOND_LEVEL:
             return Holdings(drive, roles.values(), layout)
-        old, masks = self.record or self._first_record(roles.values()), dict(layout.masks)
+        old = self.record or self._first_record(roles.values())
+        masks = dict(layout.masks)
         stale = set[PartitionId]()
         for was in old.held | old.stale:
             set_id = set_of(was)
@@ -288,7 +291,8 @@ def _find_role(
     layout: Layout, partition: Partition, number: int, drive: DriveId
 ) -> tuple[DriveRole, int] | None:
     """Returns a drive's role at a position that names it, and since when it has been there."""
-    position, resize = partition.positions[number], partition.resize
+    position = partition.positions[number]
+    resize = partition.resize
     if position.drive == drive and resize is not None and number >= partition.readers:
         return DriveRole.FORMER if resize.switched_since else DriveRole.LEARNER, position.since
     if position.drive == drive:

@@ -19,8 +19,12 @@ from cluster.base.ids import SYSTEM_BUCKET, BucketId, RowKey, UploadId
 BUCKET_ID_BYTES = 16
 MAX_OBJECT_KEY = 1024  # bytes
 MAX_PART_NUMBER = 10_000
-_OBJECT, _PART, _SYSTEM, _SPILL = b"o", b"p", b"s", b"v"
-_SEGMENT, _ALIAS = b"q", b"x"
+_OBJECT = b"o"
+_PART = b"p"
+_SYSTEM = b"s"
+_SPILL = b"v"
+_SEGMENT = b"q"
+_ALIAS = b"x"
 KINDS = frozenset({_OBJECT, _PART, _SYSTEM, _SPILL, _SEGMENT, _ALIAS})
 QUEUES = bytes(5) + b"q"  # begins the ids of the pseudo-buckets that hold the change feed's queues
 SEGMENT_ROW_BYTES = BUCKET_ID_BYTES + 1 + 8 + BALLOT_BYTES  # without the subscriber

@@ -157,7 +157,10 @@ class ReadBody(Wire, frozen=True, kw_only=True, tag=5):
 # Flags of a stored row. CHOSEN: it is known to be chosen. LIVE: it has a newest version that is not a delete marker.
 # GONE: it is a tombstone, with neither versions nor uploads. CHANGES: it holds changes for subscribers.
 # The higher bits are the row's tag (see cluster.register.holdings), which may differ between drives.
-CHOSEN, LIVE, GONE, CHANGES = 1, 2, 4, 8
+CHOSEN = 1
+LIVE = 2
+GONE = 4
+CHANGES = 8
 
 
 class Skip(enum.IntEnum):

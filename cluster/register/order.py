@@ -93,9 +93,11 @@ def place_version(
     assert head is None or head.version_ballot < ballot
     packed = ballot.pack()
     if insertion is None:
-        order, foreign_id = _next_order(base, packed), b""
+        order = _next_order(base, packed)
+        foreign_id = b""
     else:
-        order, foreign_id = insertion.order or _next_order(base, packed), insertion.foreign_id
+        order = insertion.order or _next_order(base, packed)
+        foreign_id = insertion.foreign_id
         named = not insertion.is_null or any(
             v.version_id is None and v.order != order for v in base.versions
         )

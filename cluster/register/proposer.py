@@ -139,7 +139,8 @@ class Proposer:
         self.operation = operation
         self.tries = 0
         self.first_accept: Ballot | None = None
-        self._op_ttl_ms, self._ring_kept = op_ttl_ms, ring_kept
+        self._op_ttl_ms = op_ttl_ms
+        self._ring_kept = ring_kept
         self.ballot, self._epoch = BALLOT_ZERO, 0  # of the current attempt
         self._electorate: Electorate  # set by `begin`
         self._accepting: Committed | Declined | None = None  # the outcome when the ACCEPT is chosen
@@ -172,9 +173,11 @@ class Proposer:
         """Begins an attempt under the layout of `epoch`. `ballot` must be above every ballot seen so far."""
         assert ballot > self.ballot
         self.tries += 1
-        self.ballot, self._low = ballot, ballot
+        self.ballot = ballot
+        self._low = ballot
         # A promise is only valid in its own epoch, so both phases of an attempt use the same layout (I2).
-        self._epoch, self._electorate = epoch, electorate
+        self._epoch = epoch
+        self._electorate = electorate
         self._accepting = None
         self._promises.clear()
         self._promised = self._accepted = self._refused = 0
@@ -217,7 +220,8 @@ class Proposer:
         return self._on_quorum() if self.wants_all else None
 
     def _on_quorum(self) -> Step | None:
-        lone, read = find_lone_holder(self._promises), self._electorate.read
+        lone = find_lone_holder(self._promises)
+        read = self._electorate.read
         self.wants_all = False
         if lone is not None and may_be_purged(self._promises[lone].ballot, self.ballot.hlc):
             if read.is_met(self._promised & ~(1 << lone)):
@@ -262,7 +266,8 @@ class Proposer:
 
     def _decide(self) -> Step:
         base, known = newest_register(self._promises, self._electorate)
-        op, state = self.operation, base.state
+        op = self.operation
+        state = base.state
         if op.mutation is None:
             done = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
             return done if known and not op.rewrite else self._propose(state, base, done)

@@ -77,7 +77,8 @@ def checks_on_change(
     """Returns the reference checks needed when `state` replaces `held`, for bodies outside the set `home`."""
     if not has_remote_body(held.state, home) and not has_remote_body(state, home):
         return []
-    before, after = _remote_parts(held.state, home), _remote_parts(state, home)
+    before = _remote_parts(held.state, home)
+    after = _remote_parts(state, home)
     checks = []
     for data_id, (part, upload) in after.items():
         missing = ~part.staged & all_positions(part)
@@ -185,7 +186,9 @@ def first_shared_check(row: RowKey, set_id: int, state: KeyState) -> ReferenceCh
     if state.live is None:
         return None
     if SpacePart.BODIES.has(row):
-        body, data_id, referrer = row, DataId(object_key(row)), Referrer(row, set_id)
+        body = row
+        data_id = DataId(object_key(row))
+        referrer = Referrer(row, set_id)
     elif SpacePart.REFERRERS.has(row):
         body, data_id = split_referrer_row(row)
         referrer = decode_referrer(state.live.attributes)
@@ -215,7 +218,8 @@ def decide_body(
     The data of a plain PUT follows `is_collectable`. A part of a multipart upload is garbage once the upload has been
     closed without it.
     """
-    data_id, checked_at = DataId(check.data_id), Ballot.unpack(check.ballot)
+    data_id = DataId(check.data_id)
+    checked_at = Ballot.unpack(check.ballot)
     if check.dead:
         return BodyVerdict.COLLECT
     if data_id in referred:

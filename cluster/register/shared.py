@@ -62,7 +62,8 @@ class BodyStatus(_Stored, frozen=True):
     is_closed: bool = False  # final: the body has no referrers, and accepts none
 
 
-_referrers, _statuses = msgspec.msgpack.Decoder(Referrer), msgspec.msgpack.Decoder(BodyStatus)
+_referrers = msgspec.msgpack.Decoder(Referrer)
+_statuses = msgspec.msgpack.Decoder(BodyStatus)
 
 
 def decode_referrer(attributes: bytes) -> Referrer:

@@ -51,7 +51,8 @@ class Call:
 
     async def abandon(self) -> None:
         """Resets the stream at once, even in a cancelled task. It has no effect on a closed stream."""
-        was_closed, self._is_closed = self._is_closed, True
+        was_closed = self._is_closed
+        self._is_closed = True
         if not was_closed and not self._stream.close_now():
             with trio.CancelScope(shield=True) as scope:
                 scope.cancel()  # turns the close into a reset, as in trio.aclose_forcefully

@@ -42,7 +42,8 @@ class RemoteDrive:
     def __init__(
         self, node: RemoteNode, drive_id: DriveId, *, set_id: int = 0, position: int = 0
     ) -> None:
-        self._node, self._drive_id = node, drive_id
+        self._node = node
+        self._drive_id = drive_id
         self._set_and_position = set_id, position
 
     @property
@@ -86,7 +87,9 @@ class RemoteDrive:
     ) -> Sequence[memoryview]:
         """See Drive. The CRCs are verified here. If one is wrong, the peer is asked to verify its own copy."""
         blocks = into or [memoryview(bytearray(length)) for length in lengths]
-        shard, size, inflow = rpc.pack_shard(header), sum(lengths), self._node.inflow
+        shard = rpc.pack_shard(header)
+        size = sum(lengths)
+        inflow = self._node.inflow
         for verify in (False, True):
             read = rpc.ReadBlocks(self._drive_id, shard, first, tuple(lengths), verify)
             inflow.open_read(size, trio.current_time())
@@ -170,7 +173,9 @@ class _RemoteStage:
     def __init__(
         self, node: RemoteNode, drive: DriveId, header: ShardHeader, size_hint: int
     ) -> None:
-        self._node, self._drive, self._header = node, drive, header
+        self._node = node
+        self._drive = drive
+        self._header = header
         self._size_hint = size_hint
         self._call: Call | None = None
         self._written = 0  # blocks
@@ -214,7 +219,8 @@ class _RemoteStage:
 
     async def _write_whole(self, digests: bytes, blocks: Sequence[Blob]) -> None:
         self._is_over = True
-        shard, crcs = rpc.pack_shard(self._header), block_crcs(self._header, 0, blocks)
+        shard = rpc.pack_shard(self._header)
+        crcs = block_crcs(self._header, 0, blocks)
         lengths = tuple(map(len, blocks))
         if len(blocks) == 1 and lengths[0] <= SMALL_SHARD_BYTES and self._node.takes_small_shards:
             small = rpc.StoreShard(shard, bytes(blocks[0]), crcs, digests)
@@ -288,7 +294,8 @@ def _split_runs(blocks: Sequence[Blob]) -> Iterator[Sequence[Blob]]:
     for block in blocks:
         if run and (size + len(block) > rpc.MAX_RUN or len(run) == rpc.MAX_BLOCKS):
             yield run
-            run, size = [], 0
+            run = []
+            size = 0
         run.append(block)
         size += len(block)
     if run:

@@ -62,7 +62,9 @@ class RegisterAnswers:
         self, caller: Caller, drives: Callable[[], Mapping[DriveId, Drive]], nursery: trio.Nursery
     ) -> None:
         """`nursery` runs the writes of small shards."""
-        self._caller, self._drives, self._nursery = caller, drives, nursery
+        self._caller = caller
+        self._drives = drives
+        self._nursery = nursery
         self._answers: list[rpc.Answer] = []
         self._is_due = False  # `_answers` completes a request, or a refusal is to be sent
         self._answered = Waiter()
@@ -74,7 +76,8 @@ class RegisterAnswers:
         """Submits operations to this node's drives. Raises WireError."""
         # All operations are checked before the first one takes effect.
         requests = [_unpack(operation) for operation in submit.operations]
-        drives, storing = self._drives(), set[int]()
+        drives = self._drives()
+        storing = set[int]()
         for request, operation in zip(requests, submit.operations, strict=True):
             if isinstance(request, rpc.WithdrawRead):
                 if withdraw := self._reads.pop(request.number, None):
@@ -108,7 +111,8 @@ class RegisterAnswers:
 
     def refuse(self, refused: CallRefused) -> None:
         """Ends the RPC with a refusal."""
-        self._refused, self._is_due = refused, True
+        self._refused = refused
+        self._is_due = True
         self._answered.wake()
 
     async def run(self) -> None:
@@ -120,7 +124,9 @@ class RegisterAnswers:
                 with trio.move_on_after(_GATHER_SECONDS):
                     while not self._is_due:
                         await self._answered.sleep()
-            answers, self._answers, self._is_due = self._answers, [], False
+            answers = self._answers
+            self._answers = []
+            self._is_due = False
             self.open -= len(answers)
             if answers:
                 await self._caller.answer(answers)

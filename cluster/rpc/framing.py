@@ -48,7 +48,8 @@ class FrameReader:
                 return bytes(unread[_HEADER.size : end])
         if not (self._collect(_HEADER.size) and self._collect(_message_end(self._partial))):
             return None
-        message, self._partial = self._partial, bytearray()
+        message = self._partial
+        self._partial = bytearray()
         return bytes(memoryview(message)[_HEADER.size :])
 
     def _collect(self, size: int) -> bool:

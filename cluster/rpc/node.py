@@ -104,8 +104,12 @@ class RemoteNode:
         settings: PeerSettings | None = None,
     ) -> None:
         """`numbers` generates the RPC numbers, and must be shared by all clients for this peer in this process."""
-        self._transport, self.peer, self._me = transport, peer, me
-        self._clock, self._runtime, self._numbers = clock, runtime, numbers
+        self._transport = transport
+        self.peer = peer
+        self._me = me
+        self._clock = clock
+        self._runtime = runtime
+        self._numbers = numbers
         self.settings = settings if settings is not None else PeerSettings()
         self._streams = {
             traffic: RegisterStream(
@@ -130,7 +134,8 @@ class RemoteNode:
         )
         self._pongs = 0
         self._followed = PeerView("unknown", is_late=False, pongs=0, states={}, latency_seconds=0)
-        self.wait_up, self.while_up = self.monitor.wait_up, self.monitor.while_up
+        self.wait_up = self.monitor.wait_up
+        self.while_up = self.monitor.while_up
         self.wall_clock: ClockReading | None = None  # None if the last ping failed
         self.may_be_copy = True  # as of the last ping
         self.load = NodeLoad()  # likewise
@@ -193,12 +198,14 @@ class RemoteNode:
     @property
     def view(self) -> PeerView:
         """The peer's state, for `follow` in another process."""
-        is_late, states = self.monitor.is_late, dict(self._states)
+        is_late = self.monitor.is_late
+        states = dict(self._states)
         return PeerView(self.reason, is_late, self._pongs, states, self._latency.seconds)
 
     def follow(self, view: PeerView) -> None:
         """Adopts the view of the storage process. A peer that has returned is pinged once, which connects to it."""
-        before, self._followed = self._followed, view
+        before = self._followed
+        self._followed = view
         if not self.is_up:
             if view.reason:
                 self.monitor.mark_down(view.reason)
@@ -208,7 +215,8 @@ class RemoteNode:
             self.monitor.mark_down(view.reason)
             self._disconnect(trio.current_time())
         elif view.pongs != before.pongs:  # otherwise replies may have brought newer states
-            self._states, self._latency.seconds = view.states, view.latency_seconds
+            self._states = view.states
+            self._latency.seconds = view.latency_seconds
 
     def _is_told(self) -> bool:
         """A gateway that has reached the peer before its storage process must watch it until then."""
@@ -238,7 +246,8 @@ class RemoteNode:
         self.monitor.mark_down(reason, is_refusal=isinstance(error, PeerRefusedError))
 
     def _note_clock(self, reading: ClockReading) -> None:
-        self.wall_clock, self._clock_read_at = reading, trio.current_time()
+        self.wall_clock = reading
+        self._clock_read_at = trio.current_time()
 
     # -- RPCs
 
@@ -388,7 +397,8 @@ class RemoteNode:
     # -- pings
 
     async def _ping(self, *, may_repeat: bool = True) -> None:
-        asked_at, asked_ms = trio.current_time(), self._runtime.steady_ms()
+        asked_at = trio.current_time()
+        asked_ms = self._runtime.steady_ms()
         try:
             pong = await self.ask(rpc.Ping(self.watermarks, self._me.is_gateway))
             if not isinstance(pong, rpc.Pong):

@@ -76,7 +76,8 @@ class OpenOperations:
 
     def is_idle(self) -> bool:
         """Returns whether no operation is outstanding and none was added since the previous call."""
-        seen, self._seen = self._seen, self._next
+        seen = self._seen
+        self._seen = self._next
         return seen == self._next and not len(self)
 
     @property
@@ -98,7 +99,8 @@ class OpenOperations:
         """Returns the operations added since the last call. A request for several drives is listed once."""
         # A proposer submits the same message object to all drives.
         groups: dict[int, tuple[StreamRequest, list[tuple[bytes, int | None]]]] = {}
-        one_way, self._one_way = self._one_way, []
+        one_way = self._one_way
+        self._one_way = []
         self._learning.clear()
         for drive, request in one_way:
             groups.setdefault(id(request), (request, []))[1].append((drive, None))

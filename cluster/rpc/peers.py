@@ -20,7 +20,9 @@ class Peers:
         make: Callable[[NodeId], RemoteNode],
     ) -> None:
         """`me` is the node that needs no client. It is None in a gateway, which also sends RPCs to its own node."""
-        self._me, self._layout, self._make = me, layout, make
+        self._me = me
+        self._layout = layout
+        self._make = make
         self._nodes: dict[NodeId, RemoteNode] = {}
         self._scopes: dict[NodeId, trio.CancelScope] = {}
 

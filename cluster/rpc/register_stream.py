@@ -82,8 +82,10 @@ class RegisterStream:
         decode: Callable[[bytes], rpc.NodeReply],
     ) -> None:
         """The three functions may raise CALL_ERRORS."""
-        self._operations, self._open_call = operations, open_call
-        self._encode, self._decode = encode, decode
+        self._operations = operations
+        self._open_call = open_call
+        self._encode = encode
+        self._decode = decode
         self.is_writing = operations.is_writing
         self._submitted = Waiter()
         self._exchanging = trio.CancelScope()

@@ -40,7 +40,8 @@ class ReplayGuard:
         if number > window.highest:
             shift = number - window.highest
             kept = (window.seen << shift) & ((1 << WINDOW) - 1) if shift < WINDOW else 0
-            window.highest, window.seen = number, kept | 1
+            window.highest = number
+            window.seen = kept | 1
             return True
         behind = window.highest - number
         if behind >= WINDOW or window.seen >> behind & 1:

@@ -109,15 +109,25 @@ class DriveServer:
         `invalidate` with the names of system documents that have changed. See ClockReading for `jumped_ms`, Pong for
         `may_be_copy`, and Gossip for `rumors_for`. A gateway has no `drives`, and serves shards with `find_drive`.
         """
-        self._is_member, self._on_newer, self._rumors_for = is_member, on_newer, rumors_for
-        self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
-        self._jumped_ms, self._may_be_copy, self._load = jumped_ms, may_be_copy, load
+        self._is_member = is_member
+        self._on_newer = on_newer
+        self._rumors_for = rumors_for
+        self._on_ping = on_ping
+        self._is_excluded = is_excluded
+        self._on_stop = on_stop
+        self._jumped_ms = jumped_ms
+        self._may_be_copy = may_be_copy
+        self._load = load
         self.invalidate = invalidate
         self.gateway_starts = 0  # of all nodes; the first RPC of a gateway is a ping
         self.on_forward: OnForward = _refuse_forward  # until the node serves admin operations
         self.share_secrets: Callable[[], Awaitable[rpc.Secrets]] | None = None
-        self._cluster, self._node, self._epoch = cluster, node, epoch
-        self._drives, self._clock, self._runtime = drives, clock, runtime
+        self._cluster = cluster
+        self._node = node
+        self._epoch = epoch
+        self._drives = drives
+        self._clock = clock
+        self._runtime = runtime
         self._settings = settings if settings is not None else ServingSettings()
         self._find_drive: FindDrive = find_drive or (lambda drive: drives().get(drive))
         self._guards = defaultdict[NodeId, ReplayGuard](ReplayGuard)

@@ -70,7 +70,9 @@ class _Transfers:
         find_drive: FindDrive,
         operations: Sequence[rpc.ShardOperation],
     ) -> None:
-        self._caller, self._find_drive, self._operations = caller, find_drive, operations
+        self._caller = caller
+        self._find_drive = find_drive
+        self._operations = operations
         self._unanswered = len(operations)
         self._error: Exception | None = None
 
@@ -163,7 +165,9 @@ async def serve_stage(caller: Caller, drive: Drive, request: rpc.OpenStage) -> N
 
 
 async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> None:
-    header, written, call = request.shard.header, 0, caller.call
+    header = request.shard.header
+    written = 0
+    call = caller.call
     stage = drive.open_stage(header, request.size_hint)
     try:
         if request.confirm:

@@ -156,7 +156,8 @@ async def _receive_result(node: RemoteNode, call: Call, batch: _Batch) -> None:
     reply = await node.receive(call)
     if not isinstance(reply, rpc.Transferred) or reply.index >= len(transfers):
         raise WireError(f"{type(reply).__name__} is not a valid reply to this RPC")
-    transfer, result = transfers[reply.index], reply.result
+    transfer = transfers[reply.index]
+    result = reply.result
     if transfer.result is not None:  # its buffers may already be in use again
         raise WireError("a second answer to one operation")
     if isinstance(result, rpc.Blocks):

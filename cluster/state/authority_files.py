@@ -31,7 +31,8 @@ def write_next_authority(state: Path, authority: Authority) -> None:
 
 def list_trusted(state: Path, current: Authority) -> tuple[bytes, ...]:
     """Returns the certificates of the CAs that the node trusts, oldest first."""
-    trusted, following = [current.certificate], read_next_authority(state)
+    trusted = [current.certificate]
+    following = read_next_authority(state)
     with suppress(FileNotFoundError, IdentityError):
         previous = read_mirrored(state / PREVIOUS_AUTHORITY_FILE)
         to_der(previous)

@@ -105,7 +105,8 @@ def collect_backup(state: StateDirectory, now_ms: int, held: Sequence[bytes] = (
     # The next secrets are read first, so that they are not missed while a rotation activates them.
     next_authority = read_next_authority(state.path)
     keys = held or state.list_keys()
-    master_key, stored = held[0] if held else state.read_key(), state.read_authority()
+    master_key = held[0] if held else state.read_key()
+    stored = state.read_authority()
     if stored is not None:
         authority = Authority(*stored)
     else:
@@ -173,7 +174,8 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
 
 def describe_other_authority(backup: Backup, state: StateDirectory) -> str:
     """Returns a warning if a state directory has a certificate authority that the backup lacks, and otherwise ""."""
-    held, path = _read_intact_authority(state), state.path / AUTHORITY_FILE
+    held = _read_intact_authority(state)
+    path = state.path / AUTHORITY_FILE
     if held is None or held in backup.authorities:
         return ""
     if held.created_ms >= backup.authorities[-1].created_ms:
@@ -244,7 +246,8 @@ def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> 
     Raises ConfigError if the state directory already has an authority or belongs to another cluster, and OSError if the
     file cannot be written.
     """
-    record, path = state.read_record(), state.path / AUTHORITY_FILE
+    record = state.read_record()
+    path = state.path / AUTHORITY_FILE
     if record is not None and record.cluster != cluster:
         raise ConfigError(
             f"the drive belongs to cluster {cluster.hex()[:8]}, and {state.path} to cluster "
@@ -281,7 +284,8 @@ def encrypt_backup(backup: Backup, passphrase: str) -> bytes:
     short.
     """
     check_passphrase(passphrase)
-    salt, nonce = SystemRandom().randbytes(16), SystemRandom().randbytes(12)
+    salt = SystemRandom().randbytes(16)
+    nonce = SystemRandom().randbytes(12)
     kind, plaintext = _pack(backup)
     sealed = _cipher(passphrase, salt).encrypt(nonce, plaintext, kind.encode() + backup.cluster)
     fields = {"cluster": backup.cluster, "salt": salt, "nonce": nonce, "sealed": sealed}
@@ -308,7 +312,8 @@ def decrypt_backup(data: bytes, passphrase: str) -> Backup:
 
 def _pack(backup: Backup) -> tuple[str, bytes]:
     """Returns the oldest format that can hold the backup, and its plaintext."""
-    authority, following = backup.authority, backup.next_authority
+    authority = backup.authority
+    following = backup.next_authority
     if backup.next_key is None and following is None:
         return _KIND, backup.master_key + authority.certificate + b"\0" + authority.key
     secrets = _RotatingSecrets(

@@ -561,7 +561,8 @@ def _convert(field: "attrs.Attribute[Any]", value: Any, *, strict: bool = True) 
     """
     kind: Any = field.type
     if kind in {int, float}:
-        least, most = kind(field.metadata["least"]), kind(field.metadata["most"])
+        least = kind(field.metadata["least"])
+        most = kind(field.metadata["most"])
         kind = Annotated[kind, msgspec.Meta(ge=least, le=most)]
     try:
         return msgspec.convert(value, kind, strict=strict)

@@ -65,7 +65,8 @@ SECRET_FILES = (
     AUTHORITY_FILE,
     CERTIFICATE_KEY_FILE,
 )
-_LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
+_LOCK_TRIES = 40
+_LOCK_PAUSE_SECONDS = 0.05
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 # NODE_FILE is archived last. Without it, the node's key would count as that of a new node, and yield the old drive ids.
 _FILES_OF_A_STORE = (
@@ -199,7 +200,8 @@ class StateDirectory(msgspec.Struct, frozen=True):
     def list_keys(self) -> list[bytes]:
         """Returns those of the master key and the next one that can be read, in this order."""
         # The next key is read first, so that it is not missed while a rotation makes it the master key.
-        following, current = _find_key(self.path / NEXT_KEY_FILE), _find_key(self.key_path)
+        following = _find_key(self.path / NEXT_KEY_FILE)
+        current = _find_key(self.key_path)
         return [key for key in dict.fromkeys((current, following)) if key is not None]
 
     def write_key(self, key: bytes) -> None:
@@ -323,7 +325,8 @@ def _encode_key(key: bytes) -> bytes:
 
 def _unused(path: Path) -> Path:
     """Returns `path`, with a numeric suffix if it already exists."""
-    number, free = 1, path
+    number = 1
+    free = path
     while free.exists():
         number += 1
         free = path.with_name(f"{path.name}-{number}")

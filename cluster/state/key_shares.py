@@ -144,7 +144,8 @@ class KeyShares(msgspec.Struct, frozen=True):
         A node that has fewer drives than the threshold keeps no shares. If it has enough, but too few are open,
         nothing changes. Returns False if a drive could not be written, so that the call should be repeated later.
         """
-        threshold, directories = choose_threshold(self.count_data_shards()), self.find_directories()
+        threshold = choose_threshold(self.count_data_shards())
+        directories = self.find_directories()
         if self.count_drives() < threshold:
             return await remove_shares(directories)
         if len(directories) < threshold:

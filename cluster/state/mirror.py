@@ -104,13 +104,16 @@ def scrub_mirrored(state: Path) -> list[FileDamage]:
 
 
 def _scrub(path: Path) -> list[FileDamage]:
-    copy, errors, obstacle = _copy_of(path), dict[Path, str](), ""
+    copy = _copy_of(path)
+    errors = dict[Path, str]()
+    obstacle = ""
     try:
         if not _is_own(path):
             _remove(copy)
             return []
         # The page cache is asked first, because it may have what the medium has lost.
-        stamp, data = _stamp(path.stat()), read_mirrored(path)
+        stamp = _stamp(path.stat())
+        data = read_mirrored(path)
         stored, error = _read_medium(path)
         if stamp != _stamp(path.stat()):
             return []  # an operator is replacing it
@@ -167,7 +170,8 @@ def _write_copy(path: Path, data: bytes) -> None:
     stamp, present = _read(path)
     if present != data:
         return  # an operator has just replaced the file, and this copy would undo that
-    body, copy = stamp + data, _copy_of(path)
+    body = stamp + data
+    copy = _copy_of(path)
     write_private(copy, _checksum(body, path) + body)
     give_to_owner_of(copy.parent.stat(), copy)  # as in `sudo storectl cluster backup`
 

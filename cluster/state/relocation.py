@@ -90,7 +90,9 @@ def _check(old: Path, new: Path, *, is_resumed: bool) -> None:
 
 
 def _copy_state(old: Path, new: Path) -> None:
-    source, target, owner = StateDirectory(old), StateDirectory(new), (old / NODE_FILE).stat()
+    source = StateDirectory(old)
+    target = StateDirectory(new)
+    owner = (old / NODE_FILE).stat()
     create_directory(new, 0o700)
     if not any(new.iterdir()):
         give_to_owner_of(owner, new)

@@ -64,7 +64,8 @@ class LayoutAgreement:
         self._copies = copies
         self._lock = trio.Lock()
         self._changed = trio.Event()
-        self._too_old, self._why_too_old = trio.Event(), ""
+        self._too_old = trio.Event()
+        self._why_too_old = ""
 
     async def open(self) -> Layout:
         """Loads the newest layout that any of the node's drives holds, and makes it durable on all of them.
@@ -203,7 +204,8 @@ class LayoutAgreement:
             with suppress(FeatureLevelError):  # `adopt` reports it
                 data = encode_layout(self._inherit(decode_layout(data)))
         await self.adopt(data)
-        stored, recovery = decode_layout(data).epoch, self.current.recovery
+        stored = decode_layout(data).epoch
+        recovery = self.current.recovery
         if recovery is not None and stored < recovery.epoch:
             # A forced layout takes effect before it is in the register. The first node that is able to stores it there.
             with suppress(PreconditionError):
@@ -236,7 +238,8 @@ class LayoutAgreement:
         before, self.current, self.encoded = self.current, layout, encode_layout(layout)
         if before.epoch != layout.epoch:
             self._on_change(before, layout)
-        changed, self._changed = self._changed, trio.Event()
+        changed = self._changed
+        self._changed = trio.Event()
         changed.set()
 
     async def _write_copies(self, layout: Layout, data: bytes) -> None:

@@ -46,12 +46,14 @@ def find_system_size(
             layout.recovery is None or len(system) > 1,
         )
 
-    best, found = (-1,) if must_move or layout.system_forced else rate(layout.system_drives), None
+    best = (-1,) if must_move or layout.system_forced else rate(layout.system_drives)
+    found = None
     largest = max(_LARGEST_SIZE, 2 * parity + 1)
     sizes = [size for size in system_sizes(layout) if size <= largest]
     for size in [len(layout.system_drives), *sizes] if must_move else sizes:
         with suppress(NotInLayoutError):
             survives = rate(choose_system_drives(layout, size, down))
             if survives > best:
-                best, found = survives, size
+                best = survives
+                found = size
     return found

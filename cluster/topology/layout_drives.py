@@ -31,7 +31,10 @@ class LayoutDrives:
         `me` is None in a gateway, for which all drives are remote. `make_remote` takes the arguments of RemoteDrive.
         """
         self._make_remote = make_remote
-        self._me, self._layout, self._own, self._peer = me, layout, own, peer
+        self._me = me
+        self._layout = layout
+        self._own = own
+        self._peer = peer
         self._made_for: tuple[Layout, Mapping[DriveId, Drive]] | None = None
         self._lists: dict[PartitionId, Sequence[Drive]] = {}
         self._positions: dict[PartitionId, Sequence[Drive]] = {}
@@ -104,7 +107,9 @@ class LayoutDrives:
 
     def find_dropped(self) -> set[DriveId]:
         """Returns the drives of the layout that their nodes are known to have removed permanently."""
-        own, me, layout = self._own(), self._me, self._layout()
+        own = self._own()
+        me = self._me
+        layout = self._layout()
         return {
             ref.drive
             for ref in layout.named_drives.values()
@@ -116,7 +121,8 @@ class LayoutDrives:
         }
 
     def _refresh(self) -> Layout:
-        layout, own = self._layout(), self._own()
+        layout = self._layout()
+        own = self._own()
         made_for = self._made_for
         if made_for is None or made_for[0] is not layout or made_for[1] is not own:
             self._made_for = layout, own

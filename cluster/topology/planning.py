@@ -89,7 +89,8 @@ def _with_code(space: KeySpace, code: Code) -> KeySpace:
 
 def _planned_code(layout: Layout, partitions: Sequence[Partition]) -> Code:
     """Returns the target code, or a wider one for as long as partitions have positions beyond it."""
-    change, target = layout.code_change, layout.target_code(partitions[0].id)
+    change = layout.code_change
+    target = layout.target_code(partitions[0].id)
     n = max(len(one.positions) for one in partitions)
     if change is None or n <= target.n:
         return target
@@ -120,7 +121,8 @@ def with_more_positions(
     The layout must have the splits of `spaces`. `is_ready` decides about each partition, as it would be then. Raises
     WrongStepError if none is ready.
     """
-    refs, changed = {one.drive: one.ref for one in layout.drives}, []
+    refs = {one.drive: one.ref for one in layout.drives}
+    changed = []
     for partitions, space in zip(layout.by_set.values(), spaces, strict=True):
         for partition, row in zip(_in_planner_order(partitions), space.partitions, strict=True):
             added = row[len(partition.positions) : layout.target_code(partition.id).n]
@@ -150,7 +152,8 @@ def as_planned(layout: Layout, spaces: Sequence[KeySpace]) -> tuple[Partition, .
 def _planned(
     old: Sequence[Partition], index: int, space: KeySpace, refs: Mapping[DriveId, DriveRef]
 ) -> Partition:
-    bits, parent = len(space.partitions).bit_length() - 1, old[index % len(old)]
+    bits = len(space.partitions).bit_length() - 1
+    parent = old[index % len(old)]
     row = space.partitions[_reverse(index, bits)]
     positions = tuple(
         one

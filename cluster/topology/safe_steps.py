@@ -53,7 +53,8 @@ class SafeSteps:
         layout = self._layout
         if not layout.has_moves:
             return False
-        now, then = judge_target_code(layout), judge_target_code(layout, is_moved=True)
+        now = judge_target_code(layout)
+        then = judge_target_code(layout, is_moved=True)
         return now.falls_below(self._floor, then) and self.can_move()
 
     @cached_property
@@ -64,7 +65,8 @@ class SafeSteps:
         return _judge(layout, drives, layout.stored_codes)
 
     def _find_moves(self, partition: Partition) -> list[list[int]]:
-        layout, refs = self._layout, [position.ref for position in partition.positions]
+        layout = self._layout
+        refs = [position.ref for position in partition.positions]
         codes = dict.fromkeys((*layout.stored_codes(partition), layout.target_code(partition.id)))
 
         def judge(drives: Sequence[DriveRef]) -> list[Tolerance]:

@@ -159,7 +159,8 @@ class _Needs:
         self.add_write((position.ref for position in partition.positions[: code.n]), fewest)
 
     def count(self, disks: Mapping[DriveId, int] | None = None) -> Tolerance:
-        machines, zones = self._layout.machines, self._layout.zones
+        machines = self._layout.machines
+        zones = self._layout.zones
         disks = self._layout.index_disks if disks is None else disks
         drives = [
             max(-1, min(len(refs) - needed for refs, needed in thresholds.items()))
@@ -195,7 +196,9 @@ def find_holders(position: Position) -> tuple[DriveRef, ...]:
 def _count_losses(domains: Iterable[Hashable], needed: int) -> int:
     """Returns how many domains may fail in the worst case, or -1. `domains` names the domain of each drive."""
     sizes = sorted(Counter(domains).values())
-    losses, left = -1, sum(sizes)
+    losses = -1
+    left = sum(sizes)
     while left >= needed:
-        losses, left = losses + 1, left - sizes.pop()
+        losses = losses + 1
+        left = left - sizes.pop()
     return losses

@@ -78,9 +78,14 @@ class PeerAcceptor:
         `run_link` and `run_dedicated` run an accepted connection until it ends. `on_stream` returns the callback for
         the streams that a given peer opens.
         """
-        self._keyring, self._background, self._ask = keyring, background, ask
-        self._peers, self._on_stream, self._run_link = peers, on_stream, run_link
-        self._run_dedicated, self._dedicated = run_dedicated, 0
+        self._keyring = keyring
+        self._background = background
+        self._ask = ask
+        self._peers = peers
+        self._on_stream = on_stream
+        self._run_link = run_link
+        self._run_dedicated = run_dedicated
+        self._dedicated = 0
         self._handshakes = FairSlots(MAX_HANDSHAKES, trio.CancelScope.cancel)
         self._joins = FairSlots(MAX_JOINING, trio.CancelScope.cancel)
         self.join_handler: JoinHandler | None = None  # None while the join server is not running
@@ -209,7 +214,8 @@ class PeerAcceptor:
             raise GreetingError(str(error)) from error
 
     def _check_caller(self, hello: Hello, verified: _Verified, host: str) -> None:
-        me, caller = self._keyring.name, hello.caller
+        me = self._keyring.name
+        caller = hello.caller
         if caller.cluster != me.cluster:
             raise GreetingError(
                 f"it belongs to cluster {caller.cluster.hex()}, this node to {me.cluster.hex()}"

@@ -80,7 +80,9 @@ class CallStream(Stream):
         first = size = 0
         for number, piece in enumerate(pieces):
             if size and size + len(piece) > _WRITE_BYTES:
-                data, first, size = b"".join(pieces[first:number]), number, 0
+                data = b"".join(pieces[first:number])
+                first = number
+                size = 0
                 if not self.send_now(data):
                     await self.send_all(data)
             size += len(piece)

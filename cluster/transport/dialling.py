@@ -54,7 +54,9 @@ class Dialler:
     def __init__(
         self, keyring: Keyring, background: Background, prefer: Preference, gateway: int = 0
     ) -> None:
-        self._keyring, self._background, self._gateway = keyring, background, gateway
+        self._keyring = keyring
+        self._background = background
+        self._gateway = gateway
         self.make_claim: MakeClaim | None = None  # None while this process is not a member yet
         self._timeouts: dict[NodeId, float] = {}  # of peers whose last handshake took too long
         # For each address at which a member has answered, the result of its last lookup.
@@ -83,7 +85,8 @@ class Dialler:
         protocols = [one for one in self._protocols if one[0] is PREFERRED_MEDIUM[traffic]]
         if may_fall_back:
             protocols += [one for one in self._protocols if one not in protocols]
-        errors, is_certain = [], False
+        errors = []
+        is_certain = False
         seconds = self._timeouts.pop(peer, GREETING_SECONDS)
         for medium, dial in protocols:
             try:
@@ -120,7 +123,8 @@ class Dialler:
 
     async def ask(self, peer: NodeId, address: str, challenge: int) -> Claim | None:
         """See AskNode. It waits for at most five seconds, and uses TCP for the reason given in `is_running_at`."""
-        hello, claim = Hello(self._keyring.name, peer, Traffic.CALLS, question=challenge), None
+        hello = Hello(self._keyring.name, peer, Traffic.CALLS, question=challenge)
+        claim = None
         with suppress(PeerDownError):
             async with move_on_after_waiting(_PROBE_SECONDS):
                 _, stream = await self._connect_tcp(hello, address)

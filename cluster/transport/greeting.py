@@ -47,7 +47,8 @@ class Hello(msgspec.Struct, frozen=True):
 
     def pack(self) -> bytes:
         """Encodes the Hello."""
-        name, traffic = self.caller, _TRAFFIC_CODES[self.traffic, self.is_dedicated]
+        name = self.caller
+        traffic = _TRAFFIC_CODES[self.traffic, self.is_dedicated]
         return _HELLO.pack(
             _MAGIC,
             _VERSION,

@@ -96,7 +96,9 @@ class Links:
         *,
         is_gateway: bool = False,
     ) -> None:
-        self._me, self._is_member, self._is_gateway = me, is_member, is_gateway
+        self._me = me
+        self._is_member = is_member
+        self._is_gateway = is_gateway
         self._keepalive_seconds = _KEEPALIVE_TIMEOUTS * timeout_seconds
         self._swept_at = -math.inf
         self._entries: dict[_ProcessKey, list[LinkEntry]] = {}

@@ -81,7 +81,9 @@ class PeerTransport:
         timeout_seconds: float,
     ) -> None:
         """`gateway` is sent as Hello.gateway."""
-        self._keyring, self._emit, self._peers = keyring, emit, peers
+        self._keyring = keyring
+        self._emit = emit
+        self._peers = peers
         self._background = Background(nursery, emit)
         self._links = Links(
             keyring.name.node,
@@ -170,7 +172,8 @@ class PeerTransport:
 
     def use_claims(self, make_claim: MakeClaim, judge: ClaimJudge | None = None) -> None:
         """Makes this process answer challenges. With a judge, it also challenges its peers."""
-        self._dialler.make_claim, self._acceptor.judge = make_claim, judge
+        self._dialler.make_claim = make_claim
+        self._acceptor.judge = judge
 
     async def ask(self, peer: NodeId, address: str, challenge: int) -> Claim | None:
         """See AskNode."""
@@ -202,7 +205,8 @@ class PeerTransport:
         return dial.link
 
     async def _run_dial(self, key: Key) -> None:
-        dial, entry = self._dials[key], None
+        dial = self._dials[key]
+        entry = None
         try:
             entry = await self._connect(*key, self._peers.address_of(key[0]))
             dial.finish(entry.link)
@@ -220,7 +224,8 @@ class PeerTransport:
 
     async def _try_alternatives(self, peer: NodeId) -> None:
         """Tries a peer's other possible addresses. RPCs do not wait for this, since the peer is usually just down."""
-        entry, judge = None, self._acceptor.judge
+        entry = None
+        judge = self._acceptor.judge
         try:
             for address in self._peers.alternatives(peer):
                 if judge is not None and not await judge.may_dial(peer, address, self.ask):
@@ -316,7 +321,8 @@ class PeerTransport:
         """
         if self._links.find((peer, Traffic.SHARDS)) is None:
             await self._dial((peer, Traffic.SHARDS))
-        entry, address = self._links.find_entry(peer, Traffic.SHARDS), self._peers.address_of(peer)
+        entry = self._links.find_entry(peer, Traffic.SHARDS)
+        address = self._peers.address_of(peer)
         if entry is None or entry.medium is not Medium.TCP or not address:
             return None
         if not self._dialler.may_use_tcp:
@@ -329,7 +335,8 @@ class PeerTransport:
         return stream
 
     async def _dial_dedicated(self, peer: NodeId, address: str) -> None:
-        stream, on_end = None, partial(self._pool.put, peer)
+        stream = None
+        on_end = partial(self._pool.put, peer)
         try:
             stream = await self._dialler.dial_dedicated(peer, address, on_end)
         finally:
@@ -344,7 +351,8 @@ class PeerTransport:
 
     async def _run_dedicated(self, stream: DedicatedStream, hello: Hello) -> None:
         """Serves the RPCs of an accepted connection, one after another."""
-        peer, done = hello.caller.node, trio.Event()
+        peer = hello.caller.node
+        done = trio.Event()
 
         async def serve(handler: StreamHandler) -> None:
             try:

@@ -50,7 +50,8 @@ class Progress:
         """Returns the time of the latest poll after which the peer has shown life, or minus infinity."""
         if shows_life(self._counts, counts):
             self._alive_at = self._polled_at
-        self._counts, self._polled_at = counts, now
+        self._counts = counts
+        self._polled_at = now
         return self._alive_at
 
 

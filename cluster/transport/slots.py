@@ -21,7 +21,8 @@ class FairSlots(Generic[_Holder]):
 
     def __init__(self, total: int, evict: Callable[[_Holder], object]) -> None:
         """`evict` must end the connection of a holder that has lost its slot."""
-        self._total, self._evict = total, evict
+        self._total = total
+        self._evict = evict
         self._groups: dict[_Holder, Hashable] = {}  # oldest first
         self._held: dict[Hashable, int] = {}
 

@@ -75,7 +75,8 @@ async def _bind_target(context: Context, request: S3Request, target: LogTarget) 
         found = await request.access.bucket(target.bucket)
     except NotFoundError:
         raise S3Error("InvalidTargetBucketForLogging", TargetBucket=target.bucket) from None
-    bucket, now = await find_bucket(request), context.now()
+    bucket = await find_bucket(request)
+    now = context.now()
     facts = RequestFacts(
         identity=log_writer(bucket),
         verified=request.verified,

@@ -82,7 +82,8 @@ def _operation_of(event: Answered) -> str:
 
 
 def _line(event: Answered, details: RequestDetails, owner: str, operation: str) -> bytes:
-    when, version = datetime.fromtimestamp(event.started, UTC), details.signature_version
+    when = datetime.fromtimestamp(event.started, UTC)
+    version = details.signature_version
     target = details.target[: _MAX_FIELD_CHARACTERS - 32]  # leaves space for the other two words
     request = f"{event.method} {target} HTTP/{details.http_version}"
     size = None

@@ -55,11 +55,15 @@ class AccessLogger:
     def __init__(
         self, context: Context, s3: DelegatedS3, emit: Emit, rng: Random, interval_seconds: float
     ) -> None:
-        self._context, self._s3, self._emit = context, s3, emit
-        self._rng, self._interval_seconds = rng, interval_seconds
+        self._context = context
+        self._s3 = s3
+        self._emit = emit
+        self._rng = rng
+        self._interval_seconds = interval_seconds
         self._batches = LogBatches()
         self._overflowed: Counter[str] = Counter()  # records by bucket, since the last report
-        self._wake, self._delivering = trio.Event(), trio.Lock()
+        self._wake = trio.Event()
+        self._delivering = trio.Lock()
 
     def record(self, event: Answered) -> None:
         """Adds a request to the log of its bucket, if that has one. The writes of logs are not logged themselves."""

@@ -41,7 +41,8 @@ def parse_logging(body: bytes) -> LogTarget | None:
     if not root.children:
         return None
     node = root.child("LoggingEnabled")
-    bucket, prefix = node.get("TargetBucket"), node.child("TargetPrefix").text
+    bucket = node.get("TargetBucket")
+    prefix = node.child("TargetPrefix").text
     formats = node.child("TargetObjectKeyFormat").children
     if not bucket or len(formats) > 1 or any(one.text.strip() for one in formats):
         raise S3Error("MalformedXML")

@@ -42,7 +42,9 @@ class AdminHandler:
         execute: Callable[[AdminRequest[Any], AdminCaller], Awaitable[Any]],
         s3: DelegatedS3 | None = None,
     ) -> None:
-        self._operations, self._execute, self._s3 = operations, execute, s3
+        self._operations = operations
+        self._execute = execute
+        self._s3 = s3
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
         """See s3.protocol.messages.Handler."""

@@ -102,14 +102,18 @@ def _resolve_head(scope: Scope) -> RequestHead:
 async def _answer_error(request: Request, error: Exception) -> Response:
     match error:
         case AdminError():
-            status, message = error.status, str(error)
+            status = error.status
+            message = str(error)
         case ClusterError():
-            status, message = admin_status_of(error), str(error)
+            status = admin_status_of(error)
+            message = str(error)
         case HTTPException():
             message = f"{request.method} {request.scope['path']}: {error.detail.lower()}"
             return json_response({"error": message}, error.status_code, error.headers)
         case ClientDisconnect():
-            status, message = 400, "the body is incomplete"
+            status = 400
+            message = "the body is incomplete"
         case _:
-            status, message = 500, "internal error; the node's log has the traceback"
+            status = 500
+            message = "internal error; the node's log has the traceback"
     return json_response({"error": message}, status, _HEADERS_OF_STATUS.get(status))

@@ -43,7 +43,8 @@ def publishing_calls(app: ASGIApp, emit: Emit) -> ASGIApp:
 
 async def _answer(app: ASGIApp, emit: Emit, scope: Scope, receive: Receive, send: Send) -> None:
     audit = scope[_AUDIT] = CallAudit(scope["method"] not in {"GET", "HEAD"})
-    status, began = NO_RESPONSE, trio.current_time()
+    status = NO_RESPONSE
+    began = trio.current_time()
 
     async def send_and_note(message: Message) -> None:
         nonlocal status

@@ -31,7 +31,8 @@ class WebAuthenticator:
 
     def __init__(self, service: AdminService, now: Callable[[], float]) -> None:
         """`now` returns seconds since 1970."""
-        self._node, self._now = service.node, now
+        self._node = service.node
+        self._now = now
         self.cookie = SessionCookie(service.node.layout.cluster)
         self.credentials = Authenticator(
             service.node.core, outage_actions=outage_actions(service.operations)

@@ -43,8 +43,11 @@ class WebConnection:
     def __init__(
         self, stream: trio.SocketStream, remote: str, settings: Callable[[], ServerSettings]
     ) -> None:
-        self.remote, self.tls, self.is_protected = remote, "", False
-        self.group, self.since = address_group(remote), trio.current_time()
+        self.remote = remote
+        self.tls = ""
+        self.is_protected = False
+        self.group = address_group(remote)
+        self.since = trio.current_time()
         self._settings = settings
         self._stream = _LimitedStream(stream, self)
         self._scope = trio.CancelScope()
@@ -97,7 +100,8 @@ class WebConnection:
             await run_isolated(answer, task=f"the admin request {scope['path']}", emit=emit)
         finally:
             if self.is_protected:
-                self.is_protected, self.since = False, trio.current_time()
+                self.is_protected = False
+                self.since = trio.current_time()
         self._has_unread_body = not exchange.has_whole_body
         if not exchange.has_ended:
             self.abort()  # a truncated response must not look complete
@@ -107,13 +111,16 @@ class _Exchange:
     """The ASGI channels of one request, with a limit on the time that the client may take for its body."""
 
     def __init__(self, connection: WebConnection, receive: Receive, send: Send) -> None:
-        self._connection, self._receive, self._send = connection, receive, send
+        self._connection = connection
+        self._receive = receive
+        self._send = send
         self._waited, self._received = 0.0, 0  # since the client last met the minimum rate
         self.has_whole_body = False
         self.has_ended = False
 
     async def receive(self) -> Message:
-        settings, began = self._connection.settings, trio.current_time()
+        settings = self._connection.settings
+        began = trio.current_time()
         left = math.inf if self.has_whole_body else settings.upload_pause_seconds - self._waited
         with trio.move_on_after(max(0, left)):
             try:
@@ -122,7 +129,8 @@ class _Exchange:
                 self._waited += trio.current_time() - began
             self._received += len(message.get("body", b""))
             if self._received >= settings.rate_bytes:
-                self._waited, self._received = 0.0, 0
+                self._waited = 0.0
+                self._received = 0
             return message
         self._connection.abort()
         raise ClientDisconnect

@@ -45,7 +45,8 @@ def require_same_origin(request: Request) -> None:
 
     Source: OWASP's Cross-Site Request Forgery Prevention Cheat Sheet, on Fetch Metadata and on custom headers.
     """
-    site, origin = request.headers.get("sec-fetch-site"), request.headers.get("origin")
+    site = request.headers.get("sec-fetch-site")
+    origin = request.headers.get("origin")
     if site is not None:
         is_own = site in {"same-origin", "none"}
     else:

@@ -31,7 +31,8 @@ _DISCARD_SECONDS = 30.0
 
 def s3_routes(site: AdminSite) -> list[Route]:
     """Returns the routes. They need no admin action, because the caller's S3 permissions decide."""
-    path, archives = f"{API_PREFIX}/s3", fixed_budget(_MAX_ARCHIVES)
+    path = f"{API_PREFIX}/s3"
+    archives = fixed_budget(_MAX_ARCHIVES)
     return [
         Route(path, _Streaming(partial(_run, site)), methods=["GET", "PUT", "POST", "DELETE"]),
         Route(
@@ -58,14 +59,17 @@ class _AsgiBody:
         is_chunked = b"transfer-encoding" in head.headers
         self.length = None if is_chunked else int(head.headers.get(b"content-length") or 0)
         self.received = 0
-        self._receive, self._pending, self._has_more = request.receive, memoryview(b""), True
+        self._receive = request.receive
+        self._pending = memoryview(b"")
+        self._has_more = True
 
     async def readinto(self, buffer: memoryview) -> int:
         """See RequestBody."""
         while not self._pending and self._has_more:
             await self._receive_more()
         count = min(len(buffer), len(self._pending))
-        buffer[:count], self._pending = self._pending[:count], self._pending[count:]
+        buffer[:count] = self._pending[:count]
+        self._pending = self._pending[count:]
         self.received += count
         return count
 
@@ -87,7 +91,8 @@ class _AsgiBody:
 
 async def _run(site: AdminSite, request: Request, send: Send) -> None:
     caller = await site.authenticate(request)
-    head, body = caller.head, _AsgiBody(request, caller.head)
+    head = caller.head
+    body = _AsgiBody(request, caller.head)
     response = await site.s3.handle(head, body, _s3_caller(site, request, caller))
     headers = [one for one in response.headers if one[0] != b"Date"]  # Hypercorn adds its own
     if response.status not in {204, 304}:
@@ -147,7 +152,8 @@ async def _open_archive(
 
 def _s3_caller(site: AdminSite, request: Request, caller: WebCaller) -> S3Caller:
     """Returns a caller that is authenticated again at each later use, so that a revocation ends its work."""
-    may_act_as_account, unused = caller.may(ACT_AS_ACCOUNT), [caller]
+    may_act_as_account = caller.may(ACT_AS_ACCOUNT)
+    unused = [caller]
 
     async def identify() -> Identity:
         try:

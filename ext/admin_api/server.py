@@ -25,7 +25,9 @@ class WebServer:
         self, app: ASGIApp, settings: ServerSettings, certificate: Certificate | None, emit: Emit
     ) -> None:
         """With a `certificate` it serves HTTPS. The server of the S3 port keeps that certificate current."""
-        self._app, self._certificate, self._emit = app, certificate, emit
+        self._app = app
+        self._certificate = certificate
+        self._emit = emit
         self._connections: set[WebConnection] = set()
         self._is_stopping = trio.Event()
         self._hypercorn = hypercorn.Config()

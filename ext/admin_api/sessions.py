@@ -29,7 +29,8 @@ class SessionRoutes:
     """Answers the SESSION_REQUESTS."""
 
     def __init__(self, service: AdminService, authenticator: WebAuthenticator) -> None:
-        self._service, self._authenticator = service, authenticator
+        self._service = service
+        self._authenticator = authenticator
         self._attempts = SignInAttempts()
         self._ldap = LdapSessions(service.node.core, service.execute)
 
@@ -50,12 +51,15 @@ class SessionRoutes:
         return await (self._sign_in if request.method == "POST" else self._sign_out)(request)
 
     async def _sign_in(self, request: Request) -> Response:
-        head, body = head_of(request), await read_limited_body(request, _MAX_FORM_BYTES)
+        head = head_of(request)
+        body = await read_limited_body(request, _MAX_FORM_BYTES)
         form = decode_http_request(StartSession, head.parameters, body)
         kind = "ldap" if form.is_ldap else "user"
         name = f"key/{form.access_key}" if form.access_key else f"{kind}/{form.user}"
-        stranger, audit = AdminCaller("anonymous", name, remote=head.remote), audit_of(request)
-        audit.action, audit.caller = form.action(), stranger
+        stranger = AdminCaller("anonymous", name, remote=head.remote)
+        audit = audit_of(request)
+        audit.action = form.action()
+        audit.caller = stranger
         if wait := self._attempts.begin(name, head.remote, trio.current_time()):
             seconds = math.ceil(wait)
             error = {"error": f"too many attempts have failed: try again in {seconds} seconds"}
@@ -90,7 +94,8 @@ class SessionRoutes:
 
     async def _sign_out(self, request: Request) -> Response:
         """Removes the cookie from the browser even if the session cannot be revoked."""
-        authenticator, response = self._authenticator, json_response(None)
+        authenticator = self._authenticator
+        response = json_response(None)
         try:
             bearer = authenticator.cookie.read(request)
             caller = await authenticator.verify_bearer(request, bearer, without_quorum=False)
@@ -104,7 +109,8 @@ class SessionRoutes:
         return response
 
     def _describe(self, caller: WebCaller) -> CallerInfo:
-        operations, credential = self._service.operations, _credential_of(caller)
+        operations = self._service.operations
+        credential = _credential_of(caller)
         actions = {one.request.action() for one in operations if not caller.refusal_of(one.request)}
         actions.update(filter(caller.may, ROUTE_ACTIONS))
         if credential.holder.ldap is not None:

@@ -47,8 +47,12 @@ class AdminListener:
         now: Callable[[], float],
         extensions: Iterable[Extension],
     ) -> None:
-        self.node, self.service, self.emit = service.node, service, service.emit
-        self.s3, self.config, self._limits = s3, config, limits
+        self.node = service.node
+        self.service = service
+        self.emit = service.emit
+        self.s3 = s3
+        self.config = config
+        self._limits = limits
         self._authenticator = WebAuthenticator(service, now)
         self.authenticate = self._authenticator.authenticate
         routes: list[BaseRoute] = [
@@ -60,7 +64,8 @@ class AdminListener:
         routes += [route for one in extensions if one.routes for route in one.routes(self)]
         application = publishing_calls(build_application(routes), self.emit)
         self._server = WebServer(application, limits(config), certificate, self.emit)
-        self.serve, self.stop = self._server.serve, self._server.stop
+        self.serve = self._server.serve
+        self.stop = self._server.stop
         assert config.admin_address is not None
         is_local = is_loopback_host(config.admin_address[0])
         if certificate is None and not (is_local or config.trusted_proxies):

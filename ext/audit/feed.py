@@ -68,7 +68,8 @@ class RecentRecords:
 
     def find(self, query: FindRecords) -> FoundRecords:
         """Answers a poll, and keeps the kinds that it asks for during the next WATCH_MS."""
-        found, overflows = list[FeedRecord](), 0
+        found = list[FeedRecord]()
+        overflows = 0
         for kind in set(query.request.kinds or _DEFAULT_KINDS):
             if kind in _KEPT_WHILE_WATCHED:
                 self.is_wanted(kind, query.until_ms)
@@ -87,12 +88,14 @@ class RecentRecords:
 
 def keep_newest(answers: Iterable[FoundRecords], limit: int) -> FoundRecords:
     """Merges answers, and keeps their newest records: at most `limit`, and at most 2 MiB."""
-    records, skipped = list[FeedRecord](), 0
+    records = list[FeedRecord]()
+    skipped = 0
     for answer in answers:
         records += answer.records
         skipped += answer.skipped
     records.sort(key=lambda record: record.time)
-    first, size = len(records), 0
+    first = len(records)
+    size = 0
     while first > max(0, len(records) - limit) and size < _MAX_BYTES:
         first -= 1
         size += len(msgspec.json.encode(records[first]))

@@ -24,7 +24,8 @@ AUDIT_RECORDS = CounterMeter(
 _BUFFER_BYTES = 16 << 20  # about 30,000 records
 _BATCH_BYTES = 512 << 10
 _LINGER_SECONDS = 0.1  # to let a batch grow, because each one takes the GIL from the event loop
-_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 0.25, 10.0
+_FIRST_RETRY_SECONDS = 0.25
+_LAST_RETRY_SECONDS = 10.0
 _CLOSE_SECONDS = 2.0
 _OF_A_DELETION = (
     "time",
@@ -80,12 +81,15 @@ class AuditQueue:
         self.target = target
         self.problem = ""  # why the last attempt has failed
         self.lost = 0  # records, since the start
-        self._emit, self._loss_line, self._capacity = emit, loss_line, capacity
+        self._emit = emit
+        self._loss_line = loss_line
+        self._capacity = capacity
         self._lock = threading.Lock()
         self._waiting: list[bytes] = []  # including the batch that is being written
         self._size = 0
         self._lost_in_log = self._lost_in_target = 0  # how much of `lost` each has been told
-        self._has_work, self._is_closing = threading.Event(), threading.Event()
+        self._has_work = threading.Event()
+        self._is_closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="audit", daemon=True)
         self._thread.start()
 
@@ -111,7 +115,8 @@ class AuditQueue:
         self._drop_all()
 
     def _run(self) -> None:
-        target, delay = self.target, _FIRST_RETRY_SECONDS
+        target = self.target
+        delay = _FIRST_RETRY_SECONDS
         while self._waiting or not self._is_closing.is_set():
             self._has_work.wait()
             self._is_closing.wait(_LINGER_SECONDS)
@@ -138,7 +143,8 @@ class AuditQueue:
         """Writes batches until less than one is waiting. Raises OSError."""
         while True:
             with self._lock:
-                batch, lost = _first_batch(self._waiting), self.lost
+                batch = _first_batch(self._waiting)
+                lost = self.lost
                 is_all = len(batch) == len(self._waiting)
                 if not batch and lost == self._lost_in_target:
                     self._has_work.clear()
@@ -183,7 +189,8 @@ class AuditQueue:
 
     def _log_losses(self) -> None:
         with self._lock:
-            new, self._lost_in_log = self.lost - self._lost_in_log, self.lost
+            new = self.lost - self._lost_in_log
+            self._lost_in_log = self.lost
         if new:
             self._emit(AuditRecordsLost(self.target.name, new))
 
@@ -192,13 +199,17 @@ class AuditLog:
     """The queues of the configured targets. `emit` and `now` must be thread-safe."""
 
     def __init__(self, emit: Emit, now: Callable[[], datetime]) -> None:
-        self._emit, self._now, self._node_name = emit, now, ""
+        self._emit = emit
+        self._now = now
+        self._node_name = ""
         self._queues: dict[str, AuditQueue] = {}
         self.is_on = False
 
     def configure(self, config: Config, node_name: str) -> None:
         """Starts, stops or redirects each queue. A target is opened again even if its settings are the same."""
-        self._node_name, former, self._queues = node_name, self._queues, {}
+        self._node_name = node_name
+        former = self._queues
+        self._queues = {}
         for target in configured_targets(config):
             queue = former.pop(target.name, None) or AuditQueue(target, self._emit, self._loss_line)
             queue.target = target

@@ -11,7 +11,8 @@ from ext.audit.feed import FindRecords, FoundRecords, keep_newest
 
 
 async def _read_feed(context: AdminContext, request: api.GetFeed) -> api.FeedPage:
-    core, positions = context.node.core, parse_cursor(request.cursor)
+    core = context.node.core
+    positions = parse_cursor(request.cursor)
 
     async def read_here() -> api.FeedPage:
         until_ms = core.runtime.steady_ms() - 1  # the current millisecond may still get records
@@ -19,7 +20,8 @@ async def _read_feed(context: AdminContext, request: api.GetFeed) -> api.FeedPag
         if after_ms > until_ms:  # the node has restarted with an earlier clock
             after_ms = 0
         answers = await core.ask_processes(FindRecords(request, after_ms, until_ms))
-        found, name = keep_newest(answers.values(), request.limit), name_of(core.layout, core.me)
+        found = keep_newest(answers.values(), request.limit)
+        name = name_of(core.layout, core.me)
         return api.FeedPage(
             records=[replace(record, node_name=name) for record in found.records],
             cursor=format_cursor(context, {core.me: until_ms}),

@@ -39,7 +39,8 @@ class Recorder:
         self._runtime = runtime
         self._node_name = ""
         self._audit = AuditLog(log, self._now)
-        self.recent, self.activity = RecentRecords(), ActivityCounter()
+        self.recent = RecentRecords()
+        self.activity = ActivityCounter()
         events.subscribe(Answered, self._on_request)
         events.subscribe(AdminCall, self._on_admin_call)
 

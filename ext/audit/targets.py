@@ -79,7 +79,9 @@ class AuditFile:
 
     def __init__(self, path: Path, rotate_bytes: int, kept: int) -> None:
         """When the file has `rotate_bytes`, unless that is 0, it becomes PATH.1. `kept` such files are kept."""
-        self._path, self._rotate_bytes, self._kept = path, rotate_bytes, kept
+        self._path = path
+        self._rotate_bytes = rotate_bytes
+        self._kept = kept
         self._fd: int | None = None
         self._is_torn = False  # a write has failed, so the file may end within a line
 
@@ -90,7 +92,8 @@ class AuditFile:
         if 0 < self._rotate_bytes <= status.st_size:
             self._rotate(fd)
             fd = self._open()
-        data, sent = b"\n" * self._is_torn + lines, 0
+        data = b"\n" * self._is_torn + lines
+        sent = 0
         while sent < len(data):
             end = len(data) if stat.S_ISREG(status.st_mode) else end_of_piece(data, sent)
             sent += os.write(fd, memoryview(data)[sent:end])
@@ -98,7 +101,8 @@ class AuditFile:
 
     def close(self) -> None:
         """See AuditTarget."""
-        fd, self._fd = self._fd, None
+        fd = self._fd
+        self._fd = None
         if fd is not None:
             with suppress(OSError):
                 os.close(fd)
@@ -139,14 +143,16 @@ class AuditWebhook:
     name = "webhook"
 
     def __init__(self, url: str, token_file: str) -> None:
-        self._url, self._token_file = url, token_file
+        self._url = url
+        self._token_file = token_file
         self._client: httpx2.Client | None = None
 
     def write(self, lines: bytes) -> None:
         """See AuditTarget. No error contains the URL's path or query, which may hold a secret."""
         import httpx2  # noqa: PLC0415 - nodes without a webhook need not load it
 
-        host, headers = urlsplit(self._url).netloc, {"content-type": "application/x-ndjson"}
+        host = urlsplit(self._url).netloc
+        headers = {"content-type": "application/x-ndjson"}
         if self._token_file:
             headers["authorization"] = _read_authorization(self._token_file)
         try:
@@ -166,7 +172,8 @@ class AuditWebhook:
 
     def close(self) -> None:
         """See AuditTarget."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             client.close()
 

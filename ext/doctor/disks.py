@@ -24,7 +24,8 @@ _SECONDS = 1.5  # the node that was asked waits five seconds for all checks
 
 async def examine_disks(node: Node) -> list[CheckResult]:
     """Returns the findings about the node's hardware, and about the file systems of its external indexes."""
-    core, drives = node.core, [one for one in node.drives if isinstance(one, LocalDrive)]
+    core = node.core
+    drives = [one for one in node.drives if isinstance(one, LocalDrive)]
     with trio.move_on_after(_SECONDS), suppress(OSError):  # the check "health" reports such a disk
         inventory = await take_inventory(
             core.registers, core.layout_drives, [DriveRef(one.drive_id, core.me) for one in drives]
@@ -46,7 +47,8 @@ def _examine(
 
 
 def _describe(drive: LocalDrive, inventory: Inventory, mounts: Sequence[Mount]) -> DriveHardware:
-    directory, report = drive.directory, inventory.reports.get(drive.drive_id)
+    directory = drive.directory
+    report = inventory.reports.get(drive.drive_id)
     mount = find_mount(mounts, directory.index_root.resolve())
     return DriveHardware(
         rows=report.versions if report else 0,

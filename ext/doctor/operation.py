@@ -91,7 +91,8 @@ def diagnosis_operation(
 
 async def _examine(node: Node, config: Config) -> Diagnosis:
     core = node.core
-    name, directories = name_of(core.layout, core.me), await _inspect_drives(node)
+    name = name_of(core.layout, core.me)
+    directories = await _inspect_drives(node)
 
     def examine_machine() -> Diagnosis:
         state = find_state_directory(config, expand_drives(config.drives))
@@ -158,7 +159,8 @@ def compare_systems(systems: Sequence[NodeSystem], silent: Sequence[str]) -> Ite
 async def _examine_cluster(node: Node) -> list[CheckResult]:
     """Sorts the warnings of the cluster's status into the checks, and adds those about clocks."""
     drives = await node.core.drive_statuses()
-    status, by_id = await describe_cluster(node), {one.drive: one for one in drives}
+    status = await describe_cluster(node)
+    by_id = {one.drive: one for one in drives}
     sets = [
         [by_id[one.drive] for one in some.positions if one.drive in by_id]
         for some in list_narrow_sets(node.layout)

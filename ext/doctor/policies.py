@@ -42,7 +42,8 @@ async def check_policies(
 
 
 async def _collect(node: Node, actions: Sequence[str]) -> _Checks:
-    directory, validate = node.directory, partial(validate_policy, actions=actions)
+    directory = node.directory
+    validate = partial(validate_policy, actions=actions)
     checks: _Checks = {
         f"policy {one.name}": partial(validate, one.document) for one in await directory.policies()
     }

@@ -49,7 +49,8 @@ class GrpcCall:
         )
         self.trailers: dict[str, str] = {}
         self.has_ended = False
-        self._context, self._token = context, token
+        self._context = context
+        self._token = token
         self._steps = queue.SimpleQueue[_Step | bytes | CallStatus]()
         self._step_done: trio.Event | None = None  # while a step is in progress
         self._received: bytes | None = None
@@ -78,7 +79,8 @@ class GrpcCall:
             BodyError: The call has ended, or was cancelled because no message arrived within `seconds`.
         """
         await self._run_step(_Step.READ, seconds)
-        received, self._received = self._received, None
+        received = self._received
+        self._received = None
         return received
 
     async def send(self, message: bytes, seconds: float) -> None:

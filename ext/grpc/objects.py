@@ -74,7 +74,8 @@ async def _head(exchange: GrpcExchange, request: Any) -> Any:
 
 
 async def _delete(exchange: GrpcExchange, request: Any) -> Any:
-    query, conditions = _version_query(request), condition_headers(request.if_match)
+    query = _version_query(request)
+    conditions = condition_headers(request.if_match)
     headers, _ = await exchange.ask(
         exchange.s3_call("DELETE", request.bucket, request.key, query=query, headers=conditions)
     )

@@ -56,7 +56,9 @@ class GrpcServer:
 
     def __init__(self, site: ListenerSite) -> None:
         config = site.config()
-        self._site, self._max_calls, self._open_calls = site, config.grpc_max_calls, 0
+        self._site = site
+        self._max_calls = config.grpc_max_calls
+        self._open_calls = 0
         self._authenticator = Authenticator(site.port.core)
         self._standard = StandardServices(site)
         self._token = trio.lowlevel.current_trio_token()
@@ -96,7 +98,8 @@ class GrpcServer:
 
     def _open_port(self, config: Config) -> str:
         assert config.grpc_address is not None
-        (host, port), certificate = config.grpc_address, self._site.certificate
+        (host, port) = config.grpc_address
+        certificate = self._site.certificate
         address = f"[{host or '::'}]:{port}" if ":" in host or not host else f"{host}:{port}"
         try:
             if certificate is None:
@@ -176,7 +179,8 @@ class GrpcServer:
 
     async def _authenticate(self, call: GrpcCall) -> GrpcExchange:
         """Checks the token before any message is read. Raises S3Error, HeadError or ClusterError."""
-        site, limits = self._site, self._site.limits()
+        site = self._site
+        limits = self._site.limits()
         s3 = site.port.find_s3()
         head = limits.proxies.resolve(
             RequestHead(

@@ -69,7 +69,8 @@ class StandardServices:
         if not self._watches.available_tokens:
             return CallStatus(StatusCode.RESOURCE_EXHAUSTED, "Too many clients watch the health.")
         async with self._watches:
-            sent, is_last = None, False
+            sent = None
+            is_last = False
             while not (call.has_ended or is_last):
                 is_last = self._site.is_stopping.is_set()
                 if (health := await self._health_of(request.service)) != sent:

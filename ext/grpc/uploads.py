@@ -35,7 +35,8 @@ async def put_from_stream(exchange: GrpcExchange, first: Any) -> Any:
     """Implements Put; see ext.grpc.objects."""
     if not first.HasField("header"):
         raise S3Error("InvalidRequest", "The first message of a Put must have a header.")
-    header, stream = first.header, _PutStream(exchange, first)
+    header = first.header
+    stream = _PutStream(exchange, first)
     described = {f"x-amz-meta-{name}": value for name, value in header.metadata.items()}
     if header.content_type:
         described["content-type"] = header.content_type
@@ -59,13 +60,17 @@ class _PutStream:
     """
 
     def __init__(self, exchange: GrpcExchange, first: Any) -> None:
-        self._call, self._limits = exchange.call, exchange.limits
-        self._pending, self._has_last, self._has_ended = memoryview(first.data), first.last, False
+        self._call = exchange.call
+        self._limits = exchange.limits
+        self._pending = memoryview(first.data)
+        self._has_last = first.last
+        self._has_ended = False
         self.received = len(self._pending)
         self.size: int | None = self.received if first.last else None
         if first.header.HasField("size"):
             self.size = first.header.size
-        self._seconds_left, self._renewed_at = self._limits.upload_pause_seconds, 0
+        self._seconds_left = self._limits.upload_pause_seconds
+        self._renewed_at = 0
 
     async def has_more(self) -> bool:
         """Waits for data or for the end, and loses nothing if it is cancelled. Raises S3Error or BodyError."""
@@ -80,13 +85,15 @@ class _PutStream:
     def take(self, buffer: memoryview) -> int:
         """Moves data that has arrived into the buffer, and returns the number of bytes."""
         taken = min(len(buffer), len(self._pending))
-        buffer[:taken], self._pending = self._pending[:taken], self._pending[taken:]
+        buffer[:taken] = self._pending[:taken]
+        self._pending = self._pending[taken:]
         return taken
 
     async def _receive(self) -> bytes | None:
         """Applies the minimum rate of the S3 port. Only the time spent waiting for the client counts."""
         if self.received - self._renewed_at >= self._limits.rate_bytes:
-            self._seconds_left, self._renewed_at = self._limits.upload_pause_seconds, self.received
+            self._seconds_left = self._limits.upload_pause_seconds
+            self._renewed_at = self.received
         began = trio.current_time()
         try:
             return await self._call.receive(max(0.0, self._seconds_left))
@@ -102,7 +109,8 @@ class _PutStream:
         message = decode_message(PROTO.PutRequest, data)
         if self._has_last or message.HasField("header"):
             raise S3Error("InvalidRequest", "A Put has one header, and no message after `last`.")
-        self._pending, self._has_last = memoryview(message.data), message.last
+        self._pending = memoryview(message.data)
+        self._has_last = message.last
         self.received += len(self._pending)
 
 

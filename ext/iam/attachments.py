@@ -33,8 +33,10 @@ class _Holders:
 
     def actions(self) -> dict[str, IamAction]:
         noun = IAM_NOUNS[self._kind]
-        attached, own = f"{noun}Name PolicyArn", f"{noun}Name PolicyName"
-        listing, paging = (self._listing,), f"{noun}Name {PAGING}"
+        attached = f"{noun}Name PolicyArn"
+        own = f"{noun}Name PolicyName"
+        listing = (self._listing,)
+        paging = f"{noun}Name {PAGING}"
         return {
             f"Attach{noun}Policy": IamAction(self._add, (self._attach,), attached),
             f"Detach{noun}Policy": IamAction(self._remove, (self._detach,), attached),
@@ -50,11 +52,13 @@ class _Holders:
         }
 
     async def _add(self, call: IamCall) -> None:
-        holder, policy = await call.find(self._kind), await find_policy(call)
+        holder = await call.find(self._kind)
+        policy = await find_policy(call)
         await call.run(self._attach(holder.name, policy.name), if_refused="LimitExceeded")
 
     async def _remove(self, call: IamCall) -> None:
-        holder, name = await call.find(self._kind), policy_name_in(call)
+        holder = await call.find(self._kind)
+        name = policy_name_in(call)
         if await read_policy(call, name) is not None:  # one that is missing can be detached, too
             await find_policy(call)
         await call.run(self._detach(holder.name, name))

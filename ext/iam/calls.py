@@ -25,7 +25,8 @@ IAM_NOUNS: dict[type, str] = {
     Role: "Role",
     Policy: "Policy",
 }
-_DEFAULT_ITEMS, _MAX_ITEMS = 100, 1000
+_DEFAULT_ITEMS = 100
+_MAX_ITEMS = 1000
 _CODES = {
     400: "InvalidInput",
     403: "AccessDenied",
@@ -127,7 +128,8 @@ class IamCall:
         self, list_name: str, names: Iterable[str], describe: Callable[[str], Awaitable[str]]
     ) -> str:
         """Returns the page that Marker and MaxItems select. It describes only as many names as the page needs."""
-        found, marker = dict[str, str](), self.given.optional("Marker") or ""
+        found = dict[str, str]()
+        marker = self.given.optional("Marker") or ""
         for name in sorted(name for name in names if name > marker):
             if content := await describe(name):
                 found[name] = content
@@ -142,7 +144,8 @@ class IamCall:
 
     def select(self, names: Iterable[str]) -> tuple[list[str], str]:
         """Returns the names of the page that Marker and MaxItems select, and the elements that end that page."""
-        marker, size = self.given.optional("Marker") or "", self._page_size()
+        marker = self.given.optional("Marker") or ""
+        size = self._page_size()
         rest = sorted(name for name in names if name > marker)
         return rest[:size], page_end(rest[size - 1] if len(rest) > size else None)
 

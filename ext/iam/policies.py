@@ -36,7 +36,8 @@ async def read_policy(call: IamCall, name: str) -> Policy | None:
 
 async def find_policy(call: IamCall) -> Policy:
     """Returns the policy that PolicyArn names. Only its exact ARN does, because clients compare ARNs as texts."""
-    arn, policy = call.given.text("PolicyArn"), await read_policy(call, policy_name_in(call))
+    arn = call.given.text("PolicyArn")
+    policy = await read_policy(call, policy_name_in(call))
     if policy is None:
         advice = f". The built-in ones are {', '.join(BUILT_IN)}" if arn.startswith(_OF_AWS) else ""
         raise no_such_entity(f"policy: {arn:.700}{advice}")
@@ -73,7 +74,8 @@ def _version_fields(policy: Policy) -> str:
 
 
 async def _create(call: IamCall) -> str:
-    name, details = call.given.name("PolicyName"), call.given.details()
+    name = call.given.name("PolicyName")
+    details = call.given.details()
     await call.run(iam.SetPolicy(name, given_policy_document(call), exists=False, details=details))
     if (policy := await read_policy(call, name)) is None:
         raise no_such_entity(f"policy: {name} has just been removed")
@@ -104,7 +106,8 @@ async def _delete(call: IamCall) -> None:
 
 
 async def _list_holders(call: IamCall) -> str:
-    policy, directory = await find_policy(call), call.directory
+    policy = await find_policy(call)
+    directory = call.directory
     wanted = call.given.choice("EntityFilter", "User", "Group", "Role", default="")
     everyone: list[User | UserGroup | Role] = [
         *await directory.users(),
@@ -134,7 +137,8 @@ async def _create_version(call: IamCall) -> str:
 
 
 async def _find_version(call: IamCall) -> Policy:
-    policy, version = await find_policy(call), call.given.name("VersionId")
+    policy = await find_policy(call)
+    version = call.given.name("VersionId")
     if version != f"v{policy.version}":
         raise no_such_entity(
             f"version: {version}. storectl keeps only the default, v{policy.version}"

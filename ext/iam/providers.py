@@ -44,14 +44,16 @@ async def _find(call: IamCall) -> Provider:
 
 
 async def _create(call: IamCall) -> str:
-    issuer, given = call.given.text("Url"), call.given
+    issuer = call.given.text("Url")
+    given = call.given
     if given.texts("ThumbprintList"):
         raise QueryError(
             "InvalidInput",
             "storectl verifies certificates and not thumbprints: leave them out, or use `storectl oidc set` for a "
             "private certificate authority",
         )
-    name, arn = re.sub(r"[^A-Za-z0-9.]+", "-", short_issuer(issuer))[-64:], _arn_of(issuer)
+    name = re.sub(r"[^A-Za-z0-9.]+", "-", short_issuer(issuer))[-64:]
+    arn = _arn_of(issuer)
     owner = call.caller.identity.owner
     for one in await call.directory.providers():
         if one.name == name or (one.account, _arn_of(one.issuer)) == (owner, arn):
@@ -97,14 +99,16 @@ async def _add_client(call: IamCall) -> None:
 
 
 async def _remove_client(call: IamCall) -> None:
-    provider, removed = await _find(call), call.given.text("ClientID")
+    provider = await _find(call)
+    removed = call.given.text("ClientID")
     if not (audiences := tuple(one for one in audiences_of(provider) if one != removed)):
         raise QueryError("InvalidInput", "a provider needs a client id: add the new one first")
     await _change(call, provider, audiences=audiences)
 
 
 async def _change_tags(call: IamCall) -> None:
-    provider, removed = await _find(call), call.given.texts("TagKeys")
+    provider = await _find(call)
+    removed = call.given.texts("TagKeys")
     kept = {key: value for key, value in provider.tags if key not in removed}
     await _change(call, provider, tags=kept | call.given.tags())
 

@@ -56,7 +56,8 @@ async def _list(call: IamCall) -> str:
 
 
 async def _update(call: IamCall) -> None:
-    role, description = await call.find(Role), call.given.optional("Description")
+    role = await call.find(Role)
+    description = call.given.optional("Description")
     seconds = call.given.number("MaxSessionDuration", role.max_session_seconds)
     if seconds != role.max_session_seconds:
         await call.run(roles.LimitRoleSessions(role.name, seconds))

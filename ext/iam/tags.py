@@ -35,7 +35,8 @@ class _Tagged:
         return await (find_policy(call) if self._kind is Policy else call.find(self._kind))
 
     async def _change(self, call: IamCall) -> None:
-        name, given = (await self._find(call)).name, call.given
+        name = (await self._find(call)).name
+        given = call.given
         await call.run(
             UpdateDetails(self._name, name, tags=given.tags(), removed_tags=given.texts("TagKeys"))
         )

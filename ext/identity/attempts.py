@@ -6,7 +6,8 @@ from cluster.base.listening import address_group
 from s3.http.rate_limits import RateTable
 
 SECONDS_PER_ATTEMPT = 30.0  # once a burst is used up
-ADDRESS_BURST, NAME_BURST = 10, 20
+ADDRESS_BURST = 10
+NAME_BURST = 20
 _MAX_PAIRS = 4096
 _T = TypeVar("_T")
 
@@ -39,7 +40,8 @@ class SignInAttempts:
 
     def refund(self, name: str, address: str) -> None:
         """Takes back an attempt whose secret was right, or was not checked."""
-        keys, pair = [("address", address_group(address))], _pair(name, address)
+        keys = [("address", address_group(address))]
+        pair = _pair(name, address)
         if self._counted.get(pair):
             self._counted[pair] -= 1
             keys.append(("name", name))

@@ -64,7 +64,8 @@ class Authenticator:
         outage_actions: Iterable[str] = (),
     ) -> None:
         """`refusal` returns why all requests get 503, if they do. `outage_actions` need no quorum."""
-        self._core, self._refusal = core, refusal
+        self._core = core
+        self._refusal = refusal
         self._outage_actions = tuple(outage_actions)
         self._known: SizedCache[str, NodeCredential] = SizedCache(8 * MIB)  # by access key
 
@@ -249,7 +250,8 @@ class Authenticator:
     def _draft_child(
         self, kind: SessionKind, parent: NodeCredential, seconds: float, policy: str
     ) -> Session:
-        child, session = self._draft(kind, parent.holder.origin, seconds, policy), parent.session
+        child = self._draft(kind, parent.holder.origin, seconds, policy)
+        session = parent.session
         if session is None:
             return child
         if session.kind != "sign-in" or not is_revocable(session.origin):
@@ -330,7 +332,8 @@ class Authenticator:
 
     def _master_keys(self) -> tuple[bytes, ...]:
         """Returns MasterKeys.all, or the saved key until a quorum has confirmed it. Raises SealedError."""
-        vault, saved = self._core.vault, self._core.credentials.saved_keys
+        vault = self._core.vault
+        saved = self._core.credentials.saved_keys
         return vault.keys.all if vault.is_open or saved is None else (saved[0],)
 
     def _now_ms(self) -> int:

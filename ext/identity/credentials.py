@@ -95,9 +95,11 @@ def _identity(
     access_key: str, holder: Holder, limits: tuple[str, ...], *, has_signed_in: bool = False
 ) -> Identity:
     of_key = (holder.key_policy,) if holder.key_policy else ()
-    origin, role = holder.origin, ""
+    origin = holder.origin
+    role = ""
     if isinstance(origin, RoleOrigin):
-        role, origin = origin.name, origin.source
+        role = origin.name
+        origin = origin.source
     return Identity(
         access_key=access_key,
         owner=holder.account,

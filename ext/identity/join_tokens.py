@@ -11,14 +11,17 @@ from ext.identity.credentials import NodeCredential
 
 
 async def _create(context: AdminContext, request: CreateJoinToken) -> NewJoinToken:
-    server, core, caller = require_join_server(context), context.node.core, context.credential
+    server = require_join_server(context)
+    core = context.node.core
+    caller = context.credential
     if caller is None:
         return create_join_token(server, request)
     assert isinstance(caller, NodeCredential)
     check_token_request(request)
     authenticator = Authenticator(core)
     authenticator.refuse_outgoing(caller)
-    maker, now_ms = authenticator.derive(caller, seconds=request.seconds), core.runtime.wall_ms()
+    maker = authenticator.derive(caller, seconds=request.seconds)
+    now_ms = core.runtime.wall_ms()
     assert maker.expires_ms is not None
     text = server.make_token(uses=request.uses, seconds=(maker.expires_ms - now_ms) / 1000)
     if core.layout.feature_level >= THIRD_LEVEL:

@@ -29,7 +29,8 @@ def has_lost_role(holder: Holder) -> bool:
     if holder.assumed is None or not isinstance(origin, RoleOrigin) or origin.assumption is None:
         return False
     record, caller = holder.assumed
-    role, then = trusting_role(record), origin.assumption
+    role = trusting_role(record)
+    then = origin.assumption
     request = RoleRequest(
         arn=role.arn,
         session_name=origin.session_name,

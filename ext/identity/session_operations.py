@@ -128,7 +128,8 @@ def self_service_operations() -> list[AdminOperation[Any]]:
     attempts = SignInAttempts()
 
     async def change_password(context: AdminContext, request: api.ChangeOwnPassword) -> None:
-        name, passwords = _own_credential(context).holder.user, context.node.core.passwords
+        name = _own_credential(context).holder.user
+        passwords = context.node.core.passwords
         if name.startswith(LDAP_USER):
             raise ConfigError("change your password in the LDAP directory")
         if wait := attempts.begin(name, context.caller.remote, trio.current_time()):

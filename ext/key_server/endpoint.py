@@ -37,17 +37,16 @@ class KeyServerEndpoint:
                 "[ext.key_server]: the master key travels to this server, so the url must be https://HOST[:PORT], "
                 "unless the host is a loopback address"
             )
-        self.url, self.host, self.path = (
-            url.rstrip("/"),
-            parsed.netloc.decode(),
-            parsed.path.rstrip("/"),
-        )
+        self.url = url.rstrip("/")
+        self.host = parsed.netloc.decode()
+        self.path = parsed.path.rstrip("/")
         pem = read_private(Path(ca_file)).decode(errors="replace") if ca_file else ""
         self._tls = trust_authorities(pem)
 
     async def post(self, path: str, headers: Mapping[str, str], body: bytes, kind: type[_T]) -> _T:
         """Returns the decoded answer to a request. Redirects are not followed. Raises KeyServerError."""
-        url, answer = self.url + path, bytearray()
+        url = self.url + path
+        answer = bytearray()
         try:
             async with fail_after_waiting(REQUEST_SECONDS):
                 async with (

@@ -31,7 +31,8 @@ class KmsServer:
 
     def __init__(self, settings: KmsSettings) -> None:
         url = settings.url or f"https://kms.{settings.region}.amazonaws.com"
-        self._settings, self._endpoint = settings, KeyServerEndpoint(url, settings.ca_file)
+        self._settings = settings
+        self._endpoint = KeyServerEndpoint(url, settings.ca_file)
 
     async def wrap(self, key: bytes) -> bytes:
         """See KeyServer."""

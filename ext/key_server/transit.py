@@ -71,10 +71,12 @@ class TransitServer:
         if settings.token_file:
             return await _read_credential(settings.token_file)
         if settings.role_id:
-            method, secret = "approle", await _read_credential(settings.secret_id_file)
+            method = "approle"
+            secret = await _read_credential(settings.secret_id_file)
             request = {"role_id": settings.role_id, "secret_id": secret}
         else:
-            method, jwt = "kubernetes", await _read_credential(settings.jwt_file)
+            method = "kubernetes"
+            jwt = await _read_credential(settings.jwt_file)
             request = {"role": settings.kubernetes_role, "jwt": jwt}
         path = f"auth/{settings.auth_mount or method}/login"
         return (await self._post(path, "", request, _SignedIn)).auth.client_token

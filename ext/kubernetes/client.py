@@ -68,7 +68,8 @@ class KubernetesClient:
 async def open_client() -> AsyncIterator[KubernetesClient]:
     """Yields a client for the cluster in which this process runs. Raises KubernetesError."""
     try:
-        host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
+        host = os.environ["KUBERNETES_SERVICE_HOST"]
+        port = os.environ["KUBERNETES_SERVICE_PORT"]
         namespace = await trio.Path(_ACCOUNT, "namespace").read_text()
         trusted = await trio.Path(_ACCOUNT, "ca.crt").read_text()
         # Unlike the default context of Python 3.13, this one accepts the authorities of older clusters.

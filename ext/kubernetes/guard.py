@@ -43,7 +43,10 @@ class EvictionGuard:
     """The guard in the pod `name` of a StatefulSet."""
 
     def __init__(self, node: Node, name: str, stateful_set: str, emit: Emit) -> None:
-        self._node, self._name, self._stateful_set, self._emit = node, name, stateful_set, emit
+        self._node = node
+        self._name = name
+        self._stateful_set = stateful_set
+        self._emit = emit
         self._verdicts = Verdicts(node.core)
         self._fence = ReadinessFence(name)
         self._down: set[DriveId] = set()  # when the last round began
@@ -104,7 +107,8 @@ class EvictionGuard:
 
     async def _guard_by_readiness(self) -> None:
         """Closes the budget without the API server, if it is open and should not be."""
-        verdicts, names = self._verdicts, self._verdicts.list_names()
+        verdicts = self._verdicts
+        names = self._verdicts.list_names()
         if await read_own_permit() != "in-turn" or not await verdicts.explain_need(names, names):
             self._lift_fence()
             return
@@ -114,7 +118,8 @@ class EvictionGuard:
         self._node.readiness_veto = reason if must_leave else ""
 
     def _lift_fence(self) -> None:
-        self._fence, self._node.readiness_veto = ReadinessFence(self._name), ""
+        self._fence = ReadinessFence(self._name)
+        self._node.readiness_veto = ""
 
     async def _pause(self, least_seconds: float = 0) -> None:
         """Waits for the next round, which begins at once if a drive has failed or returned."""

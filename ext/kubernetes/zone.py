@@ -14,7 +14,8 @@ from cluster.topology.changes.members import change_node
 from ext.kubernetes.client import KubernetesError, open_client
 from ext.kubernetes.pods import Metadata, read_pod
 
-_FIRST_SECONDS, _POLL_SECONDS = 2.0, 60.0
+_FIRST_SECONDS = 2.0
+_POLL_SECONDS = 60.0
 _START_SECONDS = 5.0
 
 

@@ -33,7 +33,9 @@ class MetricsCollector:
     """The metrics of one node. `run` must be running."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._totals, self._lock = node, NodeTotals(), trio.Lock()
+        self._node = node
+        self._totals = NodeTotals()
+        self._lock = trio.Lock()
         self.history = TrafficHistory(trio.current_time())
         self.started = node.core.runtime.wall_ms() / 1000
         _START_TIME.set(self.started)
@@ -96,7 +98,8 @@ class MetricsCollector:
 
     async def scrape(self) -> str:
         """Returns all metrics in Prometheus' text format."""
-        readings, node_name = await self.collect(), self.node_name
+        readings = await self.collect()
+        node_name = self.node_name
 
         def render() -> str:
             from ext.metrics.text_format import render_text  # noqa: PLC0415 - slow to load
@@ -140,8 +143,10 @@ class _CachedSamples:
     def __init__(
         self, read: Callable[[], Awaitable[Sequence[Sample]]], *, longest_seconds: float
     ) -> None:
-        self._read, self._longest_seconds = read, longest_seconds
-        self._lock, self._valid_until = trio.Lock(), -math.inf
+        self._read = read
+        self._longest_seconds = longest_seconds
+        self._lock = trio.Lock()
+        self._valid_until = -math.inf
         self.samples: Sequence[Sample] = ()
 
     async def refresh(self) -> None:

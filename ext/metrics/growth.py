@@ -20,9 +20,11 @@ from cluster.metadata.document import Document
 from cluster.node.running import Node
 from ext.metrics.usage import BucketCounts, count_buckets
 
-_DOCUMENT, _HEADER = b"growth", b"SCGR\x01"
+_DOCUMENT = b"growth"
+_HEADER = b"SCGR\x01"
 _DAY_MS = 86_400_000
-_FIRST_SECONDS, _PERIOD_SECONDS = 60.0, 3600.0
+_FIRST_SECONDS = 60.0
+_PERIOD_SECONDS = 3600.0
 _MAX_BUCKETS = 1000  # that have a history
 
 
@@ -112,7 +114,8 @@ async def get_growth(context: AdminContext, request: GetGrowth) -> list[GrowthPo
         document = _document(node, bucket.bucket_id)
         today = DailySize(node.core.runtime.wall_ms(), counts.objects, counts.bytes)
     else:
-        document, today = _document(node), await _measure_store(node, await count_buckets(node))
+        document = _document(node)
+        today = await _measure_store(node, await count_buckets(node))
     last = today.time_ms // _DAY_MS
     return [
         GrowthPoint(**asdict(day))

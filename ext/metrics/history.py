@@ -50,7 +50,8 @@ class _Timeline:
         index = bisect_left(self._points, time, key=operator.itemgetter(0))
         if index in {0, len(self._points)}:
             return self._points[-1 if index else 0][1]
-        (begin, before), (end, after) = self._points[index - 1], self._points[index]
+        (begin, before) = self._points[index - 1]
+        (end, after) = self._points[index]
         share = (time - begin) / (end - begin)
         return [old + (new - old) * share for old, new in zip(before, after, strict=True)]
 

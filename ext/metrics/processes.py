@@ -93,7 +93,8 @@ def _add_increase(
     now: Mapping[LabelValues, Numbers],
     before: Mapping[LabelValues, Numbers],
 ) -> None:
-    meter, series = METERS[name], totals.setdefault(name, {})
+    meter = METERS[name]
+    series = totals.setdefault(name, {})
     for labels, numbers in now.items():
         earlier = before.get(labels)
         if numbers != earlier:

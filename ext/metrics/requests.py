@@ -70,11 +70,14 @@ _BUCKET_SENT = CounterMeter(
 
 def count_request(event: Answered) -> None:
     """Updates the meters for a request that has ended."""
-    name, status = event.operation, event.status
+    name = event.operation
+    status = event.status
     if name == HEALTH.operation:
         _HEALTH_CHECKS.add(1, (str(status),))
         return
-    operation, received, sent = (name,), event.received_bytes, event.sent_bytes
+    operation = (name,)
+    received = event.received_bytes
+    sent = event.sent_bytes
     S3_REQUESTS.add(1, (name, str(status)))
     S3_FIRST_BYTE.observe(event.first_byte_seconds, operation)
     _DURATION.observe(event.seconds, operation)

@@ -46,7 +46,8 @@ class _KeyChange(MinioBody, frozen=True):
 
 async def _add_key(call: MinioCall) -> object:
     new = call.decode(_NewKey)
-    user, expires_ms = _user_or_caller(call, new.target_user), minio_expiry_ms(new.expiration)
+    user = _user_or_caller(call, new.target_user)
+    expires_ms = minio_expiry_ms(new.expiration)
     request = iam.CreateAccessKey(
         user, new.access_key, new.secret_key, expires_ms, _limit(new.policy, user)
     )
@@ -73,8 +74,11 @@ async def _add_key(call: MinioCall) -> object:
 
 
 async def _change_key(call: MinioCall) -> None:
-    key, change = await _find_key(call), call.decode(_KeyChange)
-    name, expires_ms, policy = key.access_key, key.expires_ms, key.policy or ""
+    key = await _find_key(call)
+    change = call.decode(_KeyChange)
+    name = key.access_key
+    expires_ms = key.expires_ms
+    policy = key.policy or ""
     if change.new_expiration is not None:
         expires_ms = minio_expiry_ms(change.new_expiration)
     if change.new_policy is not None:

@@ -7,12 +7,11 @@ from typing import Any, NamedTuple
 
 _Json = dict[str, Any]
 _ARN = "arn:aws:s3:::"
-_LOCATE, _LIST, _LIST_UPLOADS = (
-    "s3:GetBucketLocation",
-    "s3:ListBucket",
-    "s3:ListBucketMultipartUploads",
-)
-_GET, _PUT = "s3:GetObject", "s3:PutObject"
+_LOCATE = "s3:GetBucketLocation"
+_LIST = "s3:ListBucket"
+_LIST_UPLOADS = "s3:ListBucketMultipartUploads"
+_GET = "s3:GetObject"
+_PUT = "s3:PutObject"
 _WRITE = ("s3:AbortMultipartUpload", "s3:DeleteObject", "s3:ListMultipartUploadParts", _PUT)
 # The actions on objects that each mode allows to everybody.
 ANONYMOUS_MODES: Mapping[str, tuple[str, ...]] = {
@@ -58,7 +57,8 @@ def find_anonymous_mode(policy: _Json, bucket: str, prefix: str) -> str:
 
 
 def _grants_of(bucket: str, prefix: str, mode: str) -> set[_Grant]:
-    whole, actions = _ARN + bucket, ANONYMOUS_MODES[mode]
+    whole = _ARN + bucket
+    actions = ANONYMOUS_MODES[mode]
     grants = {_Grant(f"{whole}/{prefix}*", action) for action in actions}
     if _GET in actions:
         grants |= {_Grant(whole, _LOCATE), _Grant(whole, _LIST, prefix)}
@@ -69,7 +69,8 @@ def _grants_of(bucket: str, prefix: str, mode: str) -> set[_Grant]:
 
 def _split(policy: _Json) -> tuple[set[_Grant], list[_Json]]:
     """Returns the statements that can be expressed as grants in that form, and the others as they are."""
-    grants, others = set(), []
+    grants = set()
+    others = []
     for one in _listed(policy.get("Statement", [])):
         condition = one.get("Condition") or {}
         prefixes = condition.get("StringEquals", {}).get("s3:prefix", "")

@@ -142,7 +142,8 @@ def _translate(
     statement: _Statement, bucket: str, losses: list[str], idle: list[str]
 ) -> _Json | None:
     """Returns the statement as it must read here. If there is none, returns a wider Deny, or None for an Allow."""
-    is_allow, is_negated = statement.effect == "Allow", bool(statement.not_action)
+    is_allow = statement.effect == "Allow"
+    is_negated = bool(statement.not_action)
     named = as_sorted_list(statement.action or statement.not_action)
     if is_allow != is_negated:
         named = [action for action in named if action not in _NEVER_ASKED]

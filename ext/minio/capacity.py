@@ -101,7 +101,8 @@ async def _find_bucket(call: MinioCall) -> buckets.BucketInfo:
 
 async def _set_quota(call: MinioCall) -> None:
     """Sets the limit on bytes, and keeps that on objects, which MinIO does not have."""
-    bucket, quota = await _find_bucket(call), call.decode(MinioQuota)
+    bucket = await _find_bucket(call)
+    quota = call.decode(MinioQuota)
     await call.run(
         buckets.SetBucketQuota(bucket.bucket, quota.size or quota.quota, bucket.quota_objects or 0)
     )

@@ -11,10 +11,12 @@ from collections.abc import Iterator
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
-SALT_BYTES, NONCE_BYTES = 32, 8
+SALT_BYTES = 32
+NONCE_BYTES = 8
 _ARGON2_AES, _ARGON2_CHACHA, _PBKDF2_AES = 0, 1, 2  # the last is that of FIPS builds
 _HEADER_BYTES = SALT_BYTES + 1 + NONCE_BYTES
-_FRAGMENT_BYTES, _TAG_BYTES = 16 * 1024, 16
+_FRAGMENT_BYTES = 16 * 1024
+_TAG_BYTES = 16
 _Cipher = AESGCM | ChaCha20Poly1305
 
 
@@ -31,7 +33,8 @@ def decrypt_message(secret: str, message: bytes) -> bytes:
     if len(message) < _HEADER_BYTES + _TAG_BYTES or message[SALT_BYTES] > _PBKDF2_AES:
         raise ValueError("the body is not an encrypted message")
     cipher = _derive_cipher(message[SALT_BYTES], secret, message[:SALT_BYTES])
-    nonce, stream = message[SALT_BYTES + 1 : _HEADER_BYTES], message[_HEADER_BYTES:]
+    nonce = message[SALT_BYTES + 1 : _HEADER_BYTES]
+    stream = message[_HEADER_BYTES:]
     fragments = _fragments(cipher, nonce, stream, _FRAGMENT_BYTES + _TAG_BYTES)
     try:
         return b"".join(cipher.decrypt(*fragment) for fragment in fragments)

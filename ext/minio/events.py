@@ -37,7 +37,8 @@ def minio_arn(region: str, name: str, kind: str) -> str:
 
 
 def _format_message(facts: EventFacts) -> dict[str, Any]:
-    event, name = facts.event, _EVENTS[facts.change.kind, facts.change.cause]
+    event = facts.event
+    name = _EVENTS[facts.change.kind, facts.change.cause]
     caller = event.principal.rpartition("/")[2]
     record = event_record(event, rule="Config", region=facts.region, owner=caller)
     record |= {

@@ -16,8 +16,10 @@ from s3.protocol.messages import Response
 from s3.protocol.xml import Element
 from s3.request import Context, S3Request, find_bucket, parse_large_body
 
-_ALL_VERSIONS, _OF_MARKER = "ExpiredObjectAllVersions", "DelMarkerExpiration"
-_NONCURRENT, _KEPT = "NoncurrentVersionExpiration", "NewerNoncurrentVersions"
+_ALL_VERSIONS = "ExpiredObjectAllVersions"
+_OF_MARKER = "DelMarkerExpiration"
+_NONCURRENT = "NoncurrentVersionExpiration"
+_KEPT = "NewerNoncurrentVersions"
 _FORMERLY_KEPT = "MaxNoncurrentVersions"  # what older clients call _KEPT
 
 
@@ -39,7 +41,8 @@ MINIO_LIFECYCLE_SCHEMA = _lifecycle_schema()
 
 
 def _parse_minio_rule(node: Element, number: int) -> LifecycleRule:
-    rule, noncurrent = parse_rule(node, number), node.child(_NONCURRENT)
+    rule = parse_rule(node, number)
+    noncurrent = node.child(_NONCURRENT)
     kept = rule.old_kept or parse_days(noncurrent, _FORMERLY_KEPT) or 0
     if noncurrent.all(_KEPT) and noncurrent.all(_FORMERLY_KEPT):
         raise S3Error("MalformedXML", f"{_FORMERLY_KEPT} is another name for {_KEPT}.")

@@ -66,7 +66,8 @@ async def _refuse_stale_copy(call: MinioCall, name: str, document: object) -> No
     if not {name, copy} <= {one.policy for one in await call.run(iam.ListPolicies())}:
         return
     text = (await call.run(iam.GetPolicy(copy))).document
-    stored, wanted = json.loads(text), translate_policy(document, for_ldap=True).document
+    stored = json.loads(text)
+    wanted = translate_policy(document, for_ldap=True).document
     if "ldap:" in text and not is_shared_policy(stored) and stored != wanted:
         raise AdminError(
             400,
@@ -164,7 +165,8 @@ async def _change_policies(
 
 async def _list_entities(call: MinioCall) -> object:
     """Returns the policies of the named users and groups, and the holders of the named policies or of all."""
-    users, all_groups = await call.run(iam.ListUsers()), await call.run(groups.ListGroups())
+    users = await call.run(iam.ListUsers())
+    all_groups = await call.run(groups.ListGroups())
     names = await minio_user_names(call)
     of_users, of_groups, policies = (call.parameters(name) for name in ("user", "group", "policy"))
     if not (of_users or of_groups or policies):

@@ -111,7 +111,9 @@ class MinioAdminServer:
         try:
             return await self._answer(site, head, body, trace)
         except S3Error as error:
-            status, code, message = error.status, error.code, error.message
+            status = error.status
+            code = error.code
+            message = error.message
             trace.reason = error.reason
         except (AdminError, ClusterError) as error:
             status = error.status if isinstance(error, AdminError) else admin_status_of(error)
@@ -135,7 +137,8 @@ class MinioAdminServer:
     async def _answer(
         self, site: S3PortSite, head: RequestHead, body: RequestBody, trace: RequestTrace
     ) -> Response:
-        operation, received = _find_operation(head), site.now()
+        operation = _find_operation(head)
+        received = site.now()
         trace.route = replace(NOWHERE, operation=f"Minio:{operation.route.split()[1]}")
         _refuse_object_request(head)
         await _authorize(site, head, operation, received, trace)
@@ -147,7 +150,8 @@ class MinioAdminServer:
             raise AdminError(400, "x-amz-content-sha256 is not the SHA-256 of the body")
         if operation.decrypts or operation.encrypts:
             require_memory_for_argon2("this command of mc", "use the command of storectl")
-        secret, rng = caller.credential.secret, site.core.runtime.rng
+        secret = caller.credential.secret
+        rng = site.core.runtime.rng
         if operation.decrypts:
             try:
                 content = await self._derive(site, partial(decrypt_message, secret, content))
@@ -160,7 +164,8 @@ class MinioAdminServer:
             return Response(status=operation.status)
         if not operation.encrypts:
             return _json_response(operation.status, result)
-        salt, nonce = rng.randbytes(SALT_BYTES), rng.randbytes(NONCE_BYTES)
+        salt = rng.randbytes(SALT_BYTES)
+        nonce = rng.randbytes(NONCE_BYTES)
         encrypt = partial(encrypt_message, secret, msgspec.json.encode(result), salt, nonce)
         return Response(
             status=operation.status,

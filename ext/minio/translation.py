@@ -218,7 +218,8 @@ def _without_idle_prefix(
         return statement
     named = as_sorted_list(original.action or original.not_action)
     lists = _matches(named, "s3:ListBucket") == bool(original.action)
-    is_allow, kept = statement["Effect"] == "Allow", {}
+    is_allow = statement["Effect"] == "Allow"
+    kept = {}
     for operator, comparisons in statement["Condition"].items():
         is_idle = (
             _PREFIX in comparisons
@@ -314,7 +315,8 @@ def _with_buckets(statement: MinioStatement, actions: list[str]) -> Iterator[_Js
 
     A pattern such as *-logs also matches objects of other buckets, so it gets no action on objects.
     """
-    is_negated, is_allow = bool(statement.not_action and actions), statement.effect == "Allow"
+    is_negated = bool(statement.not_action and actions)
+    is_allow = statement.effect == "Allow"
     fields = {"NotAction" if is_negated else "Action": actions or ["s3:*"]}
     listing = [one for one in _LISTING if _matches(actions or ["s3:*"], one) != is_negated]
     for name, given in (("Resource", statement.resource), ("NotResource", statement.not_resource)):

@@ -11,7 +11,8 @@ from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
 from ext.minio.names import MinioUserNames, user_name_for
 from ext.minio.translation import DENY_EVERYTHING
 
-NO_SUCH_USER, NO_SUCH_GROUP = "XMinioAdminNoSuchUser", "XMinioAdminNoSuchGroup"
+NO_SUCH_USER = "XMinioAdminNoSuchUser"
+NO_SUCH_GROUP = "XMinioAdminNoSuchGroup"
 _LOCK = "minio-disabled"  # the inline policy of a group that `mc` has disabled
 
 
@@ -73,7 +74,8 @@ async def _list_key_ids(call: MinioCall, user: str) -> list[str]:
 
 async def _add_user(call: MinioCall) -> None:
     """Creates a user, or sets its secret and its status. An unchanged secret keeps its sessions."""
-    key_id, new = call.parameter("accessKey"), call.decode(_NewUser)
+    key_id = call.parameter("accessKey")
+    new = call.decode(_NewUser)
     check_given_key(key_id, new.secret_key)
     name = user_name_for(key_id)
     existing = await call.run(iam.ListAccessKeys(key_id))
@@ -138,7 +140,8 @@ def _describe_user(user: iam.UserInfo) -> object:
 async def _change_members(call: MinioCall) -> None:
     """Adds members to a group, which it creates, or removes members. Removing no members removes the group."""
     change = call.decode(_MemberChange)
-    name, members = change.group, set(map(user_name_for, change.members or ()))
+    name = change.group
+    members = set(map(user_name_for, change.members or ()))
     for member in change.members or ():
         await find_user(call, member)
     if not change.is_remove:

@@ -12,7 +12,8 @@ _T = TypeVar("_T")
 
 MAX_STRIKES = 5  # failures that count against a message, until it becomes a dead letter
 _FAILURES_OF_OUTAGE = 16  # in a row, after which the rest of a batch is not tried
-_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS = 0.5, 30.0
+_FIRST_PAUSE_SECONDS = 0.5
+_LONGEST_PAUSE_SECONDS = 30.0
 _REMEMBERED = 10_000  # messages
 
 

@@ -33,7 +33,8 @@ class DeadLetters:
     """The dead letters of one target. Every method raises UnavailableError."""
 
     def __init__(self, core: Core, target: str) -> None:
-        self._core, self._target = core, target
+        self._core = core
+        self._target = target
 
     async def add(self, refused: Sequence[tuple[ObjectChange, str]]) -> None:
         """Stores changes durably, each with the reason for its refusal."""
@@ -58,7 +59,8 @@ class DeadLetters:
         self, ids: Collection[str], before_ms: int | None, *, replay: bool
     ) -> DeadLettersTaken:
         """Removes dead letters, and with `replay` first makes them pending. See ReplayDeadLetters."""
-        began_ms, wanted = self._core.runtime.wall_ms(), frozenset(ids)
+        began_ms = self._core.runtime.wall_ms()
+        wanted = frozenset(ids)
 
         def is_chosen(change: ObjectChange) -> bool:
             is_old = _decoder.decode(change.details).failed_ms < (before_ms or math.inf)
@@ -74,7 +76,9 @@ async def drain_queue(
     core: Core, queue: str, is_chosen: Callable[[ObjectChange], bool], replay_to: str = ""
 ) -> tuple[int, bool]:
     """Removes changes from a queue. Returns their number, and whether the time was enough for the whole queue."""
-    count, is_complete, deadline = 0, True, trio.current_time() + _PASS_SECONDS
+    count = 0
+    is_complete = True
+    deadline = trio.current_time() + _PASS_SECONDS
 
     async def take(_: str, changes: Sequence[ObjectChange]) -> Collection[ObjectChange]:
         nonlocal count, is_complete

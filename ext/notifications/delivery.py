@@ -123,7 +123,9 @@ class Deliveries:
     """The deliveries of one node."""
 
     def __init__(self, core: Core, messages: MessageMaker, states: TargetStates) -> None:
-        self._core, self._messages, self._emit = core, messages, core.runtime.emit
+        self._core = core
+        self._messages = messages
+        self._emit = core.runtime.emit
         self._states = states
 
     async def run(self) -> None:
@@ -141,20 +143,23 @@ class Deliveries:
             return ()
         if reason := self._core.outbound.describe_suspicion():
             raise SubscriberUnavailableError(reason)  # a store that was only moved loses no event
-        name, registry = queue.removeprefix(PENDING), self._core.registries.of(TARGETS)
+        name = queue.removeprefix(PENDING)
+        registry = self._core.registries.of(TARGETS)
         # The cache may not know a new target yet, and only a quorum can say that its events are not needed.
         entry = (await registry.all()).get(name) or (await registry.read()).get(name)
         if entry is None:
             self._emit(EventsDropped(name, len(changes)))
             return ()
-        target, batch = self._states.of(entry), _Batch()
+        target = self._states.of(entry)
+        batch = _Batch()
         try:
             async with self._use_sender(background, target) as sender:
                 await self._send_all(target, sender, await self._messages.make(changes), batch)
             if not batch.is_down:  # or they would be set aside again with each attempt
                 await self._set_aside(name, batch.refused)
         except (ClusterError, TargetDownError) as error:
-            batch.failure, batch.is_down = str(error), True
+            batch.failure = str(error)
+            batch.is_down = True
         self._report(target, batch.failure)
         if batch.is_down:
             raise SubscriberUnavailableError(batch.failure)  # which keeps the events in order
@@ -193,7 +198,9 @@ class Deliveries:
         batch: _Batch,
     ) -> bool:
         """Makes one attempt, and returns whether the message was delivered or is to become a dead letter."""
-        name, attempts, wall_ms = target.entry.name, target.attempts, self._core.runtime.wall_ms
+        name = target.entry.name
+        attempts = target.attempts
+        wall_ms = self._core.runtime.wall_ms
         if attempts.is_finished(message.id):
             return True
         try:
@@ -237,7 +244,8 @@ class Deliveries:
                 sender = target.sender
             yield sender
         finally:
-            target.users, target.used = target.users - 1, trio.current_time()
+            target.users = target.users - 1
+            target.used = trio.current_time()
 
 
 async def _close_when_idle(target: _Target, sender: Sender) -> None:

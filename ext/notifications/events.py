@@ -21,8 +21,10 @@ from s3.objects.etags import ETagCodec
 from s3.objects.lock import date_text
 from s3.request import DEFAULT_S3_REGION, KeySource
 
-_CREATED, _MARKER = ChangeKind.CREATED, ChangeKind.MARKER
-_REMOVED, _UPDATED = ChangeKind.REMOVED, ChangeKind.UPDATED
+_CREATED = ChangeKind.CREATED
+_MARKER = ChangeKind.MARKER
+_REMOVED = ChangeKind.REMOVED
+_UPDATED = ChangeKind.UPDATED
 # Other changes are not events. Subscriptions are stored, so a new line affects only rules that are written afterwards.
 EVENT_OF_CHANGE: Mapping[tuple[ChangeKind, str], str] = {
     (_CREATED, CauseName.PUT): "s3:ObjectCreated:Put",

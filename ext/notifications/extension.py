@@ -25,7 +25,9 @@ from s3.answered import Answered
 
 def setup_notifications() -> Extension:
     """Returns the extension."""
-    site, states, recent = SiteOfProcess(), TargetStates(), RecentChanges()
+    site = SiteOfProcess()
+    states = TargetStates()
+    recent = RecentChanges()
     reads = ReadEvents(recent)
 
     async def serve(found: S3PortSite, has_stopped: trio.Event) -> None:

@@ -64,7 +64,8 @@ def _parse_watch(context: Context, request: S3Request) -> WatchBucket:
     )
     if not events:
         raise invalid_argument("events", asked[0], "None of these events is supported.")
-    prefix, suffix = request.query.get("prefix") or "", request.query.get("suffix") or ""
+    prefix = request.query.get("prefix") or ""
+    suffix = request.query.get("suffix") or ""
     for part in filter(None, (prefix, suffix)):
         check_key(part.encode(errors="surrogateescape"))
     return WatchBucket(request.bucket, prefix, suffix, events)
@@ -76,7 +77,10 @@ class EventStream:
     def __init__(
         self, site: S3PortSite, request: S3Request, watch: WatchBucket, region: str, owner: str
     ) -> None:
-        self._site, self._request, self._region, self._owner = site, request, region, owner
+        self._site = site
+        self._request = request
+        self._region = region
+        self._owner = owner
         identity = request.identity
         caller = AdminCaller(
             "s3",
@@ -132,7 +136,8 @@ class EventStream:
 
     async def aclose(self) -> None:
         """See Reader."""
-        slots, self._slots = self._slots, None
+        slots = self._slots
+        self._slots = None
         if slots is not None:
             slots.release(self._requester, 1)
 

@@ -24,7 +24,9 @@ class MessageMaker:
     """Makes the messages of one node. `region` is the configured one, and `dialects` are those of its extensions."""
 
     def __init__(self, core: Core, region: str, dialects: Sequence[EventDialect]) -> None:
-        self._core, self._region, self._dialects = core, region, (OWN_DIALECT, *dialects)
+        self._core = core
+        self._region = region
+        self._dialects = (OWN_DIALECT, *dialects)
 
     async def make(
         self, changes: Sequence[ObjectChange]
@@ -39,7 +41,8 @@ class MessageMaker:
 
         wanted = [change for change in changes if self._dialect_of(change).needs_meta]
         await run_for_each(wanted, read, _PARALLEL_READS)
-        events, made = await events_of(changes, self._core.key_encryption_keys), []
+        events = await events_of(changes, self._core.key_encryption_keys)
+        made = []
         for change, event in zip(changes, events, strict=True):
             bucket = buckets[change.bucket_id]
             facts = EventFacts(

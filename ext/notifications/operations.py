@@ -85,7 +85,9 @@ async def sample_targets(core: Core) -> Sequence[Sample]:
 
 
 async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget:
-    core, name, settings = context.node.core, request.target, request.settings
+    core = context.node.core
+    name = request.target
+    settings = request.settings
     secrets = TargetSecrets(request.token, request.signing_secret)
     await core.runtime.offload(partial(check_target, settings, secrets))
     settings = replace(settings, accounts=await core.directory.account_ids(settings.accounts))
@@ -110,7 +112,8 @@ async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget
 
 
 async def _compare(context: AdminContext, request: api.CompareTargetSecrets) -> list[str]:
-    core, stored = context.node.core, TargetSecrets()
+    core = context.node.core
+    stored = TargetSecrets()
     if entry := (await core.registries.of(TARGETS).read()).get(request.target):
         with suppress(SealedError):  # the master key has been replaced
             stored = secrets_of(core, entry)
@@ -184,7 +187,8 @@ async def _describe_queues(
 ) -> list[api.TargetInfo]:
     if not entries:
         return []
-    pending, dead = await core.feed.backlog(PENDING), await core.feed.backlog(DEAD)
+    pending = await core.feed.backlog(PENDING)
+    dead = await core.feed.backlog(DEAD)
     overflows = await overflow_counts(core.registers).read()
     return [
         replace(
@@ -199,7 +203,8 @@ async def _describe_queues(
 
 
 async def _remove(context: AdminContext, request: api.RemoveTarget) -> None:
-    core, name = context.node.core, request.target
+    core = context.node.core
+    name = request.target
     entry = await core.registries.of(TARGETS).find(name)
     users = _users_of(name, await core.store.list_buckets())
     if request.force:
@@ -241,7 +246,8 @@ def _users_of(target: str, buckets: Sequence[Bucket]) -> list[Bucket]:
 async def _probe(context: AdminContext, request: api.ProbeTarget) -> None:
     """Sends the message of "Event message structure" in the Amazon S3 User Guide, which names no bucket here."""
     core = context.node.core
-    entry, now_ms = await core.registries.of(TARGETS).find(request.target), core.runtime.wall_ms()
+    entry = await core.registries.of(TARGETS).find(request.target)
+    now_ms = core.runtime.wall_ms()
     core.outbound.require("notifications")
     message_id = core.runtime.rng.randbytes(16).hex()
     document = {
@@ -274,7 +280,8 @@ async def _list_dead_letters(
 async def _take_dead_letters(
     context: AdminContext, request: api.ReplayDeadLetters | api.DiscardDeadLetters
 ) -> api.DeadLettersTaken:
-    core, replay = context.node.core, isinstance(request, api.ReplayDeadLetters)
+    core = context.node.core
+    replay = isinstance(request, api.ReplayDeadLetters)
     await core.registries.of(TARGETS).find(request.target)
     return await DeadLetters(core, request.target).take(
         request.ids, request.before_ms, replay=replay

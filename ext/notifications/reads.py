@@ -54,7 +54,8 @@ class ReadEvents:
         is_watched = self._recent.wants_reads(core, event.bucket)
         if bucket is None or not (bucket.subscriptions or is_watched):
             return
-        key, cause = event.key.encode(), CAUSE_OF_READ[event.operation]
+        key = event.key.encode()
+        cause = CAUSE_OF_READ[event.operation]
         recipients = {
             (one.subscriber, one.label)
             for one in bucket.subscriptions

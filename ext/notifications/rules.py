@@ -111,7 +111,8 @@ def subscriptions_for(
     for rule in rules:
         dialect = find_dialect((OWN_DIALECT, *dialects), rule.dialect)
         assert dialect is not None
-        causes, label = defaultdict[ChangeKind, list[str]](list), label_of(dialect.name, rule.id)
+        causes = defaultdict[ChangeKind, list[str]](list)
+        label = label_of(dialect.name, rule.id)
         for (kind, cause), event in dialect.events.items():
             if is_named_by(event, rule.events):
                 causes[kind].append(cause)
@@ -126,18 +127,21 @@ def subscriptions_for(
 def _parse_rule(node: Element, rule_id: str, dialects: Sequence[EventDialect]) -> NotificationRule:
     if len(rule_id) > _MAX_ID_LENGTH:
         raise S3Error("InvalidArgument", f"An Id may have {_MAX_ID_LENGTH} characters.")
-    arn, events = node.get("Queue"), [one.text.strip() for one in node.all("Event")]
+    arn = node.get("Queue")
+    events = [one.text.strip() for one in node.all("Event")]
     if arn is None or not events:
         raise S3Error("MalformedXML", "A QueueConfiguration needs a Queue and an Event.")
     dialect, target, kind = _parse_arn(arn, dialects)
     _check_events(events, dialect)
     filters: dict[str, str] = {}
     for one in node.child("Filter").child("S3Key").all("FilterRule"):
-        name, value = (one.get("Name") or "").lower(), one.child("Value").text
+        name = (one.get("Name") or "").lower()
+        value = one.child("Value").text
         if name not in {"prefix", "suffix"} or name in filters:
             raise invalid_argument("Name", name, "A filter may have one prefix and one suffix.")
         filters[name] = value
-    named, foreign_arn = tuple(dict.fromkeys(events)), arn if dialect.name else ""
+    named = tuple(dict.fromkeys(events))
+    foreign_arn = arn if dialect.name else ""
     return NotificationRule(rule_id, target, kind, named, **filters, foreign_arn=foreign_arn)
 
 

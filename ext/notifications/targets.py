@@ -116,7 +116,8 @@ def secrets_of(core: Coordinator, entry: RegistryEntry[TargetSettings]) -> Targe
 
 async def make_sender(core: Coordinator, entry: RegistryEntry[TargetSettings]) -> Sender:
     """Returns a sender, which must be closed. Raises SealedError, or TargetDownError if its library is missing."""
-    secrets, settings = secrets_of(core, entry), entry.settings
+    secrets = secrets_of(core, entry)
+    settings = entry.settings
     if secrets.query:
         settings = msgspec.structs.replace(settings, url=f"{settings.url}?{secrets.query}")
     access = TargetAccess(settings, secrets.token, secrets.signing_secret)

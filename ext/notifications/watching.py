@@ -80,7 +80,9 @@ class RecentChanges:
             core.store.context.observers[request.bucket] = partial(self._add, core)
         watch = self._watches[request.bucket]
         watch.ends_ms = query.until_ms + _WATCH_MS
-        sources, found, overflows = [watch.changes], list[ObjectChange](), 0
+        sources = [watch.changes]
+        found = list[ObjectChange]()
+        overflows = 0
         if not READ_PATTERNS.isdisjoint(request.events):
             watch.reads_end_ms = watch.ends_ms
             sources.append(watch.reads)
@@ -100,7 +102,8 @@ class RecentChanges:
         self._watches[read.bucket].reads.append((core.runtime.steady_ms(), read))
 
     def _add(self, core: Coordinator, change: ObjectChange) -> None:
-        watch, now_ms = self._watches.get(change.bucket), core.runtime.steady_ms()
+        watch = self._watches.get(change.bucket)
+        now_ms = core.runtime.steady_ms()
         if watch is not None and watch.ends_ms < now_ms:
             self._end(core, change.bucket)
         elif watch is not None:
@@ -111,7 +114,8 @@ class RecentChanges:
 
 
 def _is_wanted(change: ObjectChange, request: WatchBucket) -> bool:
-    event, key = EVENT_NAMES.get((change.kind, change.cause)), change.key.decode()
+    event = EVENT_NAMES.get((change.kind, change.cause))
+    key = change.key.decode()
     if event is None or (request.events and not is_named_by(event, request.events)):
         return False
     return key.startswith(request.prefix) and key.endswith(request.suffix)
@@ -124,7 +128,8 @@ def watchable_events(*, has_second_level: bool) -> frozenset[str]:
 
 async def answer_watch(context: AdminContext, request: WatchBucket) -> WatchPage:
     """See WatchBucket."""
-    core, positions = context.node.core, parse_cursor(request.cursor)
+    core = context.node.core
+    positions = parse_cursor(request.cursor)
     known = watchable_events(has_second_level=core.layout.feature_level >= SECOND_LEVEL)
     for unknown in sorted(set(request.events) - known):
         raise ConfigError(f"{unknown} is not one of {', '.join(sorted(known))}")
@@ -156,7 +161,9 @@ class BucketWatch:
     """
 
     def __init__(self, execute: AdminExecutor, caller: AdminCaller, request: WatchBucket) -> None:
-        self._execute, self._caller, self._request = execute, caller, request
+        self._execute = execute
+        self._caller = caller
+        self._request = request
 
     async def next(self) -> WatchPage:
         """Begins the watch at the first call, and later waits half a second for events. Raises AdminError."""

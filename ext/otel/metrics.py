@@ -34,11 +34,13 @@ class MetricsExport:
     """The periodic export of a node's metrics."""
 
     def __init__(self, url: str | None, seconds: float) -> None:
-        self._exporter, self._seconds = OTLPMetricExporter(url), seconds
+        self._exporter = OTLPMetricExporter(url)
+        self._seconds = seconds
 
     async def run(self, node: Node, emit: Emit) -> None:
         """Runs until cancelled. It does not wait for an export that is under way then."""
-        collector, was_accepted = collector_of(node), True
+        collector = collector_of(node)
+        was_accepted = True
         while True:
             await trio.sleep(self._seconds)
             readings = await collector.collect()

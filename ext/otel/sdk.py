@@ -29,7 +29,8 @@ for _name in ("opentelemetry", "urllib3"):
 
 def take_sdk_error() -> str:
     """Returns why the latest export has failed, as far as the SDK has said."""
-    text, _last_message.text = _last_message.text, ""
+    text = _last_message.text
+    _last_message.text = ""
     return text or "the collector did not accept the data"
 
 

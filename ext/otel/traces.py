@@ -51,7 +51,8 @@ class RequestSpans:
         """Queues the span of a request if it is sampled. A valid traceparent header decides that, and is its parent."""
         if self._exporter.is_failing or event.operation == HEALTH.operation:
             return
-        context, is_sampled = None, None
+        context = None
+        is_sampled = None
         if event.traceparent is not None:
             context = _PROPAGATOR.extract({"traceparent": event.traceparent})
             parent = get_current_span(context).get_span_context()
@@ -74,7 +75,8 @@ class _PausingExporter(SpanExporter):
     """An exporter that says when the collector is down, so that no spans are made until it is back."""
 
     def __init__(self, exporter: SpanExporter) -> None:
-        self._exporter, self._is_closed = exporter, threading.Event()
+        self._exporter = exporter
+        self._is_closed = threading.Event()
         self.is_failing = False
 
     def export(self, spans: Sequence[ReadableSpan]) -> SpanExportResult:

@@ -32,7 +32,8 @@ WHERE shard.data_id = $1 AND shard.position = $2"""
 _OFFSET = (
     f"least(greatest({{}}::bigint - number * {BLOCK_ROW_BYTES}, 0), {BLOCK_ROW_BYTES})::integer"
 )
-_START, _STOP = _OFFSET.format("$5"), _OFFSET.format("$6")
+_START = _OFFSET.format("$5")
+_STOP = _OFFSET.format("$6")
 _READ = f"SELECT number, crcs, substr(data, {_START} + 1, {_STOP} - {_START}) {_FROM_SHARD}"
 _READ_WHOLE = f"SELECT number, crcs, data {_FROM_SHARD}"
 _READ_SIZE = f"SELECT bytes {_FROM_SHARD} AND number IS NOT NULL"
@@ -63,7 +64,8 @@ def _checksum_row(shard: ShardKey, number: int, data: bytes) -> bytes:
 
 
 def _checksum_pages(shard: ShardKey, first: int, data: bytes) -> bytes:
-    view, starts = memoryview(data), range(0, len(data), _PAGE_BYTES)
+    view = memoryview(data)
+    starts = range(0, len(data), _PAGE_BYTES)
     return b"".join(
         block_crc(*shard, page, view[at : at + _PAGE_BYTES])
         for page, at in enumerate(starts, first)
@@ -72,7 +74,8 @@ def _checksum_pages(shard: ShardKey, first: int, data: bytes) -> bytes:
 
 def read_shard_range(pool: SessionPool, shard: ShardKey, start: int, stop: int) -> memoryview:
     """Returns the verified bytes in [start, stop). Raises ShardMissingError, ShardCorruptError or OSError."""
-    first_page, stop_page = start // _PAGE_BYTES, -(-stop // _PAGE_BYTES)
+    first_page = start // _PAGE_BYTES
+    stop_page = -(-stop // _PAGE_BYTES)
     numbers = first_page // _PAGES, (stop_page - 1) // _PAGES
     offsets = first_page * _PAGE_BYTES, stop_page * _PAGE_BYTES
     rows = sorted(_require_rows(pool.fetch(_READ, (*shard, *numbers, *offsets))))
@@ -123,7 +126,8 @@ def plan_sweep(shards: Sequence[ShardKey]) -> list[str]:
     """
     keys = ", ".join(f"({render_literal(data_id)}, {position})" for data_id, position in shards)
     chosen = f"(loose.data_id, loose.position) IN (VALUES {keys})"
-    is_kept, has_rows = _HAS.format("shard"), _HAS.format("block")
+    is_kept = _HAS.format("shard")
+    has_rows = _HAS.format("block")
     rows = f"SELECT block.ctid FROM loose JOIN block USING (data_id, position) WHERE {chosen} AND NOT {is_kept}"
     return [
         f"DELETE FROM block WHERE ctid = ANY(ARRAY({rows} LIMIT {_DELETED_ROWS}))",

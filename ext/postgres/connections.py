@@ -58,7 +58,8 @@ def translating_errors() -> Iterator[None]:
     try:
         yield
     except psycopg.Error as error:
-        message, code = _describe(error), _ERRNOS.get(error.sqlstate or "")
+        message = _describe(error)
+        code = _ERRNOS.get(error.sqlstate or "")
         raise (OSError(message) if code is None else OSError(code, message)) from None
 
 
@@ -112,7 +113,8 @@ class SessionPool:
     """
 
     def __init__(self, address: SchemaAddress, server_started: datetime) -> None:
-        self._address, self._server_started = address, server_started
+        self._address = address
+        self._server_started = server_started
         self._idle: deque[PgSession] = deque()
 
     def fetch(self, sql: str, arguments: Sequence[Any] = ()) -> list[Any]:

@@ -35,7 +35,8 @@ class PostgresDrive(IndexedDrive):
         self, opening: DriveOpening, storage: PostgresStorage, threads: FileThreads
     ) -> None:
         super().__init__(storage, opening, threads)
-        self._database, self._pool = storage, storage.pool
+        self._database = storage
+        self._pool = storage.pool
         self._shard_reads = 0
         # Once the session is lost, another node may write. A write to a system register invalidates all cached records.
         self.health.when_out(lambda _: opening.settings.on_write(RowKey(SYSTEM_BUCKET)))
@@ -89,7 +90,8 @@ class PostgresDrive(IndexedDrive):
     async def sweep(self) -> None:
         """Deletes the blocks that belong to no shard of the index and to no stage. Raises DriveError or OSError."""
         while True:
-            begun, limit = trio.current_time(), _SWEPT_SHARDS + len(self._writing)
+            begun = trio.current_time()
+            limit = _SWEPT_SHARDS + len(self._writing)
             loose = await self._threads.run(partial(blocks.list_loose_shards, self._pool, limit))
             shards = [shard for shard in loose if shard not in self._writing]
             if not shards:
@@ -121,7 +123,8 @@ class PostgresDrive(IndexedDrive):
         """See Drive."""
         self._shard_reads += 1
         self.garbage.reads.note(header.data_id)
-        shard, start = (header.data_id, header.position), first * header.block
+        shard = (header.data_id, header.position)
+        start = first * header.block
         read = partial(blocks.read_shard_range, self._pool, shard, start, start + sum(lengths))
         data = await self._read(header, read)
         return [data[at:end] for at, end in pairwise(accumulate(lengths, initial=0))]
@@ -146,7 +149,8 @@ class PostgresDrive(IndexedDrive):
 
     def begin_check(self, row: ShardRow) -> ShardCheck:
         """See IndexedDrive."""
-        shard, step = (row.data_id, row.position), blocks.BLOCK_ROW_BYTES
+        shard = (row.data_id, row.position)
+        step = blocks.BLOCK_ROW_BYTES
 
         def verify() -> Iterator[int]:
             for start in range(0, row.payload_bytes, step):

@@ -37,14 +37,21 @@ class PostgresStage:
         states: Collection[DriveState],
         for_repair: bool,
     ) -> None:
-        self._header, self._pool, self._shard = header, pool, (header.data_id, header.position)
-        self._health, self._rows, self._commits, self._threads = health, rows, commits, threads
-        self._states, self._for_repair = {*states, DriveState.READONLY}, for_repair
+        self._header = header
+        self._pool = pool
+        self._shard = (header.data_id, header.position)
+        self._health = health
+        self._rows = rows
+        self._commits = commits
+        self._threads = threads
+        self._states = {*states, DriveState.READONLY}
+        self._for_repair = for_repair
         self._partial_row: list[Blob] = []
         self._bytes = 0
         self._is_over = self._is_aborted = False
         self._sending = threading.Lock()  # an abandoned thread may hold it after an abort
-        self._writing, self._held = writing, [self._shard]
+        self._writing = writing
+        self._held = [self._shard]
         writing.add(self._shard)
 
     async def write(self, blocks: Sequence[Blob]) -> None:
@@ -54,16 +61,19 @@ class PostgresStage:
 
     def _cut(self, blocks: Sequence[Blob]) -> dict[int, bytes]:
         """Returns the rows that these blocks complete. All is copied, because a thread may outlive a cancelled call."""
-        rows, pieces = {}, self._partial_row
+        rows = {}
+        pieces = self._partial_row
         for block in blocks:
             left = memoryview(block)
             while left:
                 number, filled = divmod(self._bytes, BLOCK_ROW_BYTES)
-                piece, left = left[: BLOCK_ROW_BYTES - filled], left[BLOCK_ROW_BYTES - filled :]
+                piece = left[: BLOCK_ROW_BYTES - filled]
+                left = left[BLOCK_ROW_BYTES - filled :]
                 pieces.append(piece)
                 self._bytes += len(piece)
                 if filled + len(piece) == BLOCK_ROW_BYTES:
-                    rows[number], pieces = b"".join(pieces), []
+                    rows[number] = b"".join(pieces)
+                    pieces = []
         self._partial_row = [b"".join(pieces)] if pieces else []
         return rows
 
@@ -98,7 +108,9 @@ class PostgresStage:
         if self._partial_row:
             rows[self._bytes // BLOCK_ROW_BYTES] = b"".join(self._partial_row)
         await self._send(rows | {DIGESTS_ROW: bytes(digests)})
-        self._is_over, header, commits = True, self._header, self._commits
+        self._is_over = True
+        header = self._header
+        commits = self._commits
         row = ShardRow(
             data_id=header.data_id,
             position=header.position,

@@ -65,7 +65,9 @@ class PostgresStorage:
     """
 
     def __init__(self, url: DriveUrl, opening: DriveOpening, claim: OwnerClaim) -> None:
-        self.root, self._address, self._claim = url, parse_schema_address(url), claim
+        self.root = url
+        self._address = parse_schema_address(url)
+        self._claim = claim
         self.is_out_of_space = self.may_retry = False
         self._writing = threading.Lock()
         with ExitStack() as on_error, translating_errors():
@@ -81,8 +83,10 @@ class PostgresStorage:
             self.durable, self.rollback = resume_commits(
                 index, self.apply, opening.drive, opening.acknowledged
             )
-            self.control, self.last_body = index.control(), index.last_body()
-            self.scrub, self.has_changes = index.value(SCRUB), index.has_changes()
+            self.control = index.control()
+            self.last_body = index.last_body()
+            self.scrub = index.value(SCRUB)
+            self.has_changes = index.has_changes()
             self.incarnations = index.value(INCARNATIONS)
             on_error.pop_all()
 

@@ -63,7 +63,8 @@ async def _replicating_buckets(context: AdminContext) -> dict[str, list[str]]:
 
 
 async def _add(context: AdminContext, request: api.AddRemote) -> api.RemoteCheck:
-    core, settings = context.node.core, request.settings
+    core = context.node.core
+    settings = request.settings
     _check_settings(settings)
     if not request.secret_key.isprintable():
         raise ConfigError("the secret key must be one line of text")

@@ -32,7 +32,8 @@ class RemoteClients:
     """The clients of one user of remotes in one process, each with its pool of connections. Close it with `aclose`."""
 
     def __init__(self, core: Coordinator) -> None:
-        self._registry, self._runtime = core.registries.of(REMOTES), core.runtime
+        self._registry = core.registries.of(REMOTES)
+        self._runtime = core.runtime
         self._clients: dict[str, tuple[RegistryEntry[RemoteSettings], RemoteS3]] = {}
 
     async def find(self, name: str) -> "RemoteS3":
@@ -47,7 +48,8 @@ class RemoteClients:
         if known is not None and known[0] == entry:
             return known[1]
         client = await make_client(entry.settings, self._registry.secret_of(entry), self._runtime)
-        replaced, self._clients[name] = self._clients.get(name), (entry, client)
+        replaced = self._clients.get(name)
+        self._clients[name] = (entry, client)
         if replaced is not None:
             await replaced[1].aclose()
         return client

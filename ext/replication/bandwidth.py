@@ -3,7 +3,8 @@
 import attrs
 import trio
 
-_LARGEST_PORTION, _SMALLEST_PORTION = 256 * 1024, 1024
+_LARGEST_PORTION = 256 * 1024
+_SMALLEST_PORTION = 1024
 _PORTIONS_PER_SECOND = 64  # so that no transfer among many pauses until its server gives up
 _BURST_SECONDS = 0.1
 

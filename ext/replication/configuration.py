@@ -39,7 +39,8 @@ BeginRules = Callable[[Bucket, Sequence[str]], Awaitable[int]]
 def replication_operations(begin: BeginRules) -> Sequence[S3Operation[Any]]:
     """Returns the three operations."""
     operation = partial(S3Operation[Any], target=BUCKET, query="replication")
-    read, change = "s3:GetReplicationConfiguration", "s3:PutReplicationConfiguration"
+    read = "s3:GetReplicationConfiguration"
+    change = "s3:PutReplicationConfiguration"
     return [
         operation("GetBucketReplication", "GET", action=read, run=_get),
         operation("PutBucketReplication", "PUT", action=change, run=partial(_put, begin)),
@@ -124,7 +125,8 @@ def carry_over(old: Replication | None, new: Replication) -> Replication:
         return new
     kept: dict[str, ReplicationRule] = {}
     for destination in new.destinations:
-        before, after = _in_force(old, destination), _in_force(new, destination)
+        before = _in_force(old, destination)
+        after = _in_force(new, destination)
         if list(map(_selection, before)) == list(map(_selection, after)):
             for was, one in zip(before, after, strict=True):
                 kept[one.rule_id] = replace(one, since=was.since, since_wall_ms=was.since_wall_ms)
@@ -141,7 +143,8 @@ def find_former_rules(old: Replication | None, new: Replication) -> tuple[Replic
         return ()
     found: list[ReplicationRule] = []
     for destination in new.destinations:
-        before, after = _in_force(old, destination), _in_force(new, destination)
+        before = _in_force(old, destination)
+        after = _in_force(new, destination)
         if list(map(_selection, before)) == list(map(_selection, after)):
             found += (rule for rule in old.former if rule.bucket == destination)
         else:
@@ -169,5 +172,6 @@ async def _get(_context: Context, request: S3Request) -> Response:
 
 async def _delete(context: Context, request: S3Request) -> Response:
     """DeleteBucketReplication. Changes that are still waiting are dropped."""
-    change, nothing = REPLICATION.set_to(None), Resubscribe(QUEUE_PREFIX, ())
+    change = REPLICATION.set_to(None)
+    nothing = Resubscribe(QUEUE_PREFIX, ())
     return await write_settings(context, request, change, 204, resubscribe=nothing)

@@ -126,7 +126,8 @@ class ClusterDestination:
     ) -> tuple[list[ListedVersion], dict[bytes, ListedVersion]]:
         """See Destination."""
         listed = await list_key(self.target.server, self.target.name, sources[0].key.decode())
-        by_id, found = {one.version_id: one for one in listed}, {}
+        by_id = {one.version_id: one for one in listed}
+        found = {}
         for version in (source.version for source in sources):
             namesake = by_id.get(version_text(version.version_id))
             is_same = namesake is not None and namesake.second == version.mtime_ms // 1000
@@ -136,7 +137,9 @@ class ClusterDestination:
 
     async def send(self, source: SourceVersion, *, revives: bool) -> str:
         """See Destination."""
-        version, meta, transfer = source.version, source.meta, Transfer(source, self.target)
+        version = source.version
+        meta = source.meta
+        transfer = Transfer(source, self.target)
         etag = "" if version.delete_marker else await source.etag()
         headers = replica_headers(
             version, etag, meta.changed, revives=revives, with_id=self.takes_foreign_ids
@@ -181,7 +184,8 @@ class OtherDestination:
         self, unsent: Sequence[SourceVersion], known_ids: Collection[str | None]
     ) -> dict[bytes, str]:
         """See Destination. Each version is recorded before the next is sent, so it can only be the current one."""
-        first, key = unsent[0], unsent[0].key.decode()
+        first = unsent[0]
+        key = unsent[0].key.decode()
         if not first.version.delete_marker:
             return await self._identify(unsent, ListedVersion(version_id="", mtime_ms=0))
         newest = await KeyListing(self.target.server, self.target.name, key, page_size=1).newest()
@@ -225,7 +229,8 @@ class OtherDestination:
 
     async def send(self, source: SourceVersion, *, revives: bool) -> str:
         """See Destination."""
-        headers, meta = {}, source.meta
+        headers = {}
+        meta = source.meta
         if not source.version.delete_marker:
             is_retained = meta.lock.is_retained(source.context.earliest_now())
             headers = source.object_headers() | source.attribute_headers(with_retention=is_retained)
@@ -241,7 +246,9 @@ class OtherDestination:
 
     async def update(self, source: SourceVersion) -> None:
         """See Destination. A retention is never shortened or removed there."""
-        server, bucket, key = self.target.server, self.target.name, source.key.decode()
+        server = self.target.server
+        bucket = self.target.name
+        key = source.key.decode()
         if not source.state.version_id:
             return
         there = ListedVersion(version_id=source.state.version_id, mtime_ms=0)

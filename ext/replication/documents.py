@@ -10,8 +10,11 @@ from s3.protocol.documents import parse_document
 from s3.protocol.xml import Element, element, nested
 from s3.request import parse_count
 
-REMOTE_ARN, _BUCKET_ARN = "arn:storectl:remote:::", "arn:aws:s3:::"
-_MAX_RULES, _MAX_ID, _MAX_PREFIX = 1000, 255, 1024
+REMOTE_ARN = "arn:storectl:remote:::"
+_BUCKET_ARN = "arn:aws:s3:::"
+_MAX_RULES = 1000
+_MAX_ID = 255
+_MAX_PREFIX = 1024
 _MAX_DESTINATIONS = 8  # each has its own place in the change feed and in the record of a version
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]")
 _HEADER_VALUE = re.compile(r"[!-~]{1,2048}")
@@ -20,7 +23,8 @@ _HEADER_VALUE = re.compile(r"[!-~]{1,2048}")
 def parse_replication(body: bytes) -> Replication:
     """Parses a configuration. Raises S3Error."""
     root = parse_document(body, "ReplicationConfiguration")
-    role, nodes = root.get("Role"), root.all("Rule")
+    role = root.get("Role")
+    nodes = root.all("Rule")
     if role is None or not 1 <= len(nodes) <= _MAX_RULES:
         raise S3Error("MalformedXML")
     if not role.startswith(REMOTE_ARN):
@@ -39,8 +43,10 @@ def parse_replication(body: bytes) -> Replication:
 
 
 def _parse_rule(node: Element, number: int) -> ReplicationRule:
-    enabled, priority = _is_enabled(node), node.get("Priority")
-    destination, criteria = node.child("Destination"), node.child("SourceSelectionCriteria")
+    enabled = _is_enabled(node)
+    priority = node.get("Priority")
+    destination = node.child("Destination")
+    criteria = node.child("SourceSelectionCriteria")
     arn = destination.get("Bucket")
     if arn is None:
         raise S3Error("MalformedXML")

@@ -67,7 +67,9 @@ class _Process:
                 await self.site.find()
                 await node.core.feed.serve(QUEUE_PREFIX, self._deliver)
         finally:
-            replicator, self._replicator, self._running = self._replicator, None, None
+            replicator = self._replicator
+            self._replicator = None
+            self._running = None
             if replicator is not None:
                 with trio.move_on_after(1, shield=True):
                     await replicator.links.aclose()

@@ -102,7 +102,8 @@ class ReplicationRoute:
 
     def select(self, key: bytes, version: Version, request: KeyRequest) -> SourceVersion | None:
         """Returns a version with its rule if it belongs in the destination, and otherwise None."""
-        meta, known_as = decode(version.attributes), self.destination_id
+        meta = decode(version.attributes)
+        known_as = self.destination_id
         rule = self.replication.rule_for(self.destination, key.decode(), version, meta)
         if rule is None:
             return None
@@ -176,7 +177,8 @@ class KeyStep:
             RemoteError: The destination has failed, or has refused a question about the key.
             ClusterError: This cluster cannot read or change the key now.
         """
-        route, request = self._route, self._request
+        route = self._route
+        request = self._request
         history = await route.read_history(self._key, request)
         selected = (route.select(self._key, version, request) for version in history)
         sources = [one for one in selected if one and one.meta.encryption.algorithm != CUSTOMER]

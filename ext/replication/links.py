@@ -42,8 +42,10 @@ class DestinationLinks:
     """Opens destinations. `share` returns the part of each bandwidth limit that falls to this node."""
 
     def __init__(self, core: Coordinator, share: Callable[[], float], emit: Emit) -> None:
-        self._remotes, self._clients = core.registries.of(REMOTES), RemoteClients(core)
-        self._share, self._emit = share, emit
+        self._remotes = core.registries.of(REMOTES)
+        self._clients = RemoteClients(core)
+        self._share = share
+        self._emit = emit
         self._limits: defaultdict[str, Bandwidth] = defaultdict(Bandwidth)
         self.by_queue: dict[str, DestinationLink] = {}  # by the name of the queue of writes
         self.aclose = self._clients.aclose
@@ -65,7 +67,8 @@ class DestinationLinks:
             since = asked_at - (0 if is_suspect or link.problem else _TRUSTED_SECONDS)
             try:
                 async with fail_after_waiting(_CHECK_SECONDS):
-                    target, known = await self._find_target(route), link.destination
+                    target = await self._find_target(route)
+                    known = link.destination
                     if known and _is_same(link.target, target) and link.checked_at >= since:
                         return known
                     # Before that level, the rules could not name another owner.
@@ -102,7 +105,8 @@ class DestinationLinks:
             self._emit(DestinationUnavailable(**names, reason=problem))
         elif link.problem and not problem:
             self._emit(DestinationAvailable(**names))
-        link.problem, link.checked_at = problem, trio.current_time()
+        link.problem = problem
+        link.checked_at = trio.current_time()
 
 
 def _is_same(known: RemoteBucket | None, target: RemoteBucket) -> bool:

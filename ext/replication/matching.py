@@ -24,7 +24,8 @@ def match_versions(
     positions = {one.version_id: position for position, one in enumerate(listed)}
     claimed = {version_id for _, version_id in wanted}
     found: list[ListedVersion | None] = []
-    following, is_hidden = 0, not listed or listed[0].version_id in claimed
+    following = 0
+    is_hidden = not listed or listed[0].version_id in claimed
     for is_marker, version_id in wanted:
         position = positions.get(version_id)
         if position is None and is_marker and following < len(listed):

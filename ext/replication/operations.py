@@ -59,7 +59,8 @@ async def _get_status(
             for one in all_
             if (one.bucket, one.destination) == names
         ]
-        writes, mark_ms = backlog.of(route.queue), backlog.high_water_ms(route.queue)
+        writes = backlog.of(route.queue)
+        mark_ms = backlog.high_water_ms(route.queue)
         scans = backlog.of(scan_queue(route.queue))
         is_starting = any(rule.enabled and rule.since is None for rule in route.replication.rules)
         status = replace(

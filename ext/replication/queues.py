@@ -57,10 +57,8 @@ def subscribe_to_writes(bucket: Bucket, replication: Replication) -> Resubscribe
     found = []
     for destination in replication.destinations:
         name = write_queue(bucket, replication, destination)
-        prefix, causes = (
-            common_prefix(replication, destination),
-            (*CLIENT_UPDATES, CauseName.REPLICA),
-        )
+        prefix = common_prefix(replication, destination)
+        causes = (*CLIENT_UPDATES, CauseName.REPLICA)
         found += [
             Subscription(name, kinds=(ChangeKind.CREATED, ChangeKind.MARKER), prefix=prefix),
             Subscription(name, kinds=(ChangeKind.UPDATED,), causes=causes, prefix=prefix),

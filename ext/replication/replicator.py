@@ -38,14 +38,17 @@ from s3.request import Context
 _KEYS_AT_ONCE = 16  # for each queue and set
 _SCAN_PAGE = 1000  # versions
 # A scan pauses while its queue has one entry for each KiB that the feed's queues may take, within these bounds.
-_LEAST_WAITING, _MOST_WAITING = 32, 10_000
+_LEAST_WAITING = 32
+_MOST_WAITING = 10_000
 
 
 class Replicator:
     """Replicates the changes of the sets that one node leads."""
 
     def __init__(self, node: Node, context: Context, background: Background, emit: Emit) -> None:
-        self._core, self._context, self._emit = node.core, context, emit
+        self._core = node.core
+        self._context = context
+        self._emit = emit
         self.links = DestinationLinks(node.core, lambda: node.core.feed.led_share, emit)
         self.attempts: Attempts[tuple[str, bytes]] = Attempts(background)  # by queue and key
         self._postponed: set[str] = set()  # the queues for which `_postpone` has added a scan
@@ -77,7 +80,8 @@ class Replicator:
             await self._postpone(route, subscriber, reason)
             return ()
         destination = await self.links.open(route)
-        scans, undone = by_key.pop(b"", ()), set[bytes]()
+        scans = by_key.pop(b"", ())
+        undone = set[bytes]()
 
         async def replicate(key: bytes) -> None:
             attempt = partial(self._attempt, route, destination, key, by_key[key])
@@ -131,7 +135,8 @@ class Replicator:
         try:
             refusals = await KeyStep(route, destination, key, request).run()
         except (RemoteError, ClusterError) as error:
-            undone, reason = changes, str(error)
+            undone = changes
+            reason = str(error)
         else:
             undone = [one for one in changes if request.is_whole or one.version_id in refusals]
             reason = next(iter(refusals.values()), "")

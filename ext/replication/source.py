@@ -103,7 +103,8 @@ class SourceVersion:
 
     def object_headers(self) -> dict[str, str]:
         """Returns the headers that give a new object its metadata, its storage class and its encryption."""
-        encryption, pairs = self.meta.encryption, response_headers(self.meta, {})
+        encryption = self.meta.encryption
+        pairs = response_headers(self.meta, {})
         # The name of a tier means nothing to another server.
         own_class = self.meta.storage_class if self.version.tiered is None else ""
         if storage_class := self.rule.storage_class or own_class:

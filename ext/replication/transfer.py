@@ -100,12 +100,14 @@ class Transfer:
         return stored
 
     async def _upload(self, headers: Mapping[str, str]) -> Mapping[str, str]:
-        source, server = self._source, self._target.server
+        source = self._source
+        server = self._target.server
         pieces = await source.pieces()
         etags = await self._find_sent_parts()
         if etags is None:
             created = await server.document(self.request("POST", {"uploads": ""}, headers))
-            upload_id, etags = created.get("UploadId") or "", {}
+            upload_id = created.get("UploadId") or ""
+            etags = {}
             await source.record(replace(source.state, upload_id=upload_id))
         await self._send_parts([piece for piece in pieces if piece.number not in etags], etags)
         request = self.request("POST", {"uploadId": source.state.upload_id})

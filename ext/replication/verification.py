@@ -25,7 +25,8 @@ async def verify_key(
         return []
     listed, replicas = await destination.locate(sources)
     positions = {one.version_id: position for position, one in enumerate(listed)}
-    found, last = [], -1
+    found = []
+    last = -1
     for source in sources:
         replica = replicas.get(source.version.order)
         if replica is None:
@@ -69,7 +70,9 @@ async def _check_current(
 
 
 async def _compare(source: SourceVersion, replica: ListedVersion, destination: Destination) -> str:
-    version, meta, target = source.version, source.meta, destination.target
+    version = source.version
+    meta = source.meta
+    target = destination.target
     if version.delete_marker or replica.is_marker:
         return "" if version.delete_marker == replica.is_marker else "is of another kind"
     if replica.size != size_of(version):

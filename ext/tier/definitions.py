@@ -29,7 +29,8 @@ _MAX_PREFIX = 512
 
 async def list_tiers(core: Core) -> list[api.TierInfo]:
     """See ListTiers. Raises UnavailableError."""
-    found, health = [], await health_of_tiers(core.registers).read()
+    found = []
+    health = await health_of_tiers(core.registers).read()
     for name, entry in (await core.registries.of(TIERS).read()).items():
         tasks, _ = await read_tasks(
             core.registers, name, TaskQueue.CLEANUP, limit=api.MOST_TASKS_COUNTED
@@ -59,7 +60,8 @@ async def add_tier(
             raise ExistsError(f"tier {name} exists, and its location cannot be changed")
         return TierEntry(location)
 
-    tiers, remotes = core.registries.of(TIERS), core.registries.of(REMOTES)
+    tiers = core.registries.of(TIERS)
+    remotes = core.registries.of(REMOTES)
     known = (await tiers.read()).get(name)
     add(known.settings if known is not None else None)
     await remotes.find(location.remote)
@@ -75,7 +77,8 @@ async def remove_tier(core: Coordinator, name: str, *, force: bool) -> None:
     version refers to the copy, or the copy is deleted. A version that stops referring to it leaves a task again. If
     there are no tasks, then no versions, and then again no tasks, the tier therefore has no copies.
     """
-    tiers, attempt = core.registries.of(TIERS), core.runtime.rng.randbytes(16)
+    tiers = core.registries.of(TIERS)
+    attempt = core.runtime.rng.randbytes(16)
     if name not in await tiers.read():
         await _release_remotes(core, name)  # in case an earlier attempt ended before that
         raise NotFoundError("tier", name)

@@ -111,7 +111,8 @@ class _Process:
     async def run(self, node: Node, emit: Emit) -> None:
         """Runs the background work of a node."""
         await self._is_connected.wait()
-        context, settings = node.store.context, self._settings
+        context = node.store.context
+        settings = self._settings
         worker = TierWorker(
             context=context,
             restorer=Restorer(
@@ -162,7 +163,8 @@ class _Process:
         self, context: AdminContext, request: api.RemoveTier
     ) -> api.RemovalProgress:
         """Handles RemoveTier. Success is never taken from an earlier job, which may have been about an earlier tier."""
-        node, job = context.node, self._removals.get(request.tier)
+        node = context.node
+        job = self._removals.get(request.tier)
         if job is None or not (job.is_running or (request.join and job.has_failed)):
             job = self._removals[request.tier] = _Job(None)
             work = partial(remove_tier, node.core, request.tier, force=request.force)

@@ -57,10 +57,8 @@ async def _parse(_context: Context, request: S3Request) -> RestoreObject:
     if not body:
         raise S3Error("MissingRequestBodyError")
     root = parse_document(body, "RestoreRequest")
-    text, speeds = (
-        root.get("Days"),
-        {root.get("Tier"), root.child("GlacierJobParameters").get("Tier")},
-    )
+    text = root.get("Days")
+    speeds = {root.get("Tier"), root.child("GlacierJobParameters").get("Tier")}
     if text is None or not speeds <= _SPEEDS:
         raise S3Error("MalformedXML")
     days = parse_count(text, "Days")

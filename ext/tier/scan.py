@@ -73,8 +73,11 @@ class Transitions:
     """The scans of one node."""
 
     def __init__(self, node: Node, settings: TierSettings, day_seconds: float) -> None:
-        self._node, self._settings, self._day_seconds = node, settings, day_seconds
-        self._runtime, self._tiers = node.core.runtime, node.core.registries.of(TIERS)
+        self._node = node
+        self._settings = settings
+        self._day_seconds = day_seconds
+        self._runtime = node.core.runtime
+        self._tiers = node.core.registries.of(TIERS)
         self._locks = defaultdict[str, trio.Lock](trio.Lock)
 
     async def run(self) -> None:
@@ -118,7 +121,8 @@ class Transitions:
             self._runtime.emit(TransitionFailed(bucket=scan.name, reason=done.problem))
 
     async def _scan(self, scan: BucketScan) -> None:
-        core, store = self._node.core, self._node.store
+        core = self._node.core
+        store = self._node.store
         first = await store.get_bucket(scan.name)
         pages = KeyPages(store, first, self._rules_of(first).prefixes, skips_corrupt=True)
         while pages.has_more and scan.failures_in_a_row < _FAILURES_IN_A_ROW:
@@ -161,7 +165,8 @@ class Transitions:
                     scan.progress, failed=scan.progress.failed + 1, problem=problem
                 )
                 continue
-            scan.failures_in_a_row, so_far = 0, scan.progress
+            scan.failures_in_a_row = 0
+            so_far = scan.progress
             if is_moved:
                 size = so_far.bytes + move.version.size
                 scan.progress = replace(so_far, versions=so_far.versions + 1, bytes=size)
@@ -190,7 +195,8 @@ def _find_moves(
     rules: TransitionRules, key: bytes, versions: Sequence[Version], now: float
 ) -> Iterator[_Move]:
     """Yields the transitions that are due among the versions of a key."""
-    facts, name = [facts_of(version) for version in versions], key.decode()
+    facts = [facts_of(version) for version in versions]
+    name = key.decode()
 
     def relabel(index: int, present: str, tier: str, current: Version) -> bytes | None:
         changed = [*facts[:index], facts_of(current)]  # its tags may have changed

@@ -29,8 +29,10 @@ class RemoteTiers:
     """Implements TierStorage. Close it with `aclose`."""
 
     def __init__(self, core: Coordinator, part_bytes: int) -> None:
-        self._core, self._part_bytes = core, part_bytes
-        self._registry, self._clients = core.registries.of(TIERS), RemoteClients(core)
+        self._core = core
+        self._part_bytes = part_bytes
+        self._registry = core.registries.of(TIERS)
+        self._clients = RemoteClients(core)
 
     async def aclose(self) -> None:
         """Closes the idle connections."""

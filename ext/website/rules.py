@@ -29,11 +29,14 @@ class WebsiteRedirect(msgspec.Struct, frozen=True, array_like=True, kw_only=True
 
     def location(self, scheme: str, host: str, key: str, matched: str = "") -> str:
         """Returns the absolute URL for a request whose key begins with `matched`."""
-        written, kept = "", key
+        written = ""
+        kept = key
         if self.key is not None:
-            written, kept = self.key, ""
+            written = self.key
+            kept = ""
         elif self.key_prefix is not None:
-            written, kept = self.key_prefix, key.removeprefix(matched)
+            written = self.key_prefix
+            kept = key.removeprefix(matched)
         # Single-page applications redirect to "#!/" and the like, so a rule may write a fragment or a query.
         path = quote(written, safe="/#!?=&") + quote(kept)
         return f"{self.protocol or scheme}://{self.host or host}/{path}"
@@ -94,7 +97,8 @@ def parse_website(body: bytes) -> Website:
 
 
 def _parse_rule(node: Element) -> RoutingRule:
-    condition, redirect = node.child("Condition"), node.child("Redirect")
+    condition = node.child("Condition")
+    redirect = node.child("Redirect")
     if not redirect.children:
         raise S3Error("InvalidRequest", "A routing rule needs a Redirect that is not empty.")
     status = _status(condition, "HttpErrorCodeReturnedEquals")

@@ -57,7 +57,8 @@ class WebsiteServer:
     """The websites of one process."""
 
     def __init__(self, context: Context) -> None:
-        self._context, self._buckets = context, BucketLookup(context.objects)
+        self._context = context
+        self._buckets = BucketLookup(context.objects)
 
     async def answer(
         self, name: str, head: RequestHead, trace: RequestTrace, run: RunAnonymously
@@ -157,7 +158,8 @@ class _WebsiteRequest(msgspec.Struct, frozen=True):
         The S3 API conceals a missing key as 403 from those who may not list the bucket, but a website must say 404.
         This answer does not depend on whether the key exists, so it reveals nothing.
         """
-        now, context = self.context.now(), self.context
+        now = self.context.now()
+        context = self.context
         facts = RequestFacts(
             identity=ANONYMOUS,
             verified=UNSIGNED,

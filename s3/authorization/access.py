@@ -60,8 +60,11 @@ class RequestAccess:
     def __init__(
         self, context: Context, lookup: BucketLookup, facts: RequestFacts, target: Need, cached: Bucket | None = None
     ) -> None:  # fmt: skip
-        self._context, self._lookup, self._facts = context, lookup, facts
-        self._action, self._of_account = target.action, target.action in _OF_ACCOUNT
+        self._context = context
+        self._lookup = lookup
+        self._facts = facts
+        self._action = target.action
+        self._of_account = target.action in _OF_ACCOUNT
         self._buckets: dict[str, Bucket | NotFoundError] = {}
         self._fresh_until = -math.inf
         self._versions: dict[tuple[str, bytes | None, bytes | None], Object | NotFoundError] = {}
@@ -254,15 +257,14 @@ class RequestAccess:
     ) -> Decision:
         """Decides on a permission whose bucket has been looked up. `attributes` is None if the version is unread."""
         identity = self._facts.identity
-        own, actor = identity.grants, identity.actor
+        own = identity.grants
+        actor = identity.actor
         if need.action in _ALWAYS_FOR_ROOT and own.everything and not (own.limits or actor):
             return Decision.ALLOW
         meta = None if attributes is None else decode(attributes)
-        owner, of_bucket, ownership = (
-            identity.owner,
-            _NO_STATEMENTS,
-            Ownership(identity.owner_id, None),
-        )
+        owner = identity.owner
+        of_bucket = _NO_STATEMENTS
+        ownership = Ownership(identity.owner_id, None)
         permission = (_BY_OBJECT_ACL if need.existing else _BY_BUCKET_ACL).get(need.action)
         if not self._of_account and isinstance(bucket := self._buckets[need.bucket], Bucket):
             owner = bucket.owner

@@ -33,7 +33,8 @@ async def run_on_cached_bucket(
         new_access: Creates an authorizer that uses the given record, or that looks the bucket up.
         run: Authorizes the request and runs its operation.
     """
-    access, replayable = new_access(cached), _ReplayableBody(body)
+    access = new_access(cached)
+    replayable = _ReplayableBody(body)
     try:
         return await run(access, replayable)
     except StaleBucketError:
@@ -62,7 +63,8 @@ class _ReplayableBody:
     """A RequestBody that keeps the bytes that were read from it, if it is short."""
 
     def __init__(self, body: RequestBody) -> None:
-        self._body, self.length = body, body.length
+        self._body = body
+        self.length = body.length
         self._kept = bytearray()
         self._position = 0
         self.is_spent = False  # bytes were read that were not kept

@@ -131,7 +131,9 @@ def find_defects(statement: Statement, known: KnownActions) -> Iterator[Defect]:
 
 def find_trust_defects(trust: TrustStatement) -> Iterator[Defect]:
     """Yields the defects of a statement of a trust policy."""
-    statement, principals, known = trust.statement, trust.principals, KnownActions(())
+    statement = trust.statement
+    principals = trust.principals
+    known = KnownActions(())
     has_users = bool(principals.user_ids or principals.account_ids)
     by_key, by_token = map(statement.names, (ASSUME_ROLE, ASSUME_WITH_WEB_IDENTITY))
     if not statement.allow:

@@ -22,7 +22,8 @@ from s3.request import Identity, Need
 from s3.signatures.sigv4 import Verified, parse_amz_date
 
 RETAIN_UNTIL = "s3:object-lock-retain-until-date"
-_RETENTION_DAYS, _TAG_KEYS = "s3:object-lock-remaining-retention-days", "s3:requestobjecttagkeys"
+_RETENTION_DAYS = "s3:object-lock-remaining-retention-days"
+_TAG_KEYS = "s3:requestobjecttagkeys"
 _LISTING = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
 _TAGS = frozenset({REQUEST_TAG, _TAG_KEYS})
 _RETENTION = frozenset({"s3:object-lock-mode", RETAIN_UNTIL, _RETENTION_DAYS})
@@ -105,7 +106,8 @@ class PermissionFacts(msgspec.Struct, frozen=True):
         return None if value is None else (value,)
 
     def _argument(self, key: str) -> Sequence[str] | None:
-        is_tag, arguments = key.startswith(REQUEST_TAG), self.need.arguments
+        is_tag = key.startswith(REQUEST_TAG)
+        arguments = self.need.arguments
         if (REQUEST_TAG if is_tag else key) not in ARGUMENT_KEYS.get(self.need.action, ()):
             return None
         if arguments is None:

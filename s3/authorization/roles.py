@@ -40,7 +40,8 @@ class TrustingRole:
 
 def trusts_caller(role: TrustingRole, identity: Identity, request: RoleRequest) -> bool:
     """Returns whether the holder of an access key may assume a role."""
-    facts, grants = _TrustFacts.of(identity, ASSUME_ROLE, request), identity.grants
+    facts = _TrustFacts.of(identity, ASSUME_ROLE, request)
+    grants = identity.grants
     named = [one for one in role.trust if one.principals.include(facts, with_users=True)]
     matching = [one for one in named if _holds(one.statement, ASSUME_ROLE, facts)]
     if not matching or not all(one.statement.allow for one in matching):

@@ -18,7 +18,8 @@ def validate_policy(
     document: str, actions: Collection[str] | None, *, of_bucket: str = ""
 ) -> Sequence[Statement]:
     """Returns the statements of an identity policy, or with `of_bucket` those of that bucket's policy."""
-    statements, known = parse_policy(document, of_bucket=of_bucket), KnownActions(actions)
+    statements = parse_policy(document, of_bucket=of_bucket)
+    known = KnownActions(actions)
     if of_bucket:
         _check_tenant_cost(statements)
     _refuse_defects(find_defects(statement, known) for statement in statements)

@@ -152,7 +152,8 @@ class ChunkDecoder:
         if self._expected is _Expected.TRAILER:
             # AWS signs a trailer with a newline appended, and minio-go sends that newline before the line's CRLF.
             if text == line:
-                self._trailer, self._expected = line[:-1], _Expected.TRAILER_END
+                self._trailer = line[:-1]
+                self._expected = _Expected.TRAILER_END
             else:
                 self._check_trailer(text)
         elif self._expected is _Expected.TRAILER_END:
@@ -185,7 +186,8 @@ class ChunkDecoder:
             raise S3Error(
                 "IncompleteBody", "The body is shorter than x-amz-decoded-content-length."
             )
-        self._left, self._missing = size, self._missing - size
+        self._left = size
+        self._missing = self._missing - size
         self._expected = _Expected.CHUNK_END if size else _Expected.TRAILER
 
     def _check_trailer(self, line: bytes) -> None:

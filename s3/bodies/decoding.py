@@ -57,7 +57,8 @@ class SignedBody:
         memory: DocumentMemory | None = None,
     ) -> None:
         self._memory = memory
-        self._raw, self._verified = raw, verified
+        self._raw = raw
+        self._verified = verified
         self._wanted = announced_checksum(head.headers) if with_checksum else None
         self._named = named_algorithm(head.headers) if with_checksum else None
         if self._wanted and self._named and self._wanted.algorithm is not self._named:
@@ -193,7 +194,8 @@ class SignedBody:
             )  # fmt: skip
         if self._wanted is None or self._checksum is None:
             return VerifiedBody(size, md5, None)
-        algorithm, computed = self._wanted.algorithm, self._checksum.digest()
+        algorithm = self._wanted.algorithm
+        computed = self._checksum.digest()
         expected = self._wanted.value
         if expected is None and not self._is_unannounced:
             sent = (

@@ -18,7 +18,9 @@ class CorsHandler:
     def __init__(
         self, buckets: BucketLookup, objects: Objects, default: DefaultCors | None
     ) -> None:
-        self._buckets, self._objects, self._default = buckets, objects, default
+        self._buckets = buckets
+        self._objects = objects
+        self._default = default
 
     async def answer_preflight(self, head: RequestHead, bucket: str | None) -> Response:
         """Answers an OPTIONS request, or raises an S3Error that does not reveal whether the bucket exists."""

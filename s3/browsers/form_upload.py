@@ -61,7 +61,8 @@ class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
     def answer(self, done: Response) -> Response:
         """Converts the response of the PutObject to the redirect or status that the form asked for."""
         headers = {name.lower(): value for name, value in done.headers}
-        bucket, key = self.route.bucket or "", (self.route.key or b"").decode()
+        bucket = self.route.bucket or ""
+        key = (self.route.key or b"").decode()
         etag = headers[b"etag"].decode()
         page = self.fields.get("success_action_redirect") or self.fields.get("redirect") or ""
         if _is_redirect_url(page):
@@ -146,21 +147,27 @@ async def _verify(
     fields: Mapping[str, str], credentials: Credentials, region: str, *, signature_v2: bool
 ) -> tuple[Verified, Credential | None]:
     """Verifies the signature of the policy. The credential is None for an unsigned form. Raises S3Error."""
-    policy, amz_date, scope_text = fields.get("policy", ""), "", ""
+    policy = fields.get("policy", "")
+    amz_date = ""
+    scope_text = ""
     if "x-amz-signature" in fields:
         scope = parse_scope(fields.get("x-amz-credential", ""), "InvalidArgument")
         if region and scope.region != region:
             raise S3Error(
                 "InvalidArgument", f"The region '{scope.region}' is wrong; expecting '{region}'."
             )
-        access_key, given, region = scope.access_key, fields["x-amz-signature"], scope.region
-        amz_date, scope_text = _signing_time(fields.get("x-amz-date", ""), scope.date), scope.text
+        access_key = scope.access_key
+        given = fields["x-amz-signature"]
+        region = scope.region
+        amz_date = _signing_time(fields.get("x-amz-date", ""), scope.date)
+        scope_text = scope.text
 
         def sign(secret: str) -> bytes:
             key = signing_key(secret, scope.date, scope.region)
             return hmac.new(key, policy.encode(), "sha256").hexdigest().encode()
     elif "signature" in fields and signature_v2:
-        access_key, given = fields.get("awsaccesskeyid", ""), fields["signature"]
+        access_key = fields.get("awsaccesskeyid", "")
+        given = fields["signature"]
 
         def sign(secret: str) -> bytes:
             return sign_v2(secret, policy)

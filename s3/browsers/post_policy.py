@@ -42,11 +42,13 @@ def check_policy(encoded: str, fields: Mapping[str, str], now: float) -> SizeRan
     conditions = document.get("conditions")
     if not isinstance(conditions, list):
         raise _malformed("Policy missing conditions.")
-    sizes, named = SizeRange(), set[str]()
+    sizes = SizeRange()
+    named = set[str]()
     for condition in conditions:
         match condition:
             case [str(operator), first, last] if operator.lower() == "content-length-range":
-                least, most = _size(first), _size(last)
+                least = _size(first)
+                most = _size(last)
                 if not 0 <= least <= most:
                     raise _malformed("Invalid content-length-range.")
                 upper = most if sizes.most is None else min(most, sizes.most)

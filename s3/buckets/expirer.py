@@ -189,7 +189,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         An imported version is older than its ballot. Its sender has chosen its date, so its predecessor is noncurrent
         only from its arrival. The exception is a migrated predecessor, whose history is taken over as it was.
         """
-        found, successor_arrived = [], 0.0
+        found = []
+        successor_arrived = 0.0
         for version in versions:
             arrived = self._date_of(version.mtime_ms, version.version_ballot.hlc)
             modified = version.mtime_ms / 1000 if version.is_imported else arrived
@@ -213,13 +214,15 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         """Removes expired versions page by page, and returns their number."""
         rules = settings_of(bucket).lifecycle
         prefixes = [rule.prefix for rule in rules if rule.enabled and rule.expires_versions]
-        removed, pages = 0, KeyPages(self.objects, bucket, prefixes, skips_corrupt=True)
+        removed = 0
+        pages = KeyPages(self.objects, bucket, prefixes, skips_corrupt=True)
         while pages.has_more and rules:
             await self.wait_running()
             began = trio.current_time()
             keys = await pages.read()
             bucket = await self._read_again(bucket)
-            rules, now = settings_of(bucket).lifecycle, self._trusted_now()
+            rules = settings_of(bucket).lifecycle
+            now = self._trusted_now()
             whole = {key: its for key, its in keys if self._has_expired(rules, key, its, now)}
             keys = [(key, versions) for key, versions in keys if key not in whole]
             expired = await self._without_waiting(bucket, self._find_expired(rules, keys, now))
@@ -311,7 +314,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     async def _remove_all(
         self, bucket: Bucket, expired: Sequence[tuple[bytes, Version, bool]]
     ) -> int:
-        removed, waiting = 0, iter(expired)
+        removed = 0
+        waiting = iter(expired)
 
         async def work() -> None:
             nonlocal removed
@@ -363,7 +367,9 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
 
     async def _expire_uploads(self, bucket: Bucket) -> int:
         """Aborts abandoned multipart uploads, and returns their number."""
-        removed, start, more = 0, b"", True
+        removed = 0
+        start = b""
+        more = True
         while more:
             await self.wait_running()
             began = trio.current_time()
@@ -372,9 +378,11 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             )
             rules = settings_of(await self._read_again(bucket)).lifecycle if uploads else ()
             for info in uploads:
-                key, now = info.key.decode(), self._trusted_now()
+                key = info.key.decode()
+                now = self._trusted_now()
                 begun = self._date_of(info.upload.mtime_ms, info.upload.created.hlc)
-                days, default = self.settings.day_seconds, self.settings.upload_days
+                days = self.settings.day_seconds
+                default = self.settings.upload_days
                 if expired_upload(rules, key, begun, now, days, default):
                     # It may have been completed or aborted meanwhile.
                     with self._passing_over(bucket, info.key), suppress(NotFoundError):

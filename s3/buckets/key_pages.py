@@ -20,7 +20,9 @@ class KeyPages:
         *,
         skips_corrupt: bool = False,
     ) -> None:
-        self._objects, self._bucket, self._skips_corrupt = objects, bucket, skips_corrupt
+        self._objects = objects
+        self._bucket = bucket
+        self._skips_corrupt = skips_corrupt
         self._prefixes = deque[bytes]()  # in order, and none begins with another
         for prefix in sorted(prefix.encode() for prefix in prefixes):
             if not self._prefixes or not prefix.startswith(self._prefixes[-1]):
@@ -41,7 +43,8 @@ class KeyPages:
             self._bucket, prefix=prefix, delimiter=b"", start=start, limit=_PAGE,
             skips_corrupt=self._skips_corrupt,
         )  # fmt: skip
-        entries, self._position = [*self._held, *page.entries], page.resume
+        entries = [*self._held, *page.entries]
+        self._position = page.resume
         if page.resume is None:
             self._prefixes.popleft()
         # The versions of the last key may continue on the next page.

@@ -234,7 +234,8 @@ def parse_lifecycle(
 
 def parse_rule(node: Element, number: int) -> LifecycleRule:
     """Reads the elements of a rule that S3 defines. `number` names a rule without an id. Raises S3Error."""
-    status, rule_id = node.get("Status"), node.get("ID") or f"rule-{number}"
+    status = node.get("Status")
+    rule_id = node.get("ID") or f"rule-{number}"
     actions = [child for child in node.children if child.name not in _NOT_ACTIONS]
     if status not in {"Enabled", "Disabled"} or not actions or not all(a.children for a in actions):
         raise S3Error("MalformedXML")
@@ -242,7 +243,8 @@ def parse_rule(node: Element, number: int) -> LifecycleRule:
         raise S3Error("InvalidArgument", "ID length should not exceed allowed limit of 255")
     wrappers, filters = find_filter(node)
     expiration, old, uploads = map(node.child, _ACTIONS)
-    date, marker = expiration.get("Date"), expiration.get("ExpiredObjectDeleteMarker")
+    date = expiration.get("Date")
+    marker = expiration.get("ExpiredObjectDeleteMarker")
     return LifecycleRule(
         rule_id=rule_id,
         enabled=status == "Enabled",
@@ -266,7 +268,9 @@ def parse_rule(node: Element, number: int) -> LifecycleRule:
 
 
 def _parse_transition(node: Element, days_name: str) -> Transition:
-    storage_class, days, date = node.get("StorageClass"), node.get(days_name), node.get("Date")
+    storage_class = node.get("StorageClass")
+    days = node.get(days_name)
+    date = node.get("Date")
     if not storage_class or (days is None) == (date is None):
         raise S3Error("MalformedXML", f"{node.name} needs a StorageClass, and an age or a date.")
     return Transition(
@@ -285,7 +289,8 @@ def _check_order(transitions: Sequence[Transition], days: int | None, date: int 
     by_date = {one.date for one in transitions if one.date is not None}
     if (by_days or days is not None) and (by_date or date is not None):
         raise S3Error("InvalidRequest", "The actions of a rule cannot mix Date and Days.")
-    times, end = by_days | by_date, date if days is None else days
+    times = by_days | by_date
+    end = date if days is None else days
     if min(len(times), len({one.storage_class for one in transitions})) < len(transitions):
         raise S3Error(
             "InvalidRequest", "The transitions of a rule must differ in time and storage class."

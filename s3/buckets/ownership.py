@@ -52,7 +52,8 @@ def ownership_of(bucket: Bucket, meta: ObjectMeta | None = None) -> Ownership:
         return Ownership(owner_id, None)
     acl = settings.acl
     if meta is not None:
-        owner_id, acl = meta.owner_id or owner_id, meta.acl
+        owner_id = meta.owner_id or owner_id
+        acl = meta.acl
     return Ownership(owner_id, without_public(acl) if acl and settings.block.ignore_acls else acl)
 
 
@@ -77,8 +78,10 @@ async def with_owner(
     Raises:
         S3Error: The bucket refuses the ACL, or it names an account that does not exist.
     """
-    settings, of_bucket = settings_of(bucket), bucket_owner_id(bucket)
-    owner_id, acl = writer.owner_id or of_bucket, None
+    settings = settings_of(bucket)
+    of_bucket = bucket_owner_id(bucket)
+    owner_id = writer.owner_id or of_bucket
+    acl = None
     if meta.acl is None and owner_id == of_bucket:
         return meta
     if meta.acl == BUCKET_OWNER_FULL_CONTROL and settings.ownership in {ENFORCED, PREFERRED}:

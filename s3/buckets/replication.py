@@ -17,7 +17,9 @@ from s3.buckets.extension_settings import ExtensionSetting
 from s3.encryption.segments import CUSTOMER, KMS
 from s3.objects.metadata import ObjectMeta, ReplicaState, decode
 
-PENDING, COMPLETED, FAILED = "PENDING", "COMPLETED", "FAILED"
+PENDING = "PENDING"
+COMPLETED = "COMPLETED"
+FAILED = "FAILED"
 # Rules write with the key of a remote, so setting them needs this action, as it needs iam:PassRole in AWS.
 USE_REMOTE = "admin:UseRemote"
 QUEUE_PREFIX = "replication:"  # of its queues in the change feed
@@ -149,7 +151,8 @@ def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
     replication = REPLICATION.of(bucket) if bucket.attributes else None
     if replication is None:
         return ""
-    meta, found = decode(version.attributes), set()
+    meta = decode(version.attributes)
+    found = set()
     for destination in replication.destinations:
         rule = replication.rule_for(destination, key.decode(), version, meta)
         state = replica_state(meta, replication.destination_id(destination))
@@ -188,7 +191,8 @@ async def may_wait_from_earlier_rules(
         state = replica_state(meta, replication.destination_id(destination))
         if rule is None or state is not None or rule.covers(version):
             continue
-        queue, measured = write_queue(bucket, replication, destination), await backlog()
+        queue = write_queue(bucket, replication, destination)
+        measured = await backlog()
         for oldest_ms in measured.of(queue).oldest_ms, measured.of(scan_queue(queue)).oldest_ms:
             if oldest_ms is not None and (
                 rule.since is None or oldest_ms <= rule.since + MAX_SKEW_MS
@@ -205,7 +209,8 @@ async def read_replication_backlog(
     Writes that overflow move to a queue of scans, and a scan moves its keys to other sets. One measurement can miss
     both the old and the new place, so the queues of scans are measured twice, and the older entry counts (I24).
     """
-    first, second = await backlog(prefix), await backlog(prefix)
+    first = await backlog(prefix)
+    second = await backlog(prefix)
     scans = {name: one for name, one in second.subscribers.items() if name.endswith(SCAN_SUFFIX)}
     for name, later in scans.items():
         earlier = first.of(name)

@@ -104,7 +104,8 @@ def find_segments(
     plain = stored = first = last = 0
     found: list[Iterator[Segment]] = []
     for region in regions:
-        low, high = max(start - plain, 0), min(stop - plain, region.size)
+        low = max(start - plain, 0)
+        high = min(stop - plain, region.size)
         if low < high:
             if not found:
                 first = stored + low // SEGMENT * _STORED

@@ -30,7 +30,8 @@ class ConnectionBody:
     """The body of one request. Implements s3.protocol.messages.RequestBody and its two extensions."""
 
     def __init__(self, connection: _Connection, head: RequestHead, parser: h11.Connection) -> None:
-        self._connection, self._parser = connection, parser
+        self._connection = connection
+        self._parser = parser
         length = head.headers.raw(b"content-length")
         self._chunked = b"transfer-encoding" in head.headers
         self._left = 0 if length is None else int(length)
@@ -73,7 +74,8 @@ class ConnectionBody:
             self.wants_continue = False
         if self._chunked:
             return await self._read_chunked(buffer)
-        connection, part = self._connection, buffer[: self._left]
+        connection = self._connection
+        part = buffer[: self._left]
         count = connection.take_received(part) or await connection.receive_into(part, len(part))
         if not count:
             raise BodyError("the client closed the connection before the end of the body")

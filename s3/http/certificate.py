@@ -65,8 +65,10 @@ class Certificate:
         fallback: PemFiles | None = None,
     ) -> None:
         """`now` returns seconds since 1970. Raises ConfigError if the files are unusable and there is no `fallback`."""
-        self._certificate, self._key = certificate, key
-        self._emit, self._now = emit, now
+        self._certificate = certificate
+        self._key = key
+        self._emit = emit
+        self._now = now
         self._reading = trio.Lock()
         self._seen: tuple[tuple[int, int, int], ...] | None = self._stat_files()
         try:
@@ -103,7 +105,9 @@ class Certificate:
     async def reload(self, certificate: Path, key: Path) -> None:
         """Reads these files now, and watches them from now on. If they cannot be used, the former certificate stays."""
         async with self._reading:
-            self._certificate, self._key, self._seen = certificate, key, None
+            self._certificate = certificate
+            self._key = key
+            self._seen = None
             await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
 
     def _refresh(self) -> None:

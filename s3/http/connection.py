@@ -58,7 +58,10 @@ class Connection:
         admit: Callable[[RequestHead], AbstractContextManager[object]] = nullcontext,
     ) -> None:
         self._admit = admit  # surrounds each request, or refuses it with HeadError
-        self._client, self._handler, self.remote, self._emit = client, handler, remote, emit
+        self._client = client
+        self._handler = handler
+        self.remote = remote
+        self._emit = emit
         self._resolve = resolve  # finds the client behind a proxy
         self._note_idle = note_idle  # called with this connection and `is_idle` if `busy` changes
         self._tls = ""  # see RequestHead
@@ -117,12 +120,15 @@ class Connection:
         self._begin_phase(busy=True, handling=False)
         keep = not (response.close or self.closing) and body.is_worth_reading and _keeps_alive(head)
         self.is_download = head.method == "GET" and response.status < 300
-        early, self._early = self._early, None
-        self._sent, is_complete = 0, False
+        early = self._early
+        self._early = None
+        self._sent = 0
+        is_complete = False
         try:
             if early is not None and early.has_begun:
                 keep = keep and early.is_chunked
-                unsent, self._early_unsent = self._early_unsent, b""
+                unsent = self._early_unsent
+                self._early_unsent = b""
                 await self._send(unsent + early.finish(response))
                 self._sent = len(response.body) if isinstance(response.body, bytes) else 0
             else:
@@ -185,7 +191,9 @@ class Connection:
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
         if busy != self.busy:
             self._note_idle(self, is_idle=not busy)
-        self.busy, self.reading_head, self._is_handling = busy, False, handling
+        self.busy = busy
+        self.reading_head = False
+        self._is_handling = handling
         self.since = trio.current_time()
         if busy:  # otherwise the client may still be reading the last response
             self.progress.restart(math.inf if handling else self.since)
@@ -281,7 +289,8 @@ class Connection:
             left = response.length
             while left:
                 left -= await self._send_some(start, body, left)
-                start, self._sent = b"", response.length - left
+                start = b""
+                self._sent = response.length - left
                 await self._client.flush()
                 if left:
                     await self._client.wait_writable()

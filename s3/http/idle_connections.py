@@ -37,7 +37,8 @@ class IdleConnections:
         only connections from there that were kept alive after a request.
         """
         queue = self._all if group is None else self._kept_alive.get(group, OrderedDict())
-        wanted, closed = 1 + len(queue) // 32, 0
+        wanted = 1 + len(queue) // 32
+        closed = 0
         while queue and closed < wanted:
             connection, _ = queue.popitem(last=False)
             if not connection.scope.cancel_called:  # otherwise its place is already given away

@@ -26,7 +26,9 @@ class ClientProgress:
 
     def restart(self, waits_since: float = math.inf) -> None:
         """Starts a new measurement for a request or a response. By default the server is not waiting yet."""
-        self._moved, self._queued, self._waited = 0, 0, 0.0
+        self._moved = 0
+        self._queued = 0
+        self._waited = 0.0
         self._waits_since = waits_since
 
     def wait(self) -> None:
@@ -65,7 +67,9 @@ class ClientProgress:
         # measured by the bytes that have left the queue.
         queued = _queued_bytes(self._sock)
         moved = self._moved + self._queued - queued
-        self._moved, self._queued, self._waited = 0, queued, 0.0
+        self._moved = 0
+        self._queued = queued
+        self._waited = 0.0
         self._waits_since = max(self._waits_since, now)
         return moved < least
 

@@ -49,7 +49,8 @@ class TrustedProxies:
         """
         if head.remote not in self:
             return head
-        standard, legacy = self._read_forwarded(head.headers), self._read_legacy(head.headers)
+        standard = self._read_forwarded(head.headers)
+        legacy = self._read_legacy(head.headers)
         if any(standard[name] != legacy[name] for name in standard.keys() & legacy.keys()):
             raise _refusal("Forwarded and X-Forwarded-* contradict each other")
         original = standard | legacy

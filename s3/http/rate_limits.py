@@ -10,7 +10,8 @@ import attrs
 
 from s3.errors import S3Error
 
-_GROUPS, _WAYS = 4096, 4
+_GROUPS = 4096
+_WAYS = 4
 
 
 class RateTable:
@@ -31,7 +32,8 @@ class RateTable:
             if self.keys[slot] == key:
                 return slot
         slot = min(group, key=self.times.__getitem__)
-        self.keys[slot], self.times[slot] = key, 0.0
+        self.keys[slot] = key
+        self.times[slot] = 0.0
         return slot
 
 
@@ -43,7 +45,8 @@ class RateLimit:
     ) -> None:
         """`clock_offset` is the seconds to add to this process's clock to get the one that `table` uses."""
         self._step = 1 / rate if rate else 0.0
-        self._table, self._clock_offset = table or RateTable(), clock_offset
+        self._table = table or RateTable()
+        self._clock_offset = clock_offset
 
     def check(self, caller: str, now: float) -> None:
         """Counts a request, or raises S3Error (SlowDown) without counting it if the caller is over the limit."""

@@ -47,7 +47,8 @@ class EarlyResponse:
     """
 
     def __init__(self, start: EarlyStart, version: str, now: float) -> None:
-        self._start, self._due = start, now + start.after_seconds
+        self._start = start
+        self._due = now + start.after_seconds
         self.is_chunked = version == "1.1"
         self._headers: Sequence[tuple[bytes, bytes]] | None = None  # once they have been written
 

@@ -33,7 +33,8 @@ _PATH_SHARE = 3 / 4  # of the connections of an address, which one path may occu
 # While an address has fewer than this share of its connections, counting its requests is not worth the time.
 _UNCOUNTED_SHARE = 1 / 8
 # How long to wait for a process with fewer connections to accept a new one.
-_YIELD_POLLS, _YIELD_SECONDS = 10, 0.001
+_YIELD_POLLS = 10
+_YIELD_SECONDS = 0.001
 
 OPEN_CONNECTIONS = GaugeMeter("s3_connections", "Open connections to the S3 port.")
 _ACCEPTED = CounterMeter(
@@ -83,7 +84,9 @@ class HttpServer:
         counts: ConnectionCounts | None = None,
     ) -> None:
         """With a `certificate` it serves HTTPS. `counts` is shared with the other processes that accept on the port."""
-        self._handler, self._emit, self._certificate = handler, emit, certificate
+        self._handler = handler
+        self._emit = emit
+        self._certificate = certificate
         self._settings = settings if settings is not None else ServerSettings()
         self._connections: set[Connection] = set()
         self._counts = counts if counts is not None else ConnectionCounts()
@@ -193,7 +196,8 @@ class HttpServer:
         is_full = self._counts.total > settings.max_connections
         is_at_limit = self._counts.of_address(group) > settings.max_connections_per_address
         if is_at_limit and remote not in settings.proxies:  # a proxy carries many clients
-            is_full, has_place = True, self._idle.close_oldest(group)
+            is_full = True
+            has_place = self._idle.close_oldest(group)
         else:
             has_place = not is_full or self._idle.close_oldest()
         if not has_place:
@@ -262,7 +266,8 @@ class HttpServer:
                 await self._no_clients.park()
             due = trio.current_time() + self._settings.sweep_seconds
             await trio.sleep_until(due)
-            settings, now = self._settings, trio.current_time()
+            settings = self._settings
+            now = trio.current_time()
             if self._refused:
                 self._emit(ConnectionsRefused(self._refused, open=self._counts.total))
                 self._refused = 0

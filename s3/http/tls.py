@@ -26,7 +26,8 @@ class TlsClientSocket(ClientSocket):
 
     def __init__(self, sock: trio.socket.SocketType, context: ssl.SSLContext) -> None:
         super().__init__(sock)
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._unsent: bytes | memoryview = b""  # ciphertext that precedes that in `_outgoing`
         self._has_ended = False  # the client sends no more
@@ -94,7 +95,10 @@ class TlsClientSocket(ClientSocket):
             await self._wait_for_socket(max(0, expected - RECORD_BYTES))
 
     def _read_into(self, buffer: memoryview) -> int | None:
-        size, filled, received, is_last = len(buffer), 0, 0, False
+        size = len(buffer)
+        filled = 0
+        received = 0
+        is_last = False
         for _ in range(_STEPS_PER_CHECKPOINT):
             if filled == size or self._has_ended:
                 break

@@ -64,7 +64,8 @@ async def with_key(
 
     The key is empty if the object is not to be encrypted. Raises S3Error or UnavailableError.
     """
-    algorithm, keys = meta.encryption.algorithm, context.key_encryption_keys
+    algorithm = meta.encryption.algorithm
+    keys = context.key_encryption_keys
     if not algorithm:
         return meta, b""
     if keys is None:
@@ -75,7 +76,8 @@ async def with_key(
         with _kms_errors():
             name, wrapping_key = await keys.current(chosen.master)
     else:
-        name, wrapping_key = sent.md5, sent.key
+        name = sent.md5
+        wrapping_key = sent.key
     key = keys.draw(32)
     wrapped = wrap(wrapping_key, key, keys.draw(12), chosen.bound)
     return replace(meta, encryption=replace(chosen, key_encryption_key=name, wrapped=wrapped)), key
@@ -213,7 +215,8 @@ async def encrypted_part(
     assert context.key_encryption_keys is not None
     salt = context.key_encryption_keys.draw(16)
     upload_key = await _key_of(context, encryption, sent)
-    key, cipher = part_key(upload_key, salt), DigestCipher([upload_key])
+    key = part_key(upload_key, salt)
+    cipher = DigestCipher([upload_key])
 
     def finish(summary: BodySummary, size: int) -> BodySummary:
         part = decode_part(summary.attributes)
@@ -342,7 +345,9 @@ class _DecryptedObject:
         find_key: Callable[[], Awaitable[bytes]],
     ) -> None:
         self.version = version
-        self._context, self._found, self._find_key = context, found, find_key
+        self._context = context
+        self._found = found
+        self._find_key = find_key
 
     async def parts(self) -> PartIndex[PartOutline]:
         """See Object."""
@@ -356,7 +361,8 @@ class _DecryptedObject:
             ciphertext = await self._found.parts()
             plaintext = self._index_plaintext(ciphertext)
             touched = plaintext.find_touched(start, stop)
-            plain, stored = plaintext.offsets[touched.start], ciphertext.offsets[touched.start]
+            plain = plaintext.offsets[touched.start]
+            stored = ciphertext.offsets[touched.start]
             parts = [ciphertext[index] for index in touched]
         regions = find_regions(key, self.version.size, parts)
         span, segments = find_segments(regions, start - plain, stop - plain)
@@ -396,7 +402,8 @@ class _DecryptingReader:
     """A Reader that decrypts one segment at a time, so that a slow client holds little memory."""
 
     def __init__(self, stored: Reader, segments: Iterator[Segment]) -> None:
-        self._stored, self._segments = stored, segments
+        self._stored = stored
+        self._segments = segments
         self._returned: list[memoryview] = []
         self._next: Segment | None = next(self._segments, None)
         self._pieces: list[bytes] = []  # of the next segment
@@ -405,7 +412,8 @@ class _DecryptingReader:
     async def next(self) -> Sequence[memoryview] | None:
         """See Reader. Raises CorruptError."""
         if self._returned:
-            returned, self._returned = self._returned, []
+            returned = self._returned
+            self._returned = []
             return returned
         if self._next is None:
             return None

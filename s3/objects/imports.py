@@ -25,8 +25,10 @@ from s3.objects.lock import date_text
 from s3.protocol.dates import parse_date
 from s3.protocol.messages import Headers
 
-IMPORTED_TIME, IMPORTED_ETAG = "x-amz-storectl-last-modified", "x-amz-storectl-etag"
-IMPORTED_VERSION, REPLICA = "x-amz-storectl-version", "x-amz-storectl-replica"
+IMPORTED_TIME = "x-amz-storectl-last-modified"
+IMPORTED_ETAG = "x-amz-storectl-etag"
+IMPORTED_VERSION = "x-amz-storectl-version"
+REPLICA = "x-amz-storectl-replica"
 CHANGED = "x-amz-storectl-changed"
 TAKES_IMPORTS = "x-amz-storectl-imports"  # in the response to HeadBucket
 WITH_IDS = (
@@ -37,7 +39,8 @@ CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the reques
 SLASHES_HEADER = "x-storectl-leading-slashes"
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 # AWS uses these actions for the same purposes.
-MAY_IMPORT, MAY_IMPORT_MARKER = "s3:ReplicateObject", "s3:ReplicateDelete"
+MAY_IMPORT = "s3:ReplicateObject"
+MAY_IMPORT_MARKER = "s3:ReplicateDelete"
 MAY_IMPORT_TAGS = "s3:ReplicateTags"
 # It excludes the period, which marks an encrypted ETag, and all characters that a header or XML would have to escape.
 ETAG_FORMAT = re.compile(r"[0-9A-Za-z_-]{1,80}")
@@ -116,7 +119,8 @@ def origin_of_headers(headers: Headers) -> Origin | None:
         )
     if replica not in {None, "new", "resync"}:
         raise invalid_argument(REPLICA, replica, 'The value must be "new" or "resync".')
-    order, name = b"", version or ""
+    order = b""
+    name = version or ""
     if replica is not None or (version is not None and not _APPENDED_FORMAT.fullmatch(version)):
         order, name = order_of_headers(headers)
     imported = Imported(

@@ -29,7 +29,8 @@ def listed_metadata_xml(access: Access, version: Need, attributes: bytes) -> str
     Raises:
         S3Error: NotImplemented, if the name of a metadata item cannot be the name of an XML element.
     """
-    meta, xml = decode(attributes), ""
+    meta = decode(attributes)
+    xml = ""
     if access.allows(version.reading(), attributes):
         xml += nested("UserMetadata", _metadata_xml(meta, version.key or b""))
     if meta.tags and access.allows(version.reading("Tagging"), attributes):

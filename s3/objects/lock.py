@@ -14,11 +14,13 @@ from s3.protocol.messages import Headers
 from s3.protocol.xml import element
 from s3.request import parse_count
 
-GOVERNANCE, COMPLIANCE = "GOVERNANCE", "COMPLIANCE"
-BYPASS, MAY_BYPASS = b"x-amz-bypass-governance-retention", "s3:BypassGovernanceRetention"
-_MODE, _UNTIL, _HOLD = (
-    b"x-amz-object-lock-mode", b"x-amz-object-lock-retain-until-date", b"x-amz-object-lock-legal-hold",
-)  # fmt: skip
+GOVERNANCE = "GOVERNANCE"
+COMPLIANCE = "COMPLIANCE"
+BYPASS = b"x-amz-bypass-governance-retention"
+MAY_BYPASS = "s3:BypassGovernanceRetention"
+_MODE = b"x-amz-object-lock-mode"
+_UNTIL = b"x-amz-object-lock-retain-until-date"
+_HOLD = b"x-amz-object-lock-legal-hold"
 _DAY_MS = 86_400_000
 
 
@@ -78,7 +80,8 @@ def protected() -> S3Error:
 
 def lock_of_headers(headers: Headers, now: float) -> Lock:
     """Parses the Object Lock headers of a request that creates an object. Raises S3Error."""
-    mode, until = headers.get(_MODE), headers.get(_UNTIL)
+    mode = headers.get(_MODE)
+    until = headers.get(_UNTIL)
     if (mode is None) is not (until is None):
         raise S3Error(
             "InvalidArgument",
@@ -132,7 +135,8 @@ def date_text(ms: int) -> str:
 def parse_retention(body: bytes, now: float) -> tuple[str, int]:
     """Parses a Retention document to its mode and end in milliseconds, or ("", 0) if it is empty. Raises S3Error."""
     root = parse_document(body, "Retention")
-    mode, until = root.get("Mode"), root.get("RetainUntilDate")
+    mode = root.get("Mode")
+    until = root.get("RetainUntilDate")
     if (mode is None) is not (until is None):
         raise S3Error("MalformedXML")
     return _parse_retention(mode, until, now, "MalformedXML")

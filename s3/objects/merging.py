@@ -13,7 +13,8 @@ from s3.objects.metadata import ObjectMeta
 
 def date_changes(old: ObjectMeta, new: ObjectMeta, now: float) -> ObjectMeta:
     """Returns the attributes that a client has set, dated later than those that they replace."""
-    now_ms, times = int(now * 1000), old.changed
+    now_ms = int(now * 1000)
+    times = old.changed
     if new.tags != old.tags:
         times = replace(times, tags_ms=max(now_ms, times.tags_ms + 1))
     if (new.lock.mode, new.lock.until_ms) != (old.lock.mode, old.lock.until_ms):
@@ -45,6 +46,7 @@ def _is_binding(meta: ObjectMeta, now: float) -> bool:
 
 def _retention_rank(meta: ObjectMeta) -> tuple[int, int, str, int]:
     """Returns the sort key of a retention. One in COMPLIANCE mode counts as set at its end, when it can be replaced."""
-    lock, changed_ms = meta.lock, meta.changed.retention_ms
+    lock = meta.lock
+    changed_ms = meta.changed.retention_ms
     rank_ms = lock.until_ms if lock.mode == COMPLIANCE else changed_ms
     return rank_ms, lock.until_ms, lock.mode, changed_ms

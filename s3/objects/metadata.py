@@ -157,7 +157,8 @@ def from_headers(headers: Headers) -> ObjectMeta:
     storage_class = headers.get(b"x-amz-storage-class") or STANDARD
     if storage_class not in STORAGE_CLASSES:
         raise S3Error("InvalidStorageClass", StorageClassRequested=storage_class)
-    tags, is_imported = headers.get(b"x-amz-tagging"), IMPORTED_TIME.encode() in headers
+    tags = headers.get(b"x-amz-tagging")
+    is_imported = IMPORTED_TIME.encode() in headers
     return ObjectMeta(
         content_type=headers.get(b"content-type") or DEFAULT_CONTENT_TYPE,
         headers=kept,

@@ -8,7 +8,8 @@ from s3.errors import S3Error
 from s3.protocol.documents import parse_document
 from s3.protocol.xml import Element, element
 
-MAX_OBJECT_TAGS, MAX_BUCKET_TAGS = 10, 50
+MAX_OBJECT_TAGS = 10
+MAX_BUCKET_TAGS = 50
 _MAX_KEY, _MAX_VALUE = 128, 256  # characters
 _PUNCTUATION = frozenset("_.:/=+-@")
 

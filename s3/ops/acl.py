@@ -77,7 +77,8 @@ class PutAcl(Parsed, frozen=True):
 
 async def parse_put_acl(context: Context, request: S3Request) -> PutAcl:
     """Parses the new ACL, which is either in the headers or in the body. Raises S3Error."""
-    acl, owner = acl_of_headers(request.headers), None
+    acl = acl_of_headers(request.headers)
+    owner = None
     if acl is None:
         body = await request.body().read_all(_MAX_BODY_BYTES)
         parsed = await parse_fairly(context, parse_acl, body)

@@ -33,7 +33,8 @@ class _Tier(msgspec.Struct, frozen=True):
 def parse_versioning(body: bytes) -> tuple[Versioning, bool]:
     """Parses a VersioningConfiguration to its mode and whether it explicitly disables MfaDelete. Raises S3Error."""
     root = parse_document(body, "VersioningConfiguration")
-    mfa, status = root.get("MfaDelete"), root.get("Status")
+    mfa = root.get("MfaDelete")
+    status = root.get("Status")
     if mfa not in {None, "Enabled", "Disabled"}:
         raise S3Error("MalformedXML")
     # Ignoring this would leave versions without the protection that the client asked for.

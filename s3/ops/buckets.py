@@ -75,8 +75,11 @@ async def find_own_buckets(
     context: Context, request: S3Request, is_shown: Callable[[str], bool]
 ) -> list[Bucket]:
     """Returns the buckets of the caller's account for ListBuckets: more than its limit, unless these are all."""
-    owner, query, limit = request.identity.owner, request.query, _bucket_limit(request)
-    prefix, after = query.get("prefix"), query.get("continuation-token") or ""
+    owner = request.identity.owner
+    query = request.query
+    limit = _bucket_limit(request)
+    prefix = query.get("prefix")
+    after = query.get("continuation-token") or ""
     region = partial(_region_of, context, request)
     found: list[Bucket] = []
     wanted = min(max(limit + 1, _LEAST_READ), _MOST_READ)
@@ -100,7 +103,8 @@ async def find_own_buckets(
 
 def bucket_list_response(context: Context, request: S3Request, found: Sequence[Bucket]) -> Response:
     """Formats the result of `find_own_buckets`."""
-    owner, limit = request.identity.owner, _bucket_limit(request)
+    owner = request.identity.owner
+    limit = _bucket_limit(request)
     region = partial(_region_of, context, request)
     rows = [
         f"<Bucket>{element('Name', bucket.name)}{element('CreationDate', timestamp(bucket.created_ms))}"
@@ -135,7 +139,8 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
     ownership = request.headers.get(b"x-amz-object-ownership") or ""
     if ownership and ownership not in OWNERSHIPS:
         raise invalid_argument("x-amz-object-ownership", ownership)
-    owner, acl = request.identity.owner, acl_of_headers(request.headers)
+    owner = request.identity.owner
+    acl = acl_of_headers(request.headers)
     settings = BucketSettings(
         acl=acl,
         owner_id="" if request.identity.owner_id == owner else request.identity.owner_id,
@@ -178,7 +183,8 @@ async def create_bucket(
     As in AWS, repeating it succeeds in us-east-1 if the caller already owns the bucket and it has the requested
     settings, unless `may_repeat` is false.
     """
-    settings, owner_id = parsed.settings, request.identity.owner_id
+    settings = parsed.settings
+    owner_id = request.identity.owner_id
     if settings.acl is not None:
         ids = await find_grantees(context, settings.acl)
         acl = bind(settings.acl, ids, owner_id, owner_id)
@@ -197,7 +203,8 @@ async def _create(context: Context, request: S3Request, settings: BucketSettings
     versioning = Versioning.ENABLED if settings.lock.enabled else Versioning.UNVERSIONED
     if context.ignores_public_acls:
         settings = replace(settings, block=PublicBlock(ignore_acls=True), has_block=True)
-    owner, creator = request.identity.owner, request.identity.user
+    owner = request.identity.owner
+    creator = request.identity.user
     quota = await context.objects.first_quota(owner, creator)
     try:
         await context.objects.create_bucket(

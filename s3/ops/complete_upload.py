@@ -68,7 +68,8 @@ def parse_complete(body: bytes) -> list[_Listed]:
     root = parse_document(body, "CompleteMultipartUpload")
     listed = []
     for node in root.all("Part"):
-        number, etag = node.get("PartNumber"), node.get("ETag")
+        number = node.get("PartNumber")
+        etag = node.get("ETag")
         if number is None or etag is None or not re.fullmatch(r"[0-9]{1,5}", number):
             raise S3Error("MalformedXML")
         if not 1 <= int(number) <= MAX_PARTS:
@@ -98,7 +99,8 @@ class CompleteMultipartUpload(Parsed, frozen=True):
 
 async def parse_complete_upload(context: Context, request: S3Request) -> CompleteMultipartUpload:
     """Parses CompleteMultipartUpload, and reads its upload. Raises S3Error, NotFoundError("bucket")."""
-    upload, expect = upload_id(request), write_conditions(request.headers)
+    upload = upload_id(request)
+    expect = write_conditions(request.headers)
     listed = await parse_large_body(context, parse_complete, await _complete_body(request))
     bucket = await find_bucket(request)
     opened = await _find_upload(context, bucket, request.key, upload)
@@ -121,11 +123,14 @@ async def complete_multipart_upload(
     A retry of a successful request gets the same response. If the upload was completed with other parts, the error is
     NoSuchUpload.
     """
-    upload, listed, found = parsed.upload, parsed.listed, parsed.opened
+    upload = parsed.upload
+    listed = parsed.listed
+    found = parsed.opened
     announced = _Announced.of(request.headers)
     bucket = await find_bucket(request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
-    opened, cipher = found or ObjectMeta(), NO_CIPHER
+    opened = found or ObjectMeta()
+    cipher = NO_CIPHER
     # The bucket may have begun to refuse this ACL since the upload was created.
     check_acl(settings_of(bucket), opened.acl, bucket_owner_id(bucket))
     encryption = opened.encryption
@@ -134,7 +139,8 @@ async def complete_multipart_upload(
         # As in S3, the customer's key is required only where the client cares about a checksum.
         needs_key = bool(opened.checksum or announced.checksums or announced.kind)
         cipher = await digest_cipher(context, encryption, request.headers, needs_key=needs_key)
-    origin, opened = opened.origin, replace(opened, origin=None)
+    origin = opened.origin
+    opened = replace(opened, origin=None)
     imported, imported_etag = (None, "") if origin is None else (origin.imported, origin.etag)
     check_importable(context, origin, bucket)
     opened = with_default_retention(context, request, opened, bucket, origin)

@@ -161,7 +161,8 @@ class _Bytes:
 @asynccontextmanager
 async def _reading(context: Context, found: Object, start: int, stop: int) -> AsyncIterator[Source]:
     """Opens the bytes start..stop-1 as a Source, once the limits on copies allow it."""
-    is_small, version = stop - start <= MEDIUM_WORK, found.version
+    is_small = stop - start <= MEDIUM_WORK
+    version = found.version
     slots = context.shares.small_copies if is_small else context.shares.large_copies
     if version.tiered is not None and version.is_cold:
         slots = context.shares.tier_copies[version.tiered.tier]
@@ -214,10 +215,13 @@ class CopyObject(Parsed, frozen=True):
 
 async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
     """Parses CopyObject, and finds its source, from which the copy may take its tags. Raises S3Error."""
-    new, expect = await parse_new_object(context, request), write_conditions(request.headers)
-    metadata, tagging = _directive(request, "metadata"), _directive(request, "tagging")
+    new = await parse_new_object(context, request)
+    expect = write_conditions(request.headers)
+    metadata = _directive(request, "metadata")
+    tagging = _directive(request, "tagging")
     source, source_bucket, found = await _find_source(context, request)
-    old, meta = decode(found.version.attributes), new.meta
+    old = decode(found.version.attributes)
+    meta = new.meta
     if metadata != "REPLACE":
         headers = copied_headers(old, meta)
         meta = replace(meta, content_type=old.content_type, headers=headers, user=old.user)
@@ -236,7 +240,9 @@ async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
 
 async def copy_object(context: Context, request: S3Request, parsed: CopyObject) -> Response:
     """CopyObject."""
-    source_bucket, found, meta = parsed.source_bucket, parsed.source, parsed.meta
+    source_bucket = parsed.source_bucket
+    found = parsed.source
+    meta = parsed.meta
     size = found.version.size
     if size > MAX_PUT_BYTES:
         raise S3Error(
@@ -259,7 +265,8 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     meta, key = await with_key(context, meta, request.headers)
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta, is_new=True)]
     await request.keep_client_waiting(known, makes_version=bucket.names_versions)
-    algorithm, cause = named_algorithm(request.headers), caused_by(CauseName.COPY, request)
+    algorithm = named_algorithm(request.headers)
+    cause = caused_by(CauseName.COPY, request)
     kept = _keep_data(bucket, found.version, meta, algorithm) if parsed.is_onto_itself else None
     version = None
     if kept is not None:
@@ -359,15 +366,19 @@ async def parse_copy_part(context: Context, request: S3Request) -> CopyPart:
 
 async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPart) -> Response:
     """UploadPartCopy."""
-    upload, number, opened = parsed.part.upload, parsed.part.number, parsed.part.opened
-    source_bucket, found = parsed.source_bucket, parsed.source
+    upload = parsed.part.upload
+    number = parsed.part.number
+    opened = parsed.part.opened
+    source_bucket = parsed.source_bucket
+    found = parsed.source
     bucket = await find_bucket(request)
     span = request.headers.get(b"x-amz-copy-source-range")
     size = found.version.size
     start, stop = (0, size) if span is None else parse_copy_range(span, size)
     if stop - start > MAX_PUT_BYTES:
         raise S3Error("EntityTooLarge", ProposedSize=stop - start, MaxSizeAllowed=MAX_PUT_BYTES)
-    copied, default = _CopyDigests(ALGORITHMS.get(opened.checksum)), default_hasher(opened)
+    copied = _CopyDigests(ALGORITHMS.get(opened.checksum))
+    default = default_hasher(opened)
     digests = copied.digests if default is None else [*copied.digests, default]
 
     def summarize(_size: int) -> BodySummary:

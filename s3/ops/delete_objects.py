@@ -126,7 +126,8 @@ async def _authorize(context: Context, request: S3Request, entry: _Entry) -> _De
 
 async def delete_objects(context: Context, request: S3Request, parsed: DeleteObjects) -> Response:
     """DeleteObjects."""
-    entries, quiet = parsed.entries, parsed.quiet
+    entries = parsed.entries
+    quiet = parsed.quiet
     keys = [
         one.key.decode() if isinstance(one, _Deletion) else entry.key
         for entry, one in zip(entries, parsed.deletions, strict=True)
@@ -157,7 +158,8 @@ async def _delete_all(
     allowed = [(index, one) for index, one in enumerate(deletions) if isinstance(one, _Deletion)]
     if not allowed:
         return outcomes
-    bucket, waiting = await find_bucket(request), iter(allowed)
+    bucket = await find_bucket(request)
+    waiting = iter(allowed)
 
     async def work() -> None:
         for index, deletion in waiting:
@@ -184,7 +186,8 @@ def _marker(done: Version | None) -> str:
 async def _delete_one(
     context: Context, request: S3Request, bucket: Bucket, deletion: _Deletion
 ) -> S3Error | Version | None:
-    key, target = deletion.key, deletion.target
+    key = deletion.key
+    target = deletion.target
     try:
         return await remove(context, request, bucket, key, deletion.expect, target.version_id)
     except S3Error as error:

@@ -173,7 +173,8 @@ def _contents(
 ) -> str:
     version = entry.versions[0]
     meta = decode(version.attributes)
-    owner, checksum = owner_xml(bucket, meta) if with_owner else "", checksum_kind_xml(meta)
+    owner = owner_xml(bucket, meta) if with_owner else ""
+    checksum = checksum_kind_xml(meta)
     return (
         f"<Contents><Key>{params.encode(entry.key)}</Key><LastModified>{timestamp(version.mtime_ms)}</LastModified>"
         f'<ETag>"{version.etag}"</ETag>{checksum}<Size>{size_of(version)}</Size>{owner}'
@@ -236,7 +237,8 @@ async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequ
 async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequest) -> Response:
     """ListObjectsV2."""
     params = parsed.params
-    token, start_after = request.query.get("continuation-token"), request.query.get("start-after")
+    token = request.query.get("continuation-token")
+    start_after = request.query.get("start-after")
     start = decode_continuation(token) if token else _after_key(query_bytes(start_after), params)
     bucket = await find_bucket(request)
     listing = await _page(context, bucket, params, start)

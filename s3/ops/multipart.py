@@ -94,7 +94,8 @@ def _abort_headers(bucket: Bucket, key: bytes, begun: float) -> list[tuple[bytes
     due = upload_expiry(settings_of(bucket).lifecycle, key.decode(), begun)
     if due is None:
         return []
-    when, rule = http_date(int(due[0])), quote(due[1]).encode()
+    when = http_date(int(due[0]))
+    rule = quote(due[1]).encode()
     return [(b"x-amz-abort-date", when), (b"x-amz-abort-rule-id", rule)]
 
 
@@ -111,7 +112,8 @@ async def parse_create_upload(context: Context, request: S3Request) -> CreateMul
     Only this request describes the object. The upload keeps its condition keys, by which the parts and the completion
     are authorized. It also keeps the preconditions, which minio-go sends here and may omit from the completion.
     """
-    new, expect = await parse_new_object(context, request), write_conditions(request.headers)
+    new = await parse_new_object(context, request)
+    expect = write_conditions(request.headers)
     meta = msgspec.structs.replace(new.meta, arguments=new.all_arguments, origin=new.origin)
     needs = new.needs(request.target, PREPARES) + condition_needs(request.target, expect)
     return CreateMultipartUpload(meta, expect, needs=needs)
@@ -165,7 +167,8 @@ class UploadPart(Parsed, frozen=True):
 
 async def parse_upload_part(context: Context, request: S3Request) -> UploadPart:
     """Parses UploadPart, and reads its upload. Raises S3Error, NotFoundError."""
-    number, upload = part_number(request), upload_id(request)
+    number = part_number(request)
+    upload = upload_id(request)
     bucket = await find_bucket(request)
     opened = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
     check_repeated(opened, request.headers)
@@ -176,12 +179,15 @@ async def parse_upload_part(context: Context, request: S3Request) -> UploadPart:
 
 async def upload_part(context: Context, request: S3Request, parsed: UploadPart) -> Response:
     """UploadPart."""
-    upload, number, opened = parsed.upload, parsed.number, parsed.opened
+    upload = parsed.upload
+    number = parsed.number
+    opened = parsed.opened
     body = request.body()
     bucket = await find_bucket(request)
     if opened.checksum:
         body.add_checksum(ALGORITHMS[opened.checksum])
-    stored, default = PartMeta(), default_hasher(opened)
+    stored = PartMeta()
+    default = default_hasher(opened)
 
     def summarize(size: int) -> BodySummary:
         nonlocal stored
@@ -209,10 +215,8 @@ async def abort_multipart_upload(context: Context, request: S3Request) -> Respon
 async def list_parts(context: Context, request: S3Request) -> Response:
     """ListParts."""
     upload = upload_id(request)
-    limit_text, marker_text = (
-        request.query.get("max-parts"),
-        request.query.get("part-number-marker"),
-    )
+    limit_text = request.query.get("max-parts")
+    marker_text = request.query.get("part-number-marker")
     limit = min(parse_count(limit_text, "max-parts") if limit_text else _PAGE, _PAGE)
     after = parse_count(marker_text, "part-number-marker") if marker_text else 0
     bucket = await find_bucket(request)
@@ -302,13 +306,15 @@ async def _collect_uploads(
     """Returns the rows of a page, and whether more follow. A row without an upload is a common prefix."""
     rows: list[tuple[bytes, Upload | None]] = []
     start = max(key_marker, params.prefix)
-    more, deadline = True, page_deadline()
+    more = True
+    deadline = page_deadline()
     # The rest of a common prefix would be read in vain, so batches grow only while they yield rows.
     batch = 1 if params.delimiter else _PAGE
     while more and len(rows) <= params.max_keys:
         if is_page_due(len(rows), deadline):
             return rows[:-1], True
-        listed, limit = len(rows), min(batch, params.max_keys + 1 - len(rows))
+        listed = len(rows)
+        limit = min(batch, params.max_keys + 1 - len(rows))
         uploads, more = await context.objects.list_uploads(
             bucket, prefix=params.prefix, start=start, limit=limit, deadline=deadline
         )

@@ -83,7 +83,8 @@ async def parse_new_object(context: Context, request: S3Request) -> NewObject:
     meta = from_headers(headers)
     if headers.are_plain:
         return NewObject(meta)
-    acl, origin = acl_of_headers(headers), origin_of_headers(headers)
+    acl = acl_of_headers(headers)
+    origin = origin_of_headers(headers)
     # The retention of an imported version may have ended already.
     lock = lock_of_headers(headers, context.now() if origin is None else 0)
     if lock.mode and origin is None:
@@ -117,7 +118,8 @@ async def in_bucket(
     context: Context, request: S3Request, meta: ObjectMeta, bucket: Bucket
 ) -> ObjectMeta:
     """Applies the bucket's encryption and ownership to a new object. Raises S3Error for a refused ACL or lock."""
-    settings, headers = settings_of(bucket), request.headers
+    settings = settings_of(bucket)
+    headers = request.headers
     if not headers.are_plain or settings.encryption.algorithm:
         meta = replace(meta, encryption=settings.encryption.choose(meta.encryption, headers))
     if (meta.lock.mode or meta.lock.hold) and not settings.lock.enabled:

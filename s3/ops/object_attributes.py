@@ -57,7 +57,8 @@ async def get_object_attributes(
     wanted = parsed.wanted
     bucket, found = await find_to_read(context, request)
     request.access.check_version(request.target.reading(), found.version.attributes)
-    version, meta = found.version, decode(found.version.attributes)
+    version = found.version
+    meta = decode(found.version.attributes)
     xml = ""
     if "ETag" in wanted:
         xml += element("ETag", version.etag)

@@ -67,7 +67,8 @@ async def remove(
             return await context.objects.delete(
                 bucket, key, expect, version_id=version_id, cause=cause
             )
-        lock, bypass = decode(found.attributes).lock, _may_bypass(request, key, {})
+        lock = decode(found.attributes).lock
+        bypass = _may_bypass(request, key, {})
         if not may_remove(lock, context.now(), may_bypass=bypass):
             raise protected()
         if not may_remove(lock, context.earliest_now(), may_bypass=bypass):
@@ -169,7 +170,8 @@ async def parse_put_retention(context: Context, request: S3Request) -> PutRetent
 
 async def put_retention(context: Context, request: S3Request, parsed: PutRetention) -> Response:
     """PutObjectRetention."""
-    mode, until_ms = parsed.mode, parsed.until_ms
+    mode = parsed.mode
+    until_ms = parsed.until_ms
     bypass = _may_bypass(request, request.key, retention_arguments(mode, until_ms))
 
     def change(lock: Lock) -> Lock:

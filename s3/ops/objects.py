@@ -94,7 +94,8 @@ class PutObject(Parsed, frozen=True):
 
 async def parse_put_object(context: Context, request: S3Request) -> PutObject:
     """Parses PutObject. Raises S3Error."""
-    new, expect = await parse_new_object(context, request), write_conditions(request.headers)
+    new = await parse_new_object(context, request)
+    expect = write_conditions(request.headers)
     return PutObject(
         new.meta, expect, new.origin, needs=new.needs_to_commit(request.target, expect)
     )
@@ -102,7 +103,9 @@ async def parse_put_object(context: Context, request: S3Request) -> PutObject:
 
 async def put_object(context: Context, request: S3Request, parsed: PutObject) -> Response:
     """PutObject."""
-    meta, expect, origin = parsed.meta, parsed.expect, parsed.origin
+    meta = parsed.meta
+    expect = parsed.expect
+    origin = parsed.origin
     imported, etag = (None, "") if origin is None else (origin.imported, origin.etag)
     body = request.body()
     body.ensure_checksum()
@@ -159,7 +162,8 @@ async def get_object(context: Context, request: S3Request) -> Response:
 async def _get_object(context: Context, request: S3Request) -> Response:
     bucket, found = await find_to_read(context, request)
     start, stop, headers, status = await _selection(context, request, bucket, found)
-    size, read = stop - start, describe_read(found.version)
+    size = stop - start
+    read = describe_read(found.version)
     reader = await found.open(start, stop)
     if size <= SMALL_WORK:
         body = await read_body(reader, size)
@@ -250,7 +254,8 @@ def _overrides(context: Context, request: S3Request) -> dict[str, str]:
     """Returns the response headers that the response-* query parameters override. Raises S3Error."""
     if not request.query.pairs:
         return {}
-    overrides, dialect = {}, context.dialect
+    overrides = {}
+    dialect = context.dialect
     for name, header in _OVERRIDES.items():
         value = request.query.get(name)
         if value is None:
@@ -286,7 +291,8 @@ async def _find_part(
     parts = await found.parts()
     if number > len(parts):
         raise S3Error("InvalidPartNumber", ActualPartCount=len(parts), PartNumberRequested=number)
-    start, part = parts.offsets[number - 1], parts[number - 1]
+    start = parts.offsets[number - 1]
+    part = parts[number - 1]
     checksum = part_checksum_headers(meta, decrypt_part(part.attributes, cipher))
     return start, start + part.size, len(parts), checksum
 
@@ -316,7 +322,8 @@ def _common_headers(
 
 def _restricted_headers(request: S3Request, attributes: bytes) -> list[tuple[bytes, bytes]]:
     """Returns the headers about tags, retention and legal hold. As in AWS, each needs its own permission."""
-    meta, headers = decode(attributes), []
+    meta = decode(attributes)
+    headers = []
     if not (meta.tags or meta.lock.mode or meta.lock.hold):
         return []
     target = request.target
@@ -356,7 +363,8 @@ def expiry_headers(bucket: Bucket, key: bytes, version: Version) -> list[tuple[b
     due = expiry(rules, key.decode(), facts_of(version)) if rules else None
     if due is None:
         return []
-    when, rule = http_date(int(due[0])).decode(), quote(due[1])
+    when = http_date(int(due[0])).decode()
+    rule = quote(due[1])
     return [(b"x-amz-expiration", f'expiry-date="{when}", rule-id="{rule}"'.encode())]
 
 
@@ -379,7 +387,8 @@ async def parse_delete_object(_context: Context, request: S3Request) -> DeleteOb
         value = request.headers.get(name.encode())
         if value is not None:
             expect.append(parse(value, name))
-    needs, origin = deletion_needs(request.target, expect), origin_of_headers(request.headers)
+    needs = deletion_needs(request.target, expect)
+    origin = origin_of_headers(request.headers)
     if origin is not None:
         needs.append(Need(MAY_IMPORT_MARKER, request.bucket, request.key))
     return DeleteObject(tuple(expect), origin, needs=needs)

@@ -51,12 +51,14 @@ async def put_replica_attributes(
     context: Context, request: S3Request, parsed: PutReplicaAttributes
 ) -> Response:
     """PutReplicaAttributes."""
-    bucket, sent = await find_bucket(request), parsed.sent
+    bucket = await find_bucket(request)
+    sent = parsed.sent
     if (sent.lock.mode or sent.lock.hold) and not settings_of(bucket).lock.enabled:
         raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
 
     def merge(stored: Version) -> bytes:
-        attributes, version_id = stored.attributes, stored.version_id or NULL_VERSION
+        attributes = stored.attributes
+        version_id = stored.version_id or NULL_VERSION
         now = context.earliest_now()
         own = decode(attributes)
         merged = merge_changes(own, sent, now)
@@ -77,7 +79,9 @@ def _needs(
 
     A later time needs them too, as it blocks other changes.
     """
-    old, new, needs = own.lock, merged.lock, []
+    old = own.lock
+    new = merged.lock
+    needs = []
     if (merged.tags, merged.changed.tags_ms) != (own.tags, own.changed.tags_ms):
         tagging = replace(target, existing=True).given(tag_arguments(merged.tags))
         needs.append(replace(tagging, action=MAY_IMPORT_TAGS))

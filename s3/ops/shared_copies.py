@@ -63,7 +63,8 @@ async def share_object(
     cause: Cause,
 ) -> Version | None:
     """Copies an object with its ETag, checksum and parts. `algorithm` is the checksum that the client asks for."""
-    old, parts = decode(source.version.attributes), await _shareable_parts(bucket, source, meta)
+    old = decode(source.version.attributes)
+    parts = await _shareable_parts(bucket, source, meta)
     if algorithm is not None and algorithm.name != old.checksum:
         return None
     if not parts:

@@ -16,7 +16,9 @@ from s3.protocol.xml import Element, element
 
 Acl: TypeAlias = tuple[str, ...]
 
-_OWNER, _BUCKET_OWNER, _ACCOUNT = "owner", "bucket-owner", "id="
+_OWNER = "owner"
+_BUCKET_OWNER = "bucket-owner"
+_ACCOUNT = "id="
 PRIVATE: Acl = ("owner FULL_CONTROL",)
 BUCKET_OWNER_FULL_CONTROL: Acl = (*PRIVATE, "bucket-owner FULL_CONTROL")
 CANNED: Mapping[str, Acl] = {
@@ -129,7 +131,8 @@ def parse_acl(body: bytes) -> tuple[Acl, str | None]:
 
 
 def _parse_grant(grant: Element) -> str:
-    grantees, permission = grant.all("Grantee"), grant.get("Permission")
+    grantees = grant.all("Grantee")
+    permission = grant.get("Permission")
     if len(grantees) != 1 or permission not in _GRANT_HEADERS:
         raise S3Error("MalformedACLError")
     kind, *others = [k for k in ("URI", "EmailAddress", "ID") if grantees[0].get(k)] or ["ID"]
@@ -172,10 +175,12 @@ def acl_xml(acl: Acl, owner_id: str, names: Mapping[str, str]) -> str:
     grants = []
     for grantee, permission in map(str.split, acl):
         if grantee in _URIS:
-            kind, content = "Group", element("URI", _URIS[grantee])
+            kind = "Group"
+            content = element("URI", _URIS[grantee])
         else:
             account_id = grantee.removeprefix(_ACCOUNT)
-            kind, content = "CanonicalUser", account_xml(names.get(account_id, account_id))
+            kind = "CanonicalUser"
+            content = account_xml(names.get(account_id, account_id))
         grants.append(
             f'<Grant><Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="{kind}">'
             f"{content}</Grantee>{element('Permission', permission)}</Grant>"

@@ -233,7 +233,8 @@ def parse_policy(
     With `of_bucket`, the document is that bucket's policy. It must then name principals, may only cover the bucket and
     its objects, and may cost at most MAX_COST.
     """
-    known, bound = _STATEMENT_FIELDS | (_PRINCIPAL_FIELDS if of_bucket else frozenset()), dict(ids)
+    known = _STATEMENT_FIELDS | (_PRINCIPAL_FIELDS if of_bucket else frozenset())
+    bound = dict(ids)
     parsed = tuple(
         _statement(fields, where, of_bucket, bound)
         for where, fields in read_statements(text, known)
@@ -415,7 +416,8 @@ def is_condition_key(key: str) -> bool:
 
 
 def _condition(operator: str, name: str, given: Any) -> Condition:
-    key, texts = name.lower(), []
+    key = name.lower()
+    texts = []
     for value in given if isinstance(given, list) else [given]:
         if not isinstance(value, str | int | float):
             raise PolicyError(f"{operator} cannot compare {name} with a list, an object or null")

@@ -36,7 +36,10 @@ NO_FACTS = NoFacts()
 _TOKEN = re.compile(r"(\$\{[^{}]*\}|\*+|\?+)")
 _ESCAPES = frozenset("*?$")  # ${*}, ${?} and ${$} stand for these characters
 # In the unit of Pattern.cost, which is the cost of searching for one literal character.
-_PATTERN_COST, _VARIABLE_COST, _SLOW_SEARCH_COST, _QUADRATIC_COST = 2, 16, 256, 65_536
+_PATTERN_COST = 2
+_VARIABLE_COST = 16
+_SLOW_SEARCH_COST = 256
+_QUADRATIC_COST = 65_536
 
 
 class _Variable(msgspec.Struct, frozen=True):
@@ -106,10 +109,12 @@ class Pattern(msgspec.Struct, frozen=True):
         fixed = self._fixed or self._substitute(facts, len(text))
         if not fixed:
             return False
-        first, last = fixed[0], fixed[-1]
+        first = fixed[0]
+        last = fixed[-1]
         if len(fixed) == 1:
             return len(text) == first.length and first.is_at(text, 0)
-        start, end = first.length, len(text) - last.length
+        start = first.length
+        end = len(text) - last.length
         if start > end or not first.is_at(text, 0) or not last.is_at(text, end):
             return False
         for segment in fixed[1:-1]:
@@ -173,7 +178,8 @@ def _parse_variable(content: str) -> str | _Variable:
 def _fix(parts: Sequence[str | int]) -> _Fixed:
     """Joins adjacent literal texts, so that a segment without question marks is found by one `str.find`."""
     literals: list[tuple[int, str]] = []
-    length, run = 0, list[str]()
+    length = 0
+    run = list[str]()
     for part in (*parts, 0):
         if isinstance(part, str):
             run.append(part)

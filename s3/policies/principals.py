@@ -20,7 +20,8 @@ IAM_ARN = "arn:aws:iam::"
 ROOT_ACCOUNT_NUMBER = "000000000001"
 ACCOUNT_ID = "storectl:accountid"  # an internal fact, which policies cannot use
 WEB_IDENTITY = "oidc:"  # begins the name of a web identity, in which a slash does not mark a path
-_ACCOUNT_KEY, _ARN_KEY = "aws:principalaccount", "aws:principalarn"
+_ACCOUNT_KEY = "aws:principalaccount"
+_ARN_KEY = "aws:principalarn"
 _ACCOUNT_KEYS = frozenset({_ACCOUNT_KEY, "aws:resourceaccount", "s3:resourceaccount"})
 _IAM_ARN = re.compile(r"arn:aws:iam::([^:*?$]*):(.*)", re.DOTALL)
 _MEMBER = re.compile(r"(user|role)/(?:[^*?]*/)?([^/*?]+)")  # a path has no effect, and is ignored
@@ -71,7 +72,8 @@ def parse_principals(value: Any, ids: Mapping[PrincipalName, str], *, excluded: 
         return Principals(everybody=True, excluded=excluded)
     if not isinstance(value, dict) or not value or not set(value) <= {"AWS", "CanonicalUser"}:
         raise PolicyError('must be "*" or {"AWS": …}')
-    names, everybody = [], False
+    names = []
+    everybody = False
     for kind, given in value.items():
         texts = given if isinstance(given, list) and given else [given]
         for text in texts:

@@ -32,7 +32,8 @@ from s3.policies.principals import (
     parse_principals,
 )
 
-EXTERNAL_ID, ROLE_SESSION_NAME = "sts:externalid", "sts:rolesessionname"
+EXTERNAL_ID = "sts:externalid"
+ROLE_SESSION_NAME = "sts:rolesessionname"
 _FIELDS = frozenset({"Sid", "Effect", "Action", "Principal", "Condition"})
 # The keys that only the holder of an access key has.
 CALLER_KEYS = LDAP_KEYS | {
@@ -89,10 +90,8 @@ def parse_trust_policy(text: str, ids: PrincipalIds = ()) -> tuple[TrustStatemen
 def _parse(
     fields: Mapping[str, Any], where: str, ids: Mapping[PrincipalName, str]
 ) -> TrustStatement:
-    allow, actions = (
-        fields["Effect"] == "Allow",
-        policy_texts(fields.get("Action"), f"{where}: Action"),
-    )
+    allow = fields["Effect"] == "Allow"
+    actions = policy_texts(fields.get("Action"), f"{where}: Action")
     for action in actions:
         if not _ACTION.fullmatch(action):
             raise PolicyError(f'{where}: Action {action!r} must be "sts:Name"')

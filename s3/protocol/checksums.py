@@ -18,7 +18,8 @@ from awscrt import checksums as crc
 from s3.errors import S3Error
 from s3.protocol.messages import Headers
 
-COMPOSITE, FULL_OBJECT = "COMPOSITE", "FULL_OBJECT"
+COMPOSITE = "COMPOSITE"
+FULL_OBJECT = "FULL_OBJECT"
 _PREFIX = b"x-amz-checksum-"
 _NOT_VALUES = {b"x-amz-checksum-algorithm", b"x-amz-checksum-mode", b"x-amz-checksum-type"}
 
@@ -39,7 +40,9 @@ class _Crc:
     def __init__(
         self, step: Callable[[bytes | bytearray | memoryview, int], int], size: int
     ) -> None:
-        self._step, self._size, self._value = step, size, 0
+        self._step = step
+        self._size = size
+        self._value = 0
 
     def update(self, data: bytes | bytearray | memoryview, /) -> None:
         self._value = self._step(data, self._value)

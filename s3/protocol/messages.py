@@ -150,7 +150,9 @@ class BytesBody:
     """The RequestBody for bytes in memory."""
 
     def __init__(self, data: bytes | bytearray) -> None:
-        self._data, self.length, self.received = data, len(data), 0
+        self._data = data
+        self.length = len(data)
+        self.received = 0
 
     async def readinto(self, buffer: memoryview) -> int:
         """See RequestBody."""
@@ -162,7 +164,8 @@ class BytesBody:
 
 async def read_short_body(body: RequestBody, limit: int) -> bytes | None:
     """Returns a whole body, or None if it has more than `limit` bytes. Raises BodyError."""
-    data, buffer = bytearray(), memoryview(bytearray(16 * 1024))
+    data = bytearray()
+    buffer = memoryview(bytearray(16 * 1024))
     while count := await body.readinto(buffer):
         data += buffer[:count]
         if len(data) > limit:
@@ -228,7 +231,8 @@ class Response:
 
     def end(self, *, received: int, sent: int, is_complete: bool) -> None:
         """Reports the bytes of both bodies that were transferred, and whether the whole response was sent."""
-        on_end, self.on_end = self.on_end, None
+        on_end = self.on_end
+        self.on_end = None
         if on_end is not None:
             on_end(received, sent, is_complete)
 

@@ -85,7 +85,8 @@ def applicable_range(headers: Headers, version: Version) -> str | None:
 
     The comparison is strong: a weak entity tag never matches, and a date only if it equals Last-Modified.
     """
-    wanted, condition = headers.get(b"range"), headers.get(b"if-range")
+    wanted = headers.get(b"range")
+    condition = headers.get(b"if-range")
     if wanted is None or condition is None or condition.strip('"') == version.etag:
         return wanted
     seconds = version.mtime_ms // 1000
@@ -95,7 +96,8 @@ def applicable_range(headers: Headers, version: Version) -> str | None:
 
 def _is_modified(version: Version, since: float) -> bool:
     """Returns whether the version may be newer than content dated `since`. HTTP dates have whole seconds."""
-    modified, misdated = version.mtime_ms // 1000, version.misdated_ms // 1000
+    modified = version.mtime_ms // 1000
+    misdated = version.misdated_ms // 1000
     if since == modified != misdated:
         return False
     return since < modified or 0 < since <= misdated
@@ -114,7 +116,8 @@ def write_conditions(headers: Headers) -> tuple[Precondition, ...]:
     """
     if headers.are_plain:
         return ()
-    if_match, none_match = headers.get(b"if-match"), headers.get(b"if-none-match")
+    if_match = headers.get(b"if-match")
+    none_match = headers.get(b"if-none-match")
     conditions: list[Precondition] = []
     if if_match is not None:
         conditions.append(match(if_match))

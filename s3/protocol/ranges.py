@@ -16,7 +16,8 @@ def parse_range(header: str | None, size: int) -> tuple[int, int] | None:
     if found is None or found[0] == "bytes=-":
         # Several ranges, other units or an empty range get status 200 and the whole object.
         return None
-    first, last = found[1], found[2]
+    first = found[1]
+    last = found[2]
     if not first:
         length = int(last)
         if length == 0:
@@ -51,7 +52,8 @@ def parse_copy_range(header: str, size: int) -> tuple[int, int]:
             header,
             "The x-amz-copy-source-range value must be of the form bytes=first-last",
         )
-    start, stop = int(found[1]), int(found[2]) + 1
+    start = int(found[1])
+    stop = int(found[2]) + 1
     if start >= stop or stop > size:
         raise S3Error("InvalidRange", RangeRequested=header, ActualObjectSize=size)
     return start, stop

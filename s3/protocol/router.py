@@ -115,7 +115,8 @@ class S3Router:
         return Route(operation=operation, bucket=bucket, key=key, query=query)
 
     def _choose(self, head: RequestHead, target: ResourceType, query: QueryString) -> str:
-        method, subresource = head.method, self._subresource(target, query)
+        method = head.method
+        subresource = self._subresource(target, query)
         is_plain_change = not subresource and method not in {"GET", "HEAD"}
         is_service = target is ResourceType.SERVICE
         if is_plain_change and not is_service and any(map(self._changes_meaning, query.pairs)):

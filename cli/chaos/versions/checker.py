@@ -136,7 +136,8 @@ class _Search:
                 if eager >> at & 1:
                     after = next(self.operations[at].apply(state), None)
                     if after is not None:
-                        done, state = done | 1 << at, after
+                        done = done | 1 << at
+                        state = after
             if done == before:
                 break
         return done, state
@@ -166,7 +167,8 @@ class _Search:
 
     def _find_open(self, first: int) -> Sequence[int]:
         """Returns the operations from `first` on that started before it ended."""
-        operations, end = self.operations, self.operations[first].end
+        operations = self.operations
+        end = self.operations[first].end
         return [at for at in range(first, len(operations)) if operations[at].start <= end]
 
 

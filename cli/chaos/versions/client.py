@@ -61,7 +61,9 @@ class KeyClient:
     """One client of a key in VERSIONS_BUCKET. A version id of None means the current version."""
 
     def __init__(self, key: KeyHistory, send: Send) -> None:
-        self._key, self._send, self._path = key, send, f"/{VERSIONS_BUCKET}/{key.name}"
+        self._key = key
+        self._send = send
+        self._path = f"/{VERSIONS_BUCKET}/{key.name}"
 
     # -- new versions
 
@@ -115,7 +117,8 @@ class KeyClient:
                 nursery.start_soon(race, complete, completions)
             elif rival == "abort":
                 nursery.start_soon(race, HttpRequest("DELETE", self._path, query), aborts)
-        anomalies, is_aborted = self._key.anomalies, any(r.status == 204 for r in aborts)
+        anomalies = self._key.anomalies
+        is_aborted = any(r.status == 204 for r in aborts)
         ids = {_new_id(reply) for reply in completions if reply.status == 200}
         if len(ids) + is_aborted > 1:
             anomalies.append(f"{query} ended twice: versions {sorted(ids)}, aborted: {is_aborted}")
@@ -174,7 +177,8 @@ class KeyClient:
             Update, attribute=attribute, value=value, bypass=bypass,
             version_ids=() if version_id is None else (version_id,), is_current=version_id is None,
         )  # fmt: skip
-        codec, query = documents.CODECS[attribute], _query(version_id, attribute)
+        codec = documents.CODECS[attribute]
+        query = _query(version_id, attribute)
         body, headers = codec.write(value)
         reply = await self._send(
             _with_body("PUT", self._path, query, body, headers | _bypass(bypass))
@@ -216,7 +220,8 @@ class KeyClient:
 
     async def list(self, limit: int = 1000, after: str | None = None) -> ListedVersions:
         """Fetches one page of ListObjectVersions."""
-        listing, name = self._begin(ListedVersions, after=after), self._key.name
+        listing = self._begin(ListedVersions, after=after)
+        name = self._key.name
         query = f"versions&prefix={name}&max-keys={limit}"
         if after is not None:
             query += f"&key-marker={name}&version-id-marker={after}"
@@ -252,7 +257,8 @@ class KeyClient:
         return operation
 
     def _end(self, operation: KeyOperation, outcome: Outcome) -> None:
-        operation.end, operation.outcome = self._key.tick(), outcome
+        operation.end = self._key.tick()
+        operation.outcome = outcome
 
 
 def _new_id(reply: HttpReply) -> str:

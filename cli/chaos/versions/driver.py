@@ -33,7 +33,9 @@ class VersionClients:
         self, endpoints: Sequence[str], keys: KeyPair, seed: int, duty_cycle: float = 1.0
     ) -> None:
         """The clients work for the fraction `duty_cycle` of the time, all at once, so that their requests overlap."""
-        self._endpoints, self._keys, self._duty_cycle = endpoints, keys, duty_cycle
+        self._endpoints = endpoints
+        self._keys = keys
+        self._duty_cycle = duty_cycle
         self._rng = random.Random(f"{seed}-versions")  # noqa: S311 - no secret
         self.workload = Workload(self._rng, depth=3 * MOST_VERSIONS)
         self._ending = threading.Event()

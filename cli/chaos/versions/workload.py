@@ -29,14 +29,16 @@ _SIZE_BASES = (0, 0, 5_000)  # inline objects, and objects with shards
 _YEAR_2200 = 7_258_118_400  # no wrong clock reaches the end of a retention
 _PAGE_SIZES = (7, 7, 25)  # a long page spans several registers
 # These limits bound the time of the checker for one key.
-_MAX_OPERATIONS, _MAX_UNKNOWN_WRITES = 1000, 12
+_MAX_OPERATIONS = 1000
+_MAX_UNKNOWN_WRITES = 12
 
 
 class Workload:
     """The keys of a run, and the choices of its clients. Keys grow to between `depth` / 2 and `depth` versions."""
 
     def __init__(self, rng: Random, depth: int) -> None:
-        self._rng, self._depth = rng, depth
+        self._rng = rng
+        self._depth = depth
         self.keys: list[KeyHistory] = []
         self._numbers: Iterator[int] = count(1)
         self._goal = depth  # the number of versions at which the current phase ends
@@ -44,7 +46,8 @@ class Workload:
 
     async def step(self, send: Send) -> None:
         """Performs one random action of one or a few requests. Any number of tasks may call this concurrently."""
-        key, rng = self._current_key(), self._rng
+        key = self._current_key()
+        rng = self._rng
         client = KeyClient(key, send)
         weights = self._weights(len(key.known))
         kind = rng.choices(list(weights), list(weights.values()))[0]
@@ -81,7 +84,8 @@ class Workload:
 
     def _weights(self, versions: int) -> Mapping[str, int]:
         if versions >= self._goal if self._is_growing else versions <= self._goal:
-            self._is_growing, half = not self._is_growing, self._depth // 2
+            self._is_growing = not self._is_growing
+            half = self._depth // 2
             self._goal = self._rng.randint(
                 *((half, self._depth) if self._is_growing else (1, half // 2))
             )
@@ -138,7 +142,8 @@ class Workload:
         """
         wrong = []
         for key in self.keys:
-            client, first = KeyClient(key, send), len(key.operations)
+            client = KeyClient(key, send)
+            first = len(key.operations)
             for version_id, _ in (await client.list()).entries:
                 await client.get(version_id, "GET")
                 await client.get_attribute(version_id, "tags")

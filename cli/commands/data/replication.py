@@ -95,12 +95,15 @@ def replication_verify(
     changes nothing. The exit status is 1 if something is missing or differs, which includes versions that are still on
     their way.
     """
-    count, found = 0, 0
+    count = 0
+    found = 0
     differences: list[api.ReplicaDifference] = []
     after: str | None = ""
     while after is not None:
         page = call_node(state, api.VerifyReplication(bucket, destination, replicas, after))
-        count, found, after = count + page.versions, found + len(page.differences), page.resume
+        count = count + page.versions
+        found = found + len(page.differences)
+        after = page.resume
         if as_json:
             differences += page.differences
             continue

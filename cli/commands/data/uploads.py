@@ -104,7 +104,8 @@ def _find_uploads(
     while True:
         answer = call_s3(state, "GET", bucket, query=query)
         # The node's clock has dated the uploads, and this machine's may differ.
-        page, now = answer.xml(), parsedate_to_datetime(answer.headers["date"]).timestamp()
+        page = answer.xml()
+        now = parsedate_to_datetime(answer.headers["date"]).timestamp()
         for entry in page.iterfind("Upload"):
             begun = datetime.fromisoformat(entry.findtext("Initiated", "")).timestamp()
             if not older_than or now - begun >= older_than:
@@ -120,7 +121,8 @@ def _find_uploads(
 
 def _measure(state: Path | None, upload: OpenUploadInfo) -> OpenUploadInfo | None:
     """Adds the number and size of the parts. Returns None if the upload has ended meanwhile."""
-    query, sizes = {"uploadId": upload.upload_id}, list[int]()
+    query = {"uploadId": upload.upload_id}
+    sizes = list[int]()
     while True:
         answer = call_s3(
             state, "GET", upload.bucket, upload.key, query=query, accept="NoSuchUpload"

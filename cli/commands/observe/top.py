@@ -42,7 +42,8 @@ class _Report(msgspec.Struct, frozen=True):
 @JSON
 def top(*, interval: float, once: bool, state: Path | None, as_json: bool) -> None:
     """Show the rates, latency and errors of requests, and the busiest clients and buckets, until Ctrl-C."""
-    traffic, activity = GetTraffic(seconds=0), GetActivity(limit=20)
+    traffic = GetTraffic(seconds=0)
+    activity = GetActivity(limit=20)
     report = _Report(call_node(state, traffic), call_node(state, activity))  # starts the counting
     is_screen = sys.stdout.isatty() and not (once or as_json)
     with suppress(KeyboardInterrupt):
@@ -62,7 +63,9 @@ def top(*, interval: float, once: bool, state: Path | None, as_json: bool) -> No
 
 def _print_report(report: _Report, rows: int = 1000) -> None:
     """Prints all nodes. The three other tables share what that leaves of `rows`."""
-    traffic, activity, total = report.traffic, report.activity, report.traffic.current
+    traffic = report.traffic
+    activity = report.activity
+    total = report.traffic.current
     most = max(1, (rows - len(traffic.nodes)) // 3)
     paragraph(
         f"{format_time(traffic.now_ms)} UTC   {total.requests_per_second:,.1f} requests/s   "

@@ -71,7 +71,9 @@ def trace(
     *, recent: bool, count: int | None, state: Path | None, as_json: bool, **filters: Any
 ) -> None:
     """Show the requests of all nodes as they end, until Ctrl-C. Times are in UTC."""
-    request, left, unreachable = GetFeed(limit=_PAGE, **filters), count or math.inf, list[str]()
+    request = GetFeed(limit=_PAGE, **filters)
+    left = count or math.inf
+    unreachable = list[str]()
     page = call_node(state, replace(request, limit=_RECENT if recent else 0))
     print_note("tracing; press Ctrl-C to stop")
     with suppress(KeyboardInterrupt):

@@ -37,7 +37,9 @@ def watch(*, count: int | None, state: Path | None, as_json: bool, **filters: An
 
     The bucket needs no rule. Events can be missed if a node fails, so programs should use a target instead.
     """
-    request, left, unreachable = WatchBucket(**filters), count or math.inf, list[str]()
+    request = WatchBucket(**filters)
+    left = count or math.inf
+    unreachable = list[str]()
     page = call_node(state, request)
     print_note("watching; press Ctrl-C to stop")
     with suppress(KeyboardInterrupt):

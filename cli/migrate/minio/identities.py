@@ -113,7 +113,9 @@ def convert_export(
 
 class _Conversion:
     def __init__(self, export: IamExport, now_ms: int, entries: FoundEntries | None) -> None:
-        self._export, self._now_ms, self._entries = export, now_ms, entries
+        self._export = export
+        self._now_ms = now_ms
+        self._entries = entries
         self._ldap_keys: dict[str, dict[str, DeclaredKey | None]] = {}  # by distinguished name
         self._policy_names: dict[str, str] = {}  # ours by MinIO's
         self._keys: dict[str, dict[str, DeclaredKey | None]] = {}  # by MinIO's name of the user
@@ -133,9 +135,11 @@ class _Conversion:
         of_users = {name for mapping in mappings for name in mapping.names}
         external = (*external_users(export), *external_groups(export)) if self._entries else ()
         of_people = {name for dn, one in external if as_dn(dn) for name in one.names}
-        held, is_shared = of_users | of_people, self._entries is not None
+        held = of_users | of_people
+        is_shared = self._entries is not None
         for name, original in export.policies.items():
-            subject, ours = f"policy {name}", name
+            subject = f"policy {name}"
+            ours = name
             translate = partial(
                 self._translate, subject, original, is_held=name in held, is_shared=is_shared
             )
@@ -191,7 +195,8 @@ class _Conversion:
 
     def add_service_accounts(self, root: str | None) -> None:
         for name, key in self._export.svcaccts.items():
-            subject, expires_ms = f"key {name}", minio_expiry_ms(key.expiration)
+            subject = f"key {name}"
+            expires_ms = minio_expiry_ms(key.expiration)
             if expires_ms is not None and expires_ms <= self._now_ms:
                 self._report(
                     subject, "This service account has expired, and is left out.", is_loss=False

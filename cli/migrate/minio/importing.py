@@ -29,7 +29,8 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
 
     It stops at the first step that fails, so that no key is created for a user who lacks a Deny. Raises OSError.
     """
-    subject, now_ms = "", int(run.target.now() * 1000)
+    subject = ""
+    now_ms = int(run.target.now() * 1000)
     try:
         entries = look_up_entries(state, export)
         imported = convert_export(
@@ -57,7 +58,8 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
 
 def _only_in_directory(state: Path | None, imported: ImportedIdentities) -> Iterator[str]:
     """Yields the LDAP groups, users and keys of the target that the export lacks."""
-    found, declared = read_ldap(state), imported.declaration.ldap
+    found = read_ldap(state)
+    declared = imported.declaration.ldap
     if found and declared:
         yield from (
             f"group {dn}" for dn in given(found.groups, {}).keys() - given(declared.groups, {})

@@ -64,7 +64,8 @@ def look_up_entries(state: Path | None, export: IamExport) -> FoundEntries | Non
         directory = send_request(state, GetLdap()) if groups or people else None
     if directory is None:
         return None
-    found_groups, found_people = set(), set()
+    found_groups = set()
+    found_people = set()
     for dn in groups:
         with _unless_missing():
             send_request(state, FindLdapGroup(dn))

@@ -65,14 +65,17 @@ class StripedData:
 
     def read(self, span: range) -> Generator[bytes]:
         """Yields these bytes. Raises GapError."""
-        step, stop = self.layout.block_bytes, 0
+        step = self.layout.block_bytes
+        stop = 0
         for number, size in zip(self.layout.part_numbers, self.part_sizes, strict=True):
-            start, stop = stop, stop + size
+            start = stop
+            stop = stop + size
             if not span or span.stop <= start:
                 return
             if stop <= span.start:
                 continue
-            first, end = max(span.start - start, 0), min(span.stop - start, size)
+            first = max(span.start - start, 0)
+            end = min(span.stop - start, size)
             with ExitStack() as files:
                 part = _PartReader(self, number, files)
                 for at in range(first - first % step, end, step):
@@ -109,7 +112,8 @@ class StripedData:
 
 class _PartReader:
     def __init__(self, data: StripedData, number: int, stack: ExitStack) -> None:
-        self._data, self._stack = data, stack
+        self._data = data
+        self._stack = stack
         self._path = f"{data.path}/{data.layout.directory}/part.{number}"
         self._needed = data.layout.data_shards
         self._shards = [*data.shards]  # those that have failed come last
@@ -117,7 +121,8 @@ class _PartReader:
         self._gap = GAP_DATA
 
     def block(self, index: int, size: int) -> bytes:
-        needed, hashes = self._needed, self._data.hashes_all
+        needed = self._needed
+        hashes = self._data.hashes_all
         known = dict(islice(self._pieces(index, size, hashes=hashes), needed + (not hashes)))
         if len(known) > needed:
             number, spare = known.popitem()
@@ -148,9 +153,11 @@ class _PartReader:
 
     def _open(self, shard: HeldShard) -> tuple[BinaryIO, int]:
         # The metadata has a flag for inline data, but some releases lose it when they copy an object onto itself.
-        file, start = open_regular(shard.drive, self._path), 0
+        file = open_regular(shard.drive, self._path)
+        start = 0
         if file is None and shard.inline_at is not None:
-            file, start = open_regular(shard.drive, f"{self._data.path}/xl.meta"), shard.inline_at
+            file = open_regular(shard.drive, f"{self._data.path}/xl.meta")
+            start = shard.inline_at
         if file is None:
             raise GapError(GAP_DATA)
         self._files[shard] = self._stack.enter_context(file), start

@@ -64,7 +64,8 @@ class ErasureVolume(Volume):
         if entry.kind is FileKind.DIRECTORY:
             return self._load(bucket, entry.path, entry.drives)
         name = entry.path.rpartition("/")[2]
-        found, part = VolumeKey(bucket, entry.path), _PART.fullmatch(entry.path)
+        found = VolumeKey(bucket, entry.path)
+        part = _PART.fullmatch(entry.path)
         is_known = (
             entry.kind is FileKind.EMPTY
             or name.startswith(("xl.meta", "xl.json"))
@@ -73,7 +74,8 @@ class ErasureVolume(Volume):
         return found if is_known else found.report(_STRAY, is_loss=False)
 
     def _load(self, bucket: str, path: str, drives: Collection[Path]) -> VolumeKey:
-        found, newest = VolumeKey(bucket, key_of_path(path)), dict[str, _Candidate]()
+        found = VolumeKey(bucket, key_of_path(path))
+        newest = dict[str, _Candidate]()
         candidates = [
             candidate
             for one in self.sets

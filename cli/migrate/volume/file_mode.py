@@ -60,7 +60,8 @@ class FileVolume(Volume):
     def _version(self, path: str) -> VolumeVersion | None:
         [drive] = self.drives
         if path.endswith("/"):
-            time_ns, data = empty_directory_time_ns(drive, path[:-1]), PlainData(drive, path, ())
+            time_ns = empty_directory_time_ns(drive, path[:-1])
+            data = PlainData(drive, path, ())
             return None if time_ns is None else describe_stored("null", time_ns, {}, data)
         if (file := open_regular(drive, path)) is None:
             return None

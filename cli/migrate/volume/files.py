@@ -120,7 +120,8 @@ def _walk(drives: Sequence[Path], top: str, keys: KeyRange, prefix: str) -> Iter
     if is_passed():
         return
     waiting: list[tuple[str, Sequence[Path]]] = []
-    path, directory = None, f"{top}/{prefix}".removesuffix("/")
+    path = None
+    directory = f"{top}/{prefix}".removesuffix("/")
     for entry in scan_drives(
         drives, directory, keys.names_at_once, lambda name: keys.reaches(prefix + name)
     ):
@@ -157,7 +158,8 @@ def scan_drives(
     after: tuple[str, FileKind, str] | None = ("", FileKind.FILE, "")
     while after is not None:
         found: dict[tuple[str, FileKind, str], list[Path]] = {}
-        failures, last = {}, None
+        failures = {}
+        last = None
         for drive in drives:
             try:
                 for name in _names(drive, path):

@@ -24,7 +24,8 @@ def highway_hash(data: bytes) -> bytes:
     """Returns the checksum of a block."""
     v0 = [initial ^ key for initial, key in zip(_MUL0, _KEY, strict=True)]
     v1 = [initial ^ _swap_halves(key) for initial, key in zip(_MUL1, _KEY, strict=True)]
-    mul0, mul1 = [*_MUL0], [*_MUL1]
+    mul0 = [*_MUL0]
+    mul1 = [*_MUL1]
 
     def update(packets: Iterable[Sequence[int]]) -> None:
         for packet in packets:
@@ -55,7 +56,8 @@ def highway_hash(data: bytes) -> bytes:
 
 
 def _padded(rest: bytes) -> bytes:
-    words, odd = rest[: len(rest) & ~3], rest[len(rest) & ~3 :]
+    words = rest[: len(rest) & ~3]
+    odd = rest[len(rest) & ~3 :]
     if len(rest) >= 16:
         return words.ljust(28, b"\0") + rest[-4:]
     last = bytes((odd[0], odd[len(odd) // 2], odd[-1])) if odd else b""

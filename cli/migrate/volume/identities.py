@@ -37,7 +37,8 @@ _OBJECT = msgspec.json.Decoder(dict[str, Any])
 def read_identities(volume: Volume, report: MigrationReport) -> IamExport:
     """Returns all identities but the temporary ones, or reports why it returns none. It blocks."""
     files: dict[str, dict[str, Any]] = {kind: {} for kind in _PLACES}
-    path, total = "", 0
+    path = ""
+    total = 0
     try:
         with as_gap(_NOT_JSON):
             for kind, (directory, suffix) in _PLACES.items():

@@ -45,12 +45,14 @@ class _Pools(msgspec.Struct, frozen=True):
     pools: Annotated[list[_Pool], msgspec.Meta(max_length=10_000)] = msgspec.field(name="pls")
 
 
-_FORMAT, _POOLS = msgspec.json.Decoder(_Format), msgspec.msgpack.Decoder(_Pools)
+_FORMAT = msgspec.json.Decoder(_Format)
+_POOLS = msgspec.msgpack.Decoder(_Pools)
 
 
 def open_volume(paths: Sequence[Path]) -> Volume:
     """Opens the drives of all pools, in any order. Other paths count as missing drives. Raises ConfigError."""
-    formats, problems = {}, []
+    formats = {}
+    problems = []
     for path in paths:
         try:
             formats[path] = _read_format(path)

@@ -10,7 +10,8 @@ from itertools import accumulate
 
 from Crypto.Util.strxor import strxor
 
-_POLYNOMIAL, _ORDER = 0x11D, 255
+_POLYNOMIAL = 0x11D
+_ORDER = 255
 _POWERS = [
     *accumulate(range(_ORDER - 1), lambda x, _: (x << 1) ^ (_POLYNOMIAL * (x >> 7)), initial=1)
 ]

@@ -23,7 +23,8 @@ _MAX_HEADER_BYTES = 32 << 10
 _ALGORITHMS = {
     2: ("sha256", 32), 4: ("sha1", 20), 8: ("crc32", 4), 16: ("crc32c", 4), 256: ("crc64nvme", 8),
 }  # fmt: skip
-_OF_PARTS, _OF_FULL_OBJECT = 64, 256 | 512
+_OF_PARTS = 64
+_OF_FULL_OBJECT = 256 | 512
 
 
 @attrs.frozen(eq=False)
@@ -54,7 +55,8 @@ def describe_gap_version(
     version_id: str, mtime_ns: int, reason: str, metadata: Mapping[str, bytes], size: int
 ) -> UnreadableVersion:
     """Returns what is known of a version for which `describe_stored` has failed. `size` is that of its stored data."""
-    attributes, actual = None, metadata.get(f"{_INTERNAL}actual-size", b"")
+    attributes = None
+    actual = metadata.get(f"{_INTERNAL}actual-size", b"")
     shown = {name: value for name, value in metadata.items() if not name.startswith(_INTERNAL)}
     of_lock = {
         name: value for name, value in shown.items() if name.startswith("x-amz-object-lock-")
@@ -86,7 +88,8 @@ def describe_stored(
     }
     if sum(len(name) + len(text) for name, text in texts.items()) > _MAX_HEADER_BYTES:
         raise gaps.GapError(gaps.GAP_METADATA)
-    etag, size = texts.get("etag", ""), sum(data.part_sizes)
+    etag = texts.get("etag", "")
+    size = sum(data.part_sizes)
     headers = VersionAttributes(texts, {}, Lock()).metadata | {"content-length": str(size)}
     if storage_class := texts.get("x-amz-storage-class"):
         headers["x-amz-storage-class"] = storage_class

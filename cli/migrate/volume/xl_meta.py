@@ -14,13 +14,16 @@ import xxhash
 from cli.migrate.volume.files import MAX_METADATA_FILE_BYTES
 from cli.migrate.volume.gaps import GAP_FORMAT, GAP_TOO_LARGE, GapError, as_gap
 
-_MAGIC, _VERSION = b"XL2 ", b"\1\0\3\0"
+_MAGIC = b"XL2 "
+_VERSION = b"\1\0\3\0"
 _NEWEST_ENCODING = 3
 _PURGE_STATUS = re.compile(b"PENDING|FAILED|COMPLETE")
 _MAX_NAME_BYTES = 36  # of inline data, which is named by its version id
 _MAX_ENTRY_BYTES = 2 << 20  # about twice what a version with 10,000 parts takes
 # Estimates of the memory for the Python objects of a version, of an item of its metadata, and of one of its parts.
-_VERSION_BYTES, _ITEM_BYTES, _PART_BYTES = 600, 150, 80
+_VERSION_BYTES = 600
+_ITEM_BYTES = 150
+_PART_BYTES = 80
 # How many bytes of a number or of a length follow these type bytes of MessagePack.
 _WIDTHS = {
     0xC4: 1, 0xC5: 2, 0xC6: 4, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4,
@@ -109,7 +112,8 @@ def parse_xl_meta(file: BinaryIO, memory_bytes: int) -> list[XlVersion]:
         entries = io.BytesIO(table)
         if max(_number(entries), _number(entries)) > _NEWEST_ENCODING:
             raise GapError(GAP_FORMAT)
-        inline, versions = _inline_offsets(file, memory_bytes // _VERSION_BYTES), []
+        inline = _inline_offsets(file, memory_bytes // _VERSION_BYTES)
+        versions = []
         for _ in range(_number(entries)):
             _string(entries)  # a summary of the entry
             if len(entry := _string(entries)) > _MAX_ENTRY_BYTES:
@@ -142,7 +146,8 @@ def _version_of(entry: _Entry, inline: Mapping[bytes, int]) -> XlVersion:
         return XlVersion(version_id, found.mtime_ns, system)
     if (found.coding, found.hashing) != (1, 1):
         raise GapError(GAP_FORMAT)
-    numbers, sizes = found.part_numbers, found.part_sizes
+    numbers = found.part_numbers
+    sizes = found.part_sizes
     _require(len(numbers) == len(sizes) and sum(sizes) == found.size)
     # If a name has two spellings, the one in lower case was set later.
     user = {
@@ -162,7 +167,8 @@ def _inline_offsets(file: BinaryIO, limit: int) -> dict[bytes, int]:
     with suppress(ValueError):
         _require(file.read(1) == b"\1")
         for _ in range(min(_number(file), limit)):
-            name, size = _string(file, _MAX_NAME_BYTES), _number(file)
+            name = _string(file, _MAX_NAME_BYTES)
+            size = _number(file)
             offsets[name] = file.tell()
             file.seek(size, io.SEEK_CUR)
     return offsets

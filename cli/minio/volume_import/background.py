@@ -70,7 +70,8 @@ class BackgroundImport:
 
     async def watch(self) -> None:
         """Logs the progress, and notices if MinIO is started or its files vanish. Returns when the import has ended."""
-        run, logged = self._run, ""
+        run = self._run
+        logged = ""
         while not self._has_ended:
             self._activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
             if run.state.phase is not ImportPhase.RESTING and logged != self._describe_progress():
@@ -84,7 +85,9 @@ class BackgroundImport:
 
     async def begin_removal(self, begun_ms: int) -> None:
         """See RemoveMinioFiles. Raises ClusterError."""
-        run, survey, activity = self._run, self._survey, self._surveyed_activity
+        run = self._run
+        survey = self._survey
+        activity = self._surveyed_activity
         await trio.to_thread.run_sync(require_unused, run.originals.paths, activity)
         if self._is_surveying or survey is None or survey.begun_ms != begun_ms or survey.failure:
             raise ConfigError("that survey is out of date, so nothing was removed: try again")
@@ -105,7 +108,9 @@ class BackgroundImport:
 
     def describe(self) -> MinioImportStatus:
         """See GetMinioImport."""
-        run, survey, progress = self._run, self._survey, self._describe_progress()
+        run = self._run
+        survey = self._survey
+        progress = self._describe_progress()
         if self._is_surveying and survey is not None:
             progress = f"{survey.external + survey.equal + survey.missing:,} versions are surveyed"
         return MinioImportStatus(
@@ -122,7 +127,8 @@ class BackgroundImport:
 
     def list_warnings(self) -> list[str]:
         """Returns the lines for the status and the console."""
-        run, state = self._run, self._run.state
+        run = self._run
+        state = self._run.state
         if self._has_ended:
             return []
         is_spare = state.phase is ImportPhase.RESTING and state.is_copied
@@ -151,7 +157,8 @@ class BackgroundImport:
 
     async def _take_step(self) -> float:
         """Does the work of the present phase, and returns the seconds until the next step."""
-        run, originals = self._run, self._run.originals
+        run = self._run
+        originals = self._run.originals
         await run.publish_stage()
         match run.state.phase:
             case ImportPhase.SWEEPING:
@@ -176,7 +183,8 @@ class BackgroundImport:
             case _:
                 await originals.run(partial(unlinking.remove_discarded, originals.paths))
                 run.emit(events.MinioFilesRemoved(run.state.moved_keys))
-                self._has_ended, self._is_surveying = True, False
+                self._has_ended = True
+                self._is_surveying = False
         return 0.0
 
     async def _check_copy(self) -> None:
@@ -206,7 +214,8 @@ class BackgroundImport:
         self._left = list((await move_data(self._run)).groups.values())
         if not self._left:
             return 0.0
-        count, first = sum(group.count for group in self._left), self._left[0]
+        count = sum(group.count for group in self._left)
+        first = self._left[0]
         example = describe_subject(first.examples[0])
         self._stall(f"{plural(count, 'object')} cannot be moved, such as {example}: {first.reason}")
         return min(

@@ -34,14 +34,16 @@ class VolumeChanges(NamedTuple):
 
 async def find_changes(run: ImportRun) -> VolumeChanges | None:
     """Reads all metadata of the volumes, and returns None if it is what was imported. Raises ClusterError."""
-    state, originals = run.state, run.originals
+    state = run.state
+    originals = run.originals
     volume = await originals.run(lambda: originals.volume)
     if not volume.drives:
         return VolumeChanges(LOST_VOLUME, LOST_VOLUME)
     whole = swept = await originals.run(
         lambda: fingerprint_volume(volume, MigrationReport(), has_keys=run.record is not None)
     )
-    newest_ms, walk = 0, originals.walk_all()
+    newest_ms = 0
+    walk = originals.walk_all()
     while run.record is None and (batch := await originals.take(walk)):
         for found in batch:
             whole = extend_fingerprint(whole, found)
@@ -62,7 +64,8 @@ async def note_replaced_keys(run: ImportRun) -> None:
     Without versioning, a deletion leaves no trace. A catch-up would take such a key for a new one, and bring it back.
     This reads all metadata of the volumes, and must end before clients are served.
     """
-    core, originals = run.node.core, run.originals
+    core = run.node.core
+    originals = run.originals
     imported = await describe_import(core, originals, core.runtime.wall_ms())
     if imported is None:
         return
@@ -82,7 +85,8 @@ async def note_replaced_keys(run: ImportRun) -> None:
 
 async def _has_key(run: ImportRun, found: VolumeKey) -> bool:
     """Imports the key if the sweep has yet to reach it, as the request of a client would."""
-    bucket, key = await run.find_bucket(found.bucket), found.key.encode()
+    bucket = await run.find_bucket(found.bucket)
+    key = found.key.encode()
     if bucket is None or len(key) > MAX_OBJECT_KEY:
         return False
     try:
@@ -112,11 +116,9 @@ async def count_external(
                 if version is None or version.external is None or version.is_gap:
                     continue
                 if not (only_stranded and await run.data.find(bucket.name, entry.key, version)):
-                    count, key, version_id = (
-                        count + 1,
-                        entry.key.decode(),
-                        version_text(version.version_id),
-                    )
+                    count = count + 1
+                    key = entry.key.decode()
+                    version_id = version_text(version.version_id)
                     report.add(
                         Finding(
                             is_loss=True,

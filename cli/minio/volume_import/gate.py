@@ -30,7 +30,8 @@ class _Gate:
     """Implements PendingKeys, and takes itself out of the store when the sweep has ended."""
 
     def __init__(self, context: StoreContext, originals: Originals) -> None:
-        self._context, self._originals = context, originals
+        self._context = context
+        self._originals = originals
         self._document = import_document(context.registers)
         self._buckets: Mapping[str, bytes] | None = None
         # By bucket, prefix and start, the key below which a listing has imported all. Without it, a client that keeps

@@ -44,7 +44,9 @@ class BucketImport:
 
         Only a key that a client has named may use the reserve of a full drive, as a deletion does.
         """
-        context, registers, ref = self.context, self.context.registers, self.locate(key)
+        context = self.context
+        registers = self.context.registers
+        ref = self.locate(key)
         until_ms = context.clock.tick().hlc + registers.op_ttl_ms
         state = (await registers.read(ref)).state
         # A drive that has purged a tombstone has made this read fetch the layout which allowed that.

@@ -19,7 +19,8 @@ from cluster.base.errors import ConfigError, NotImportedError, UnavailableError
 
 _T = TypeVar("_T")
 BATCH_VERSIONS = 128
-_READ_THREADS, _WALK_THREADS = 16, 4
+_READ_THREADS = 16
+_WALK_THREADS = 4
 _READ_SECONDS = 60.0  # for one key or one block; a disk that takes longer hangs
 
 
@@ -30,7 +31,8 @@ class Originals:
     """
 
     def __init__(self, paths: Sequence[Path], *, may_be_lost: bool) -> None:
-        self.paths, self._may_be_lost = paths, may_be_lost
+        self.paths = paths
+        self._may_be_lost = may_be_lost
         self._buckets: dict[str, VolumeBucket] = {}
         self._reads = trio.CapacityLimiter(_READ_THREADS)
         self._walks = trio.CapacityLimiter(_WALK_THREADS)
@@ -65,7 +67,8 @@ class Originals:
         """Returns the next keys of a walk, with about so many versions. The list is empty only at the end."""
 
         def collect() -> list[VolumeKey]:
-            batch, count = [], 0
+            batch = []
+            count = 0
             while count < versions and (found := next(walk, None)):
                 batch.append(found)
                 count += len(found.history) or 1

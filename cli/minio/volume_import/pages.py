@@ -36,14 +36,18 @@ class PageImport:
 
     async def advance(self) -> int:
         """Imports keys until they make up `limit` entries, or the page is due. Returns how many entries they are."""
-        query, walk, entries, taken = self._query, self._walk(self.frontier), 0, 0
+        query = self._query
+        walk = self._walk(self.frontier)
+        entries = 0
+        taken = 0
         while entries < query.limit and not is_page_due(entries, query.deadline):
             # The batches grow while they consist of deleted keys.
             size = min(max(query.limit, taken) - entries, BATCH_VERSIONS)
             if not (batch := await self._keys.originals.take(walk, size)):
                 self.frontier = AFTER_KEYS
                 break
-            records, taken = await self._keys.import_batch(batch), taken + size
+            records = await self._keys.import_batch(batch)
+            taken = taken + size
             for found in batch:
                 entries += await self._pass_key(found.key.encode(), records[found.key])
         return entries

@@ -66,7 +66,8 @@ class OriginalData:
 
     def read(self, original: VolumeVersion) -> "OriginalReader":
         """Returns a reader for a whole version, which fails unless the ETag confirms it."""
-        data, span = original.content.data, range(original.size)
+        data = original.content.data
+        span = range(original.size)
         return OriginalReader(self._originals, self._context, data, span, original.etag)
 
     async def read_carefully(self, original: VolumeVersion) -> "OriginalReader":
@@ -84,7 +85,8 @@ class RunningETag:
     def __init__(self, part_sizes: Sequence[int]) -> None:
         self.size = 0
         self._ends = deque(accumulate(part_sizes))
-        self._part, self._digests = hashlib.md5(usedforsecurity=False), bytearray()
+        self._part = hashlib.md5(usedforsecurity=False)
+        self._digests = bytearray()
 
     def update(self, block: bytes | memoryview) -> None:
         """Adds the next bytes."""
@@ -125,9 +127,15 @@ class OriginalReader:
         span: range,
         etag: str | None,
     ) -> None:
-        self._originals, self._pool, self._nursery = originals, context.buffers, context.nursery
-        self._data, self._etag, self._running = data, etag, RunningETag(data.part_sizes)
-        self._at, self._stop, self._size = span.start, span.stop, sum(data.part_sizes)
+        self._originals = originals
+        self._pool = context.buffers
+        self._nursery = context.nursery
+        self._data = data
+        self._etag = etag
+        self._running = RunningETag(data.part_sizes)
+        self._at = span.start
+        self._stop = span.stop
+        self._size = sum(data.part_sizes)
         self._given: list[memoryview] = []
         self._unsent: list[memoryview] = []
         self._requester = current_requester()
@@ -145,13 +153,17 @@ class OriginalReader:
                 return None
             size = min(self._size, MINIO_BLOCK_BYTES)
             await self._pool.reserve(self._requester, size)
-            self._reserved, self._loaded, self._scope = size, trio.Event(), trio.CancelScope()
+            self._reserved = size
+            self._loaded = trio.Event()
+            self._scope = trio.CancelScope()
             self._nursery.start_soon(self._load, self._loaded)
         if self._loaded is not None:
             await self._loaded.wait()
         if self._error is not None:
             raise self._error
-        self._given, self._unsent, self._loaded = self._unsent, [], None
+        self._given = self._unsent
+        self._unsent = []
+        self._loaded = None
         return self._given
 
     def give_back(self, unsent: list[memoryview]) -> None:
@@ -173,7 +185,8 @@ class OriginalReader:
         self._at -= sum(map(len, self._unsent))
         self._given.clear()
         self._pool.unreserve(self._requester, self._reserved)
-        self._unsent, self._reserved = [], 0
+        self._unsent = []
+        self._reserved = 0
 
     async def _load(self, loaded: trio.Event) -> None:
         with self._scope:
@@ -187,7 +200,8 @@ class OriginalReader:
 
     def _read_block(self) -> bytes:
         """Returns the next bytes, up to the end of their block. It blocks. Raises GapError."""
-        data, is_hashed = self._data, False
+        data = self._data
+        is_hashed = False
         if self._etag is not None and isinstance(data, StripedData):
             if self._size <= MINIO_BLOCK_BYTES:
                 data = data.verified(self._etag)
@@ -200,7 +214,8 @@ class OriginalReader:
         return block
 
     async def _check_etag(self) -> None:
-        data, etag = self._data, self._etag
+        data = self._data
+        etag = self._etag
         if etag is not None and isinstance(data, StripedData) and self._running.contradicts(etag):
             # After `minio --no-compat`, the ETag of intact data is random, and looks like that of a one-part upload.
             verify = partial(data.verified, etag, trio.from_thread.check_cancelled)

@@ -48,7 +48,8 @@ def make_versions(
     history: Sequence[ListedVersion], tick: Callable[[], Ballot]
 ) -> tuple[Version, ...]:
     """Returns the versions for a key's `history`, newest first. `tick` provides their ballots."""
-    versions, latest_ms = [], 0
+    versions = []
+    latest_ms = 0
     for position, original in enumerate(history, 1):
         latest_ms = max(latest_ms, original.mtime_ms)
         versions.append(_make_version(original, Ballot(latest_ms, 0, position).pack(), tick()))
@@ -99,7 +100,8 @@ def _etag_of(original: ListedVersion) -> str:
 
 def _choose_parts(original: VolumeVersion) -> tuple[int, ...]:
     """Returns the sizes of the parts, or none for a plain PUT. MinIO allows larger bodies than this store does."""
-    sizes, total = original.content.data.part_sizes, original.size
+    sizes = original.content.data.part_sizes
+    total = original.size
     if original.etag.endswith(f"-{len(sizes)}") and max(sizes, default=0) <= MAX_PUT_BYTES:
         return tuple(sizes)
     if total <= MAX_PUT_BYTES:
@@ -111,7 +113,8 @@ def _encode_attributes(attributes: VersionAttributes | None) -> bytes:
     """Keeps all that MinIO has accepted, also beyond the limits that a PUT has here."""
     if attributes is None:
         return b""
-    user, headers = {}, {}
+    user = {}
+    headers = {}
     for name, text in attributes.metadata.items():
         if name.startswith(_USER_PREFIX):
             user[name.removeprefix(_USER_PREFIX)] = text.encode("latin-1")

@@ -74,7 +74,8 @@ class ImportRun:
 
     async def advance(self, **changes: Any) -> None:
         """Records progress that may be lost in a crash, because its work can be repeated."""
-        self.state, self.problem = replace(self.state, **changes), ""
+        self.state = replace(self.state, **changes)
+        self.problem = ""
         if trio.current_time() > self._saved_at + _SAVE_SECONDS:
             await self.save()
 
@@ -92,7 +93,8 @@ class ImportRun:
 
     async def walk(self, start: WalkPosition | None = None) -> AsyncIterator[list[VolumeKey]]:
         """Yields all keys in batches, as background work: it can be paused, and takes half the time of a busy node."""
-        switch, walk = self.node.core.background.switch, self.originals.walk_all(start)
+        switch = self.node.core.background.switch
+        walk = self.originals.walk_all(start)
         while True:
             await switch.wait_running()
             begun = trio.current_time()
@@ -110,10 +112,8 @@ class ImportRun:
 
     async def measure_space(self) -> tuple[int, int]:
         """Returns how many bytes of records, and how many of data, fit until the first drive reaches its reserve."""
-        drives, layout = (
-            divide_shared_space(await self.node.core.drive_statuses()),
-            self.node.layout,
-        )
+        drives = divide_shared_space(await self.node.core.drive_statuses())
+        layout = self.node.layout
         shares = [drive.usage.available for drive in drives if drive.usage is not None]
         records = (
             min(shares, default=0) * max(len(shares), layout.k + layout.m) // (layout.k + layout.m)

@@ -40,7 +40,8 @@ class MinioVolumeImport:
     def __init__(
         self, volumes: Sequence[Path], root_user: str, planners: Sequence[Planner]
     ) -> None:
-        self._root_user, self._planners = root_user, planners
+        self._root_user = root_user
+        self._planners = planners
         self._originals = Originals(volumes, may_be_lost=are_given_up())
         self._background: BackgroundImport | None = None
         self._core: Coordinator | None = None
@@ -72,7 +73,8 @@ class MinioVolumeImport:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """See VolumeImport."""
-        node, originals = service.node, self._originals
+        node = service.node
+        originals = self._originals
         while node.waits is not None:  # noqa: ASYNC110 - the node itself retries at this interval
             await trio.sleep(RETRY_SECONDS)
         space_policy = FreeSpace(
@@ -87,7 +89,8 @@ class MinioVolumeImport:
         run.measure()
         self.connect(node.core)
         background = self._background = BackgroundImport(run)
-        node.import_status, node.describe_import = "", background.list_warnings
+        node.import_status = ""
+        node.describe_import = background.list_warnings
         task_status.started()
         async with trio.open_nursery() as nursery:
             tasks = {"import from MinIO": background.work, "watch of MinIO": background.watch}

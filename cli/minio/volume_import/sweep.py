@@ -26,7 +26,8 @@ from cluster.objects.spill.registers import finish_move
 
 async def sweep_keys(run: ImportRun) -> None:
     """Continues the sweep to its end, and enters the next phase. Raises ClusterError."""
-    report, first = MigrationReport(), run.originals.paths[0]
+    report = MigrationReport()
+    first = run.originals.paths[0]
     async for batch in run.walk(run.state.position):
         for name, keys in groupby(batch, lambda found: found.bucket):
             await _import_keys(run, name, list(keys))
@@ -35,7 +36,8 @@ async def sweep_keys(run: ImportRun) -> None:
             await run.originals.run(partial(append_to_report, first, lines))
         for finding in findings:
             report.add(finding)
-        state, versions = run.state, [version for found in batch for version in found.versions]
+        state = run.state
+        versions = [version for found in batch for version in found.versions]
         await run.advance(
             position=position_behind(batch, state.position),
             fingerprint=reduce(extend_fingerprint, batch, state.fingerprint),
@@ -44,7 +46,8 @@ async def sweep_keys(run: ImportRun) -> None:
             data_bytes=state.data_bytes + sum(version.size for version in versions),
             gaps=state.gaps + sum(finding.is_loss for finding in findings),
         )
-    state, (_, room) = run.state, await run.measure_space()
+    state = run.state
+    (_, room) = await run.measure_space()
     # Nothing rebuilds MinIO's shards after the loss of a drive. The copy must leave the clients some space, though.
     copies = len(run.originals.volume.drives) > 1 and state.data_bytes < room * 3 // 4
     await run.save(

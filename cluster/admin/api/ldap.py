@@ -6,7 +6,8 @@ import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 
-DEFAULT_USER_FILTER, DEFAULT_GROUP_FILTER = "(uid=%s)", "(member=%d)"
+DEFAULT_USER_FILTER = "(uid=%s)"
+DEFAULT_GROUP_FILTER = "(member=%d)"
 DEFAULT_SYNC_SECONDS = 300
 MAX_USERNAME_LENGTH = 256
 

@@ -58,7 +58,8 @@ async def _list_buckets(context: AdminContext, request: api.ListAllBuckets) -> l
 
 
 async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> list[api.BucketUsage]:
-    store, buckets = context.node.store, await _find_buckets(context, request.bucket)
+    store = context.node.store
+    buckets = await _find_buckets(context, request.bucket)
     savings = await read_savings(store.context, buckets)
     return [
         api.BucketUsage(
@@ -82,7 +83,8 @@ async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> li
 
 async def _list_accounts(context: AdminContext, _: api.ListAccounts) -> list[api.AccountInfo]:
     node = context.node
-    users, buckets = await node.directory.users(), await node.store.list_buckets()
+    users = await node.directory.users()
+    buckets = await node.store.list_buckets()
     created = [(account.name, account.created_ms) for account in await node.directory.accounts()]
     usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.owner)
     users_of = Counter(user.account for user in users)
@@ -102,7 +104,8 @@ async def _create_account(context: AdminContext, request: api.CreateAccount) -> 
 
 
 async def _remove_account(context: AdminContext, request: api.RemoveAccount) -> None:
-    node, name = context.node, request.account
+    node = context.node
+    name = request.account
     bucket = next((one for one in await node.store.list_buckets() if one.owner == name), None)
     if bucket is not None and name != DEFAULT_ACCOUNT:
         raise ConfigError(f"account {name} has the bucket {bucket.name}: delete its buckets first")
@@ -118,7 +121,8 @@ async def _set_bucket_dedup(context: AdminContext, request: api.SetBucketDedup) 
 
 
 async def _set_account_quota(context: AdminContext, request: api.SetAccountQuota) -> None:
-    node, name = context.node, request.account
+    node = context.node
+    name = request.account
     if not await node.directory.has_account(name):
         raise NotFoundError("account", name)
     await node.store.set_account_quota(name, Quota(request.bytes, request.objects))
@@ -126,7 +130,8 @@ async def _set_account_quota(context: AdminContext, request: api.SetAccountQuota
 
 async def set_user_quota(context: AdminContext, request: api.SetUserQuota) -> None:
     """Sets or removes the quota of a user. Raises NotFoundError."""
-    node, name = context.node, request.user
+    node = context.node
+    name = request.user
     if (user := await node.directory.find_user(name)) is None:
         raise NotFoundError("user", name)
     await node.store.set_user_quota(user.account, name, Quota(request.bytes, request.objects))

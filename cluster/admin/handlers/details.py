@@ -47,7 +47,8 @@ def stored_details(given: EntityDetails | UnsetType) -> Details:
 
 async def _change(context: AdminContext, request: UpdateDetails) -> None:
     def changed(record: _Described) -> _Described:
-        old, removed = record.details, set(request.removed_tags)
+        old = record.details
+        removed = set(request.removed_tags)
         new = EntityDetails(
             request.path or old.path,
             old.description if request.description is None else request.description,

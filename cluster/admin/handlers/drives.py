@@ -43,7 +43,8 @@ async def _get(context: AdminContext, request: api.GetDrive) -> api.DriveInfo:
 
 
 async def _clear_errors(context: AdminContext, request: api.ClearDriveErrors) -> api.DriveInfo:
-    node, ref = context.node, (await _find(context.node, request.drive)).ref
+    node = context.node
+    ref = (await _find(context.node, request.drive)).ref
     if ref.node != node.core.me:
         return await context.forward(ref.node, api.ClearDriveErrors(ref.drive.hex()))
     if ref.drive in node.slots.keepers:
@@ -58,7 +59,8 @@ def _choose_executor(
     context: AdminContext, old: KnownDrive, request: api.PlanDriveReplacement | api.ReplaceDrive
 ) -> NodeId:
     """Returns the node on which a replacement runs. Only that node's directories can become the new drive."""
-    core, is_directory = context.node.core, request.new.startswith("/")
+    core = context.node.core
+    is_directory = request.new.startswith("/")
     if request.node:
         if not is_directory:
             raise ConfigError("--node says where the new directory is, so name that directory too")
@@ -92,7 +94,8 @@ async def _plan_here(
 async def _plan_one(
     context: AdminContext, old: KnownDrive, request: api.PlanDriveReplacement
 ) -> list[api.ReplacementPlan]:
-    node, executor = context.node, _choose_executor(context, old, request)
+    node = context.node
+    executor = _choose_executor(context, old, request)
     if executor != node.core.me:
         request = replace(request, old=old.ref.drive.hex(), node=request.node and str(executor))
         return (await context.forward(executor, request)).planned
@@ -130,13 +133,15 @@ async def _plan_replacement(
 
 
 async def _replace(context: AdminContext, request: api.ReplaceDrive) -> api.ReplacedDrive:
-    node, old = context.node, await _find(context.node, request.old)
+    node = context.node
+    old = await _find(context.node, request.old)
     executor = _choose_executor(context, old, request)
     if executor != node.core.me:
         request = replace(request, old=old.ref.drive.hex(), node=request.node and str(executor))
         return await context.forward(executor, request)
     planned = await _plan_here(node, old, request)
-    new, at = await start_replacement(node, planned), planned.position
+    new = await start_replacement(node, planned)
+    at = planned.position
     return api.ReplacedDrive(
         old=old.ref.drive.hex(), drive=new.drive.hex(), node=new.node, set=None if at is None else at.set_id,
         position=None if at is None else at.position, epoch=node.layout.epoch,
@@ -149,7 +154,8 @@ async def _replace(context: AdminContext, request: api.ReplaceDrive) -> api.Repl
 async def _add(
     context: AdminContext, request: api.PlanDriveAddition | api.AddDrive
 ) -> api.NewDrive:
-    node, target = context.node, context.find_node(request.node)
+    node = context.node
+    target = context.find_node(request.node)
     if target != node.core.me:
         return await context.forward(target, replace(request, node=""))
     directory = Path(request.directory)
@@ -177,9 +183,11 @@ async def _add(
 async def _retire(
     context: AdminContext, request: api.PlanDriveRetirement | api.RetireDrive
 ) -> api.DriveRetirement:
-    node, drives = context.node, await known_drives(context.node)
+    node = context.node
+    drives = await known_drives(context.node)
     old = find_known_drive(drives, request.drive, node.core.me)
-    listed, described = node.layout.entries.get(old.ref.drive), describe_drive(node.layout, old)
+    listed = node.layout.entries.get(old.ref.drive)
+    described = describe_drive(node.layout, old)
     has_begun = listed is not None and listed.state == "retiring"
     if not has_begun:
         require_imported(node.layout)
@@ -210,7 +218,8 @@ async def _cancel_retirement(
 
 
 async def _readmit(context: AdminContext, request: api.ReadmitDrives) -> list[api.ReadmittedDrive]:
-    node, target = context.node, context.find_node(request.node)
+    node = context.node
+    target = context.find_node(request.node)
     if target != node.core.me:
         return await context.forward(target, replace(request, node=""))
     if not request.drives:

@@ -28,7 +28,8 @@ _SEARCH_SECONDS = 10.0
 
 
 async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> api.RepairReport:
-    core, drives = context.node.core, await _drives_in_sets(context.node)
+    core = context.node.core
+    drives = await _drives_in_sets(context.node)
     counts = [drive.missing_shards for drive in drives]
     lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS, with_shards=any(counts))
     tiers = await read_tier_health(core)
@@ -55,7 +56,9 @@ async def _drives_in_sets(node: Node) -> list[DriveInfo]:
 
 
 async def _give_up(context: AdminContext, request: api.GiveUpObject) -> None:
-    core, version, upload = context.node.core, request.version_id.strip(), request.upload_id.strip()
+    core = context.node.core
+    version = request.version_id.strip()
+    upload = request.upload_id.strip()
     if bool(upload) != bool(request.part) or bool(version) == bool(upload or request.metadata):
         raise ConfigError(
             "name a version, a part of an upload, or the metadata, as `storectl heal status` lists it"
@@ -117,7 +120,8 @@ async def _throttle(
 
 
 async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.BackgroundState:
-    node, control = context.node, context.node.core.background
+    node = context.node
+    control = context.node.core.background
     if not request.drive:
         settings = await control.change(
             lambda old: replace(old, scrub_request=old.scrub_request + 1)
@@ -141,7 +145,8 @@ async def _get_scrub_window(context: AdminContext, _: api.GetScrubWindow) -> api
 
 
 async def _set_scrub_window(context: AdminContext, request: api.SetScrubWindow) -> api.ScrubHours:
-    core, window = context.node.core, None
+    core = context.node.core
+    window = None
     if request.window is not None:
         window = parse_scrub_window(request.window)
         require_level(core.layout.feature_level, THIRD_LEVEL, "a scrub window")
@@ -150,7 +155,8 @@ async def _set_scrub_window(context: AdminContext, request: api.SetScrubWindow) 
 
 
 async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api.ScrubReport:
-    core, drives = context.node.core, await _drives_in_sets(context.node)
+    core = context.node.core
+    drives = await _drives_in_sets(context.node)
     return api.ScrubReport(
         **asdict(summarize_scrubs(drives, core.runtime.wall_ms())),
         **asdict(describe_background(core.background.switch.settings)),

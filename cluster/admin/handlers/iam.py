@@ -24,13 +24,15 @@ _HOLDERS: Mapping[str, type[WithPolicies]] = {"user": User, "group": UserGroup, 
 
 
 async def _list_users(context: AdminContext, request: api.ListUsers) -> list[api.UserInfo]:
-    directory, quotas = context.node.directory, context.node.store.context.quotas
+    directory = context.node.directory
+    quotas = context.node.store.context.quotas
     if request.user is UNSET:
         users = await directory.users()
     else:
         users = [named] if (named := await directory.find_user(request.user)) else []
     ledgers = {account: await quotas.read(account) for account in {user.account for user in users}}
-    names, store = {user.name for user in users}, context.node.store
+    names = {user.name for user in users}
+    store = context.node.store
     buckets = [bucket for bucket in await store.list_buckets() if bucket.creator in names]
     usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.creator)
     rows = []
@@ -150,7 +152,8 @@ async def _switch_key(
 
 
 async def _compare_secret(context: AdminContext, request: api.CompareSecret) -> bool:
-    editor, name = context.node.directory.editor, request.name
+    editor = context.node.directory.editor
+    name = request.name
     if request.kind == "password":
         return await context.node.core.passwords.is_current(name, request.secret)
     if request.kind == "key":

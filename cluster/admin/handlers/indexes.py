@@ -48,10 +48,8 @@ _OUTAGE = (
 async def _move(context: AdminContext, request: _Request) -> api.IndexMoves:
     node = context.node
     require_level(node.layout.feature_level, THIRD_LEVEL, "moving an index")
-    host, known = (
-        context.find_node(request.node),
-        await known_drives(node) if request.drives else [],
-    )
+    host = context.find_node(request.node)
+    known = await known_drives(node) if request.drives else []
     refs = [find_known_drive(known, name, host).ref for name in request.drives]
     host, *others = {ref.node for ref in refs} or {host}
     if others:
@@ -82,14 +80,17 @@ async def _advance(node: Node, request: _Request, chosen: Sequence[DriveId]) -> 
     except UnavailableError:
         if not request.is_change():
             raise
-        name, activity = name_of(node.layout, core.me), "waiting for a busy drive to answer"
+        name = name_of(node.layout, core.me)
+        activity = "waiting for a busy drive to answer"
         return api.IndexMoves(node_name=name, moves=[], warnings=[], activity=activity)
     targets = choose_targets(
         [statuses[one] for one in node.slots.by_id if one in statuses], chosen, places
     )
     left = {drive: to for drive, to in targets.items() if not is_in_place(statuses[drive], to)}
     _check_space(node, inventory, drives, left)
-    labels, risks, moved = label_disks(inventory, core.me, targets), [], 0
+    labels = label_disks(inventory, core.me, targets)
+    risks = []
+    moved = 0
     if left and not request.back:
         is_dependent, moved = await core.runtime.offload(
             partial(judge_targets, inventory, targets, labels)
@@ -140,7 +141,8 @@ def _find_serving(node: Node, inventory: Inventory, drive: DriveId) -> LocalDriv
 
 def _measure_places(node: Node, request: _Request) -> list[IndexStatus]:
     """Returns the directories to which the indexes may go, or none for the way back. Blocking."""
-    directories, files = node.slots.settings.index_directories, node.slots.files
+    directories = node.slots.settings.index_directories
+    files = node.slots.files
     if request.back:
         if request.to:
             raise ConfigError("give either --to or --back")
@@ -179,7 +181,8 @@ def _warn_of_system_disk(node: Node, left: Targets) -> list[str]:
 def _check_space(
     node: Node, inventory: Inventory, drives: Mapping[DriveId, LocalDrive], left: Targets
 ) -> None:
-    settings, needed = node.slots.settings, Counter[str]()
+    settings = node.slots.settings
+    needed = Counter[str]()
     for drive, target in left.items():
         path = target.directory if target else str(drives[drive].root)
         needed[path] += drives[drive].directory.free_pages.file_bytes

@@ -24,9 +24,11 @@ from cluster.topology.changes.checked import rechecking
 
 
 async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout) -> api.LayoutInfo:
-    core, layout = context.node.core, context.node.layout
+    core = context.node.core
+    layout = context.node.layout
     names = node_names(layout.nodes)
-    placed, gone = set(layout.holders), core.layout_drives.find_departed()
+    placed = set(layout.holders)
+    gone = core.layout_drives.find_departed()
     return api.LayoutInfo(
         cluster=layout.cluster.hex(),
         epoch=layout.epoch,
@@ -46,7 +48,8 @@ async def _get_layout(context: AdminContext, _: api.GetLayout | api.ApplyLayout)
 
 
 def _describe_set(layout: Layout, set_id: int, names: NodeNames) -> api.SetInfo:
-    partitions, held = layout.by_set[set_id], defaultdict[DriveRef, list[Position]](list)
+    partitions = layout.by_set[set_id]
+    held = defaultdict[DriveRef, list[Position]](list)
     positions = [position for one in partitions for position in one.positions]
     for position in positions:
         held[position.ref].append(position)
@@ -97,10 +100,12 @@ async def _apply(context: AdminContext, request: api.ApplyLayout) -> api.LayoutI
 
 @rechecking
 async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> CodePlan:
-    core, profile = context.node.core, parse_profile(request.code)
+    core = context.node.core
+    profile = parse_profile(request.code)
     require_level(core.layout.feature_level, SECOND_LEVEL, "changing the erasure code")
     await core.peers.refresh_drives()
-    inventory, target = await _take_inventory(context.node), Code(profile.k, profile.m)
+    inventory = await _take_inventory(context.node)
+    target = Code(profile.k, profile.m)
     plan = await core.runtime.offload(partial(plan_code, inventory, target, force=request.force))
     drives = [(one.ref.node, one.status) for one in await known_drives(context.node)]
     shared = list(find_shared_state_disks(context.node, drives))

@@ -106,7 +106,8 @@ def require_join_server(context: AdminContext) -> JoinServer:
 
 
 async def _plan_removal(context: AdminContext, request: api.PlanNodeRemoval) -> api.NodeInfo:
-    node, target = context.node, context.find_node(request.node)
+    node = context.node
+    target = context.find_node(request.node)
     if target == node.core.me:
         raise ConfigError("a node cannot remove itself: run the command on another node")
     remove_node(node.layout, target)  # raises if the node is still in use
@@ -133,7 +134,8 @@ async def _revoke(
 async def _retire(
     context: AdminContext, request: api.PlanNodeRetirement | api.RetireNode
 ) -> api.NodeRetirement:
-    node, target = context.node, context.find_node(request.node)
+    node = context.node
+    target = context.find_node(request.node)
     progress = describe_node_retirement(node, target)
     # From level 2 on, even an empty node is marked, so that no data moves to it.
     is_done = progress.is_empty and node.layout.feature_level < SECOND_LEVEL
@@ -161,14 +163,16 @@ async def _retire(
 async def _cancel_retirement(
     context: AdminContext, request: api.CancelNodeRetirement
 ) -> api.NodeRetirement:
-    node, target = context.node, context.find_node(request.node)
+    node = context.node
+    target = context.find_node(request.node)
     change = partial(set_node_state, node=target, state="active")
     await node.core.agreement.propose(node.registers, change)
     return describe_node_retirement(node, target)
 
 
 async def _check_stop(context: AdminContext, request: api.CheckNodeStop) -> api.StopVerdict:
-    node, targets = context.node, [context.node.core.me]
+    node = context.node
+    targets = [context.node.core.me]
     if request.zone:
         if request.node:
             raise ConfigError("name either a node or a zone")
@@ -189,10 +193,12 @@ def _find_zone(layout: Layout, zone: str) -> list[NodeId]:
 async def _set_maintenance(
     context: AdminContext, request: api.SetMaintenance
 ) -> api.MaintenanceState:
-    node, target = context.node, context.find_node(request.node)
+    node = context.node
+    target = context.find_node(request.node)
     if target != node.core.me:
         return await context.forward(target, replace(request, node=""))
-    maintenance, obstacle = node.core.maintenance, None
+    maintenance = node.core.maintenance
+    obstacle = None
     if request.maintenance == "on":
         obstacle = await maintenance.enter(force=request.force)
     else:
@@ -213,7 +219,8 @@ def _describe_stop(node: Node, target: NodeId, obstacle: Obstacle | None) -> api
 
 
 async def _accept_clock(context: AdminContext, request: api.AcceptClock) -> api.ClockState:
-    core, target = context.node.core, context.find_node(request.node)
+    core = context.node.core
+    target = context.find_node(request.node)
     if target != core.me:
         return await context.forward(target, api.AcceptClock())
     await core.clock_watch.accept()

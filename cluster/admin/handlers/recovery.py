@@ -48,7 +48,9 @@ async def _plan(context: AdminContext, _: api.PlanRecovery) -> api.RecoveryPlan 
 def _describe_plan(
     node: Node, planned: ForcedRecovery, statuses: Mapping[DriveId, DriveStatus]
 ) -> api.RecoveryPlan:
-    layout, survivors, names = node.layout, planned.survivors, node_names(node.layout.nodes)
+    layout = node.layout
+    survivors = planned.survivors
+    names = node_names(node.layout.nodes)
     drives = {
         ref.drive: api.AffectedDrive(
             ref.drive.hex(),
@@ -87,7 +89,8 @@ def describe_risks(layout: Layout, planned: ForcedRecovery) -> list[api.Affected
 def _describe_partition(
     layout: Layout, planned: ForcedRecovery, partition: PartitionId
 ) -> api.AffectedSet:
-    voters, survivors = voters_of(layout, partition), planned.survivors
+    voters = voters_of(layout, partition)
+    survivors = planned.survivors
     read = voters.electorate.read
     return api.AffectedSet(
         set="system" if partition == SYSTEM else set_of(partition),
@@ -127,7 +130,8 @@ async def _list_undecodable(
         raise NotFoundError("set", str(request.set))
     survey = Survey(node.registers, node.layout, node.core.layout_drives, planned.survivors.drives)
     start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(request.set)[0]
-    found, deadline = list[Undecodable](), trio.current_time() + _PAGE_SECONDS
+    found = list[Undecodable]()
+    deadline = trio.current_time() + _PAGE_SECONDS
     while start is not None and len(found) < _PAGE_OBJECTS and trio.current_time() < deadline:
         more, start = await survey.check_page(request.set, start)
         found += more

@@ -23,7 +23,8 @@ _DESCRIPTIONS = {
 
 
 async def _get_status(context: AdminContext, _: object) -> api.SecretsStatus:
-    core, record = context.node.core, await context.node.rotation.read()
+    core = context.node.core
+    record = await context.node.rotation.read()
     key = api.SecretInfo(
         "master-key",
         identify_key(core.vault.key).hex(),

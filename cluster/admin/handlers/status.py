@@ -110,7 +110,9 @@ async def _read_registers(
     node: Node, statuses: Sequence[DriveStatus], remaining: RemainingTolerance
 ) -> tuple[_Unreadable, api.QueueReport | None, list[TierScrub] | None, MoveProgress]:
     """Finds the parts of the status that need a quorum. They run concurrently, and each has its own time limit."""
-    unreadable, queues, tiers = (list[UnreadableObject](), False), None, None
+    unreadable = (list[UnreadableObject](), False)
+    queues = None
+    tiers = None
     moves = MoveProgress()
 
     async def count_unreadable() -> None:
@@ -149,7 +151,8 @@ def _describe_set(
     shares: Sequence[DriveStatus],
 ) -> api.SetHealth:
     """Describes a set by its weakest partition. It is full when the first of them is."""
-    code, loads = layout.code_of(set_id), _find_loads(layout)
+    code = layout.code_of(set_id)
+    loads = _find_loads(layout)
     partitions = [one for one in layout.representatives if one.set_id == set_id]
     members = {position.drive for one in partitions for position in one.positions}
     refusals = (_find_refusal(node, one.id) for one in partitions)
@@ -219,7 +222,8 @@ def _find_room(
         for drive in drives
         if drive.state in STAGING and drive.usage is not None
     )
-    full, lost = sum(drive.state in FULL for drive in drives), partition.count_lost(code)
+    full = sum(drive.state in FULL for drive in drives)
+    lost = partition.count_lost(code)
     sizes = (  # each drive that is too small for its shard counts as full
         space
         * (data_shards(code.k, code.m, live=len(spaces) - small, full=full + small, lost=lost) or 0)
@@ -229,7 +233,8 @@ def _find_room(
 
 
 async def _inspect_object(context: AdminContext, request: api.InspectObject) -> api.ObjectPlacement:
-    node, key = context.node, request.key.encode()
+    node = context.node
+    key = request.key.encode()
     bucket = await node.store.get_bucket(request.bucket)
     if (pending := node.store.context.imports.keys) is not None:
         await pending.import_key(bucket, key)

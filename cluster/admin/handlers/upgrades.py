@@ -28,7 +28,8 @@ async def _plan(context: AdminContext, request: api.PlanUpgrade) -> api.UpgradeP
 
 async def _upgrade(context: AdminContext, request: api.UpgradeCluster) -> api.UpgradePlan:
     # The layout only shows what a node has last run, and a node may have been downgraded since.
-    core, level = context.node.core, request.feature_level
+    core = context.node.core
+    level = request.feature_level
     plan = await _plan(context, api.PlanUpgrade())
     lost = {
         entry.node: name_of(core.layout, entry.node)

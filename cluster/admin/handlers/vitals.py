@@ -38,7 +38,8 @@ class VitalsHandler:
         return api.VitalsReport(drives=drives, unreachable=unreachable)
 
     async def _sample(self, node: Node) -> api.VitalsReport:
-        drives, queues = node.slots.drives, dict[DriveId, int | None]()
+        drives = node.slots.drives
+        queues = dict[DriveId, int | None]()
 
         async def read_queue(drive: Drive) -> None:
             queues[drive.drive_id] = (await drive.status()).missing_shards

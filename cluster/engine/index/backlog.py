@@ -30,7 +30,8 @@ def read_backlog(
 
 def _date_hints(db: SqlConnection, steps: Iterable[int], count: int) -> int:
     """Looks up the rows of so many hints in each step, which may cost a seek each. Returns 0 if the steps end first."""
-    after, times = AFTER_SYSTEM, []
+    after = AFTER_SYSTEM
+    times = []
     for step in steps:
         for last, ballot in db.execute(_OLDEST_HINT, (after, step)).fetchall():
             after = last

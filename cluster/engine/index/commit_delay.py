@@ -35,7 +35,8 @@ class CommitDelay:
 
     def note_commit(self, writers: int) -> None:
         """Updates the estimate after a commit. `writers` counts the objects in that commit and in the next batch."""
-        was_futile, self._is_futile = self._is_futile, self._expects_more(writers)
+        was_futile = self._is_futile
+        self._is_futile = self._expects_more(writers)
         decay = _FAST_DECAY if was_futile and self._is_futile else _DECAY
         self._writers = max(min(writers, _MAX_WRITERS), self._writers * decay)
 
@@ -72,7 +73,8 @@ class SharedAlarm:
             with self._sleep:
                 await trio.sleep_forever()
             self._sleep = trio.CancelScope()
-            calls, self._calls = self._calls, {}
+            calls = self._calls
+            self._calls = {}
             for call in calls:
                 call()
 

@@ -29,7 +29,8 @@ class Trunk(NamedTuple):
 
     def runs(self) -> Iterator[tuple[int, int]]:
         """Yields the offset and the length in bytes of each run of adjacent leaves."""
-        ordered, first = sorted(self.leaves), 0
+        ordered = sorted(self.leaves)
+        first = 0
         for at, page in enumerate(ordered, 1):
             if at == len(ordered) or ordered[at] != page + 1:
                 yield offset_of(ordered[first]), (at - first) * PAGE_BYTES

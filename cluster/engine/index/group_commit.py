@@ -73,7 +73,8 @@ class GroupCommit:
         incarnation: int,
         durable: int = 0,
     ) -> None:
-        self._begin, self._soon = begin, soon
+        self._begin = begin
+        self._soon = soon
         self._on_failure = on_failure
         self._is_scheduled = False
         self._delay = CommitDelay()
@@ -142,7 +143,8 @@ class GroupCommit:
         A tick takes long when many clients write. If a single commit held all their writes, all clients would wait for
         it in lockstep and leave the event loop idle. In a very long tick, several commits may follow each other.
         """
-        operations, in_flight = self.batch.operations, self.in_flight
+        operations = self.batch.operations
+        in_flight = self.in_flight
         if in_flight is None:
             if operations >= _EARLY_COMMIT_OPERATIONS and not self._waits_for_writers():
                 self._launch()

@@ -87,10 +87,12 @@ class GroupRead:
         prefetcher: Prefetcher | None = None,
     ) -> None:
         """`begin_scan` takes the place of `begin` for scans."""
-        self._begin_scan, self._prefetcher = begin_scan or begin, prefetcher
+        self._begin_scan = begin_scan or begin
+        self._prefetcher = prefetcher
         self._scans: OrderedDict[_Scan, None] = OrderedDict()
         self._last_scan = 0  # its launch number
-        self._begin, self._soon = begin, soon
+        self._begin = begin
+        self._soon = soon
         self._on_broken = on_broken
         self._pending = 0
         self._waiting: list[Read] = []
@@ -186,10 +188,12 @@ class GroupRead:
 
     def _launch(self) -> None:
         self._is_scheduled = False
-        reads, self._waiting = self._waiting, []
+        reads = self._waiting
+        self._waiting = []
         if self._heads and not self._reads_heads and self._head_receiver is not None:
             self._reads_heads = True
-            asked, self._heads = self._heads, {}
+            asked = self._heads
+            self._heads = {}
             if len(asked) > _MAX_HEADS:
                 asked, self._heads = dict(islice(asked.items(), _MAX_HEADS)), asked
                 for row in asked:
@@ -205,7 +209,8 @@ class GroupRead:
             self._pending += 1
             reads.insert(0, (self._measured(partial(read_heads, asked)), on_heads))
         if self._failed:
-            scans, self._scans = self._scans, OrderedDict()
+            scans = self._scans
+            self._scans = OrderedDict()
             self._refuse(reads + [scan.read for scan in scans])
             return
         if reads:

@@ -36,7 +36,8 @@ class Incarnations:
 
     def __init__(self, commits: GroupCommit, stored: bytes, layout: Callable[[], bytes]) -> None:
         """Call it before the first commit. `layout` returns the drive's copy of the layout."""
-        self._commits, self._layout = commits, layout
+        self._commits = commits
+        self._layout = layout
         self._opened_at = commits.durable
         self._recorded_in = 0  # the number of the batch that records the present incarnation
         self._past = [_Span(*fields) for fields in _SPAN.iter_unpack(stored)]

@@ -17,8 +17,10 @@ from cluster.engine.index.sqlite import PAGE_BYTES
 
 _HEADER = struct.Struct(">I12x8sII")  # the magic number, the salt and the checksum
 _FRAME = struct.Struct(">II8sII")  # the page, the size after a commit, the salt and the checksum
-_LITTLE_ENDIAN, _BIG_ENDIAN = 0x377F0682, 0x377F0683
-HEADER_BYTES, FRAME_BYTES = _HEADER.size, _FRAME.size + PAGE_BYTES
+_LITTLE_ENDIAN = 0x377F0682
+_BIG_ENDIAN = 0x377F0683
+HEADER_BYTES = _HEADER.size
+FRAME_BYTES = _FRAME.size + PAGE_BYTES
 _SUMMED = (
     0,
     *range(_FRAME.size // 8, FRAME_BYTES // 8),

@@ -43,7 +43,8 @@ class Losses(msgspec.Struct, frozen=True, array_like=True):
 
     def with_range(self, start: RowKey, stop: RowKey, ceiling_ms: int) -> "Losses":
         """Adds a loss. Other drives hold the system registers than the objects, so each kind gets its own range."""
-        ranges, number = self.ranges, self.last_number
+        ranges = self.ranges
+        number = self.last_number
         for first, end in (start, min(stop, AFTER_SYSTEM)), (max(start, AFTER_SYSTEM), stop):
             if first < end:
                 number += 1
@@ -52,7 +53,8 @@ class Losses(msgspec.Struct, frozen=True, array_like=True):
 
     def with_miscounted(self, start: RowKey, stop: RowKey) -> "Losses":
         """Widens `miscounted` to include the buckets of the rows in [start, stop)."""
-        start, stop = RowKey(bucket_of(start)), RowKey(bucket_of(stop) + b"\xff")
+        start = RowKey(bucket_of(start))
+        stop = RowKey(bucket_of(stop) + b"\xff")
         first, end = self.miscounted or (start, stop)
         return replace(self, miscounted=(min(start, first), max(stop, end)))
 

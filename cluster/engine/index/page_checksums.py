@@ -27,11 +27,14 @@ def compute_checksums(
 
     Each piece has a lane of 64 bits in one large integer, so that the loop runs once for all pieces.
     """
-    count, step = len(seeds), size // 8
-    lanes, pairs = struct.Struct(f"<{count}Q"), memoryview(data)[: count * size].cast("Q")
+    count = len(seeds)
+    step = size // 8
+    lanes = struct.Struct(f"<{count}Q")
+    pairs = memoryview(data)[: count * size].cast("Q")
     low = int.from_bytes(b"\xff\xff\xff\xff\0\0\0\0" * count, "little")
     words = int.from_bytes(lanes.pack(*seeds), "little")
-    one, two = words & low, words >> 32 & low
+    one = words & low
+    two = words >> 32 & low
     for at in summed:
         words = int.from_bytes(pairs[at::step], "little")
         one = (one + (words & low) + two) & low

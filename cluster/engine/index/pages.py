@@ -28,7 +28,8 @@ class IndexPages:
     """Serves ListRows requests. Rows of deleted buckets are omitted, because DeletedBuckets removes them."""
 
     def __init__(self, control: Control, reads: GroupRead) -> None:
-        self._control, self._reads = control, reads
+        self._control = control
+        self._reads = reads
 
     def show(self, request: ListRows, holdings: Holdings, reply: ReplyTo) -> Withdraw:
         """Reads one page from the index, and replies with the rows of the requested set on which the drive votes."""

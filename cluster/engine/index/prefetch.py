@@ -48,7 +48,8 @@ class SeekLoad:
         share = self._share * math.exp(min(0, self._updated - ended) / _AVERAGED_SECONDS)
         if 0 < pages * _SEEK_SECONDS < ended - begun:
             share += (ended - begun) / _AVERAGED_SECONDS
-        self._share, self._updated = min(1, share), ended
+        self._share = min(1, share)
+        self._updated = ended
 
 
 class PrefetchThreads:
@@ -64,7 +65,8 @@ class PrefetchThreads:
 
     def measure(self, work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
         """See Prefetcher."""
-        (begun, before), result = _sample(), work(index)
+        (begun, before) = _sample()
+        result = work(index)
         now, blocks = _sample()
         self._seeks.record(begun, now, (blocks - before) / _BLOCKS_PER_PAGE)
         self.is_cold = self._seeks.is_high

@@ -34,7 +34,8 @@ _Db = TypeVar("_Db", bound=SqlConnection)
 _T = TypeVar("_T")
 SLICE_SECONDS = 0.1
 # A scan looks at the time between its statements. Unless they are cached, eight rows cost about one seek.
-_FIRST_STEP_ROWS, _MAX_STEP_ROWS = 32, 256
+_FIRST_STEP_ROWS = 32
+_MAX_STEP_ROWS = 256
 _MAX_KEYS = 64  # in one statement
 ALL_HEADS = "head WHERE"
 # The first condition must match that of the partial index literally, or SQLite cannot use the index. The second one
@@ -198,7 +199,8 @@ class SqlIndex(ABC, Generic[_Db]):
                 rows = shown = self._scan(start, stop if bound is None else bound, wanted, skip)
                 passed += step
             else:
-                rows, bound = self.scan(start, stop, wanted), None
+                rows = self.scan(start, stop, wanted)
+                bound = None
                 shown = [row for row in rows if row.flags & mask != hidden]
                 is_sparse = 2 * len(shown) <= wanted
             found += shown

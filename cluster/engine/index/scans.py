@@ -61,7 +61,8 @@ def _join(
 
 
 def _split(joined: Any, shapes: list[_Shape]) -> list[CheckedRow]:
-    rows, end = [], 0
+    rows = []
+    end = 0
     for of_row, of_ballot, of_state, of_bodies, flags, crc in shapes:
         start = end
         ballot_at = start + of_row
@@ -69,6 +70,7 @@ def _split(joined: Any, shapes: list[_Shape]) -> list[CheckedRow]:
         bodies_at = state_at + of_state
         end = bodies_at + of_bodies
         ballot = joined[ballot_at:state_at] if crc32c.crc32c(joined[start:end]) == crc else None
-        state, bodies = joined[state_at:bodies_at], joined[bodies_at:end]
+        state = joined[state_at:bodies_at]
+        bodies = joined[bodies_at:end]
         rows.append((joined[start:ballot_at], ballot, flags, state, bodies))
     return rows

@@ -219,7 +219,8 @@ class Index(SqlIndex[apsw.Connection]):
     def _copy_most_of_log(self) -> None:
         moved = 0
         for _ in range(_CHECKPOINT_PASSES):
-            before, (_, moved) = moved, self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
+            before = moved
+            (_, moved) = self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
             if moved - before <= _LAST_PAGES:
                 break
 

@@ -34,7 +34,9 @@ class WriterThread:
     ) -> None:
         """Starts the thread. `on_idle` runs in that thread and must not raise."""
         self._on_idle = on_idle
-        self._apply, self._running, self._on_error = apply, running, on_error
+        self._apply = apply
+        self._running = running
+        self._on_error = on_error
         self._loop = loop_calls()
         self._queue: queue.SimpleQueue[_Commit | None] = queue.SimpleQueue()
         self._thread = threading.Thread(
@@ -49,7 +51,8 @@ class WriterThread:
     def _work(self) -> None:
         while (handed := _wait_for_work(self._queue, self._on_idle)) is not None:
             batch, on_committed = handed
-            error, number = "", self._running.begin("a commit")
+            error = ""
+            number = self._running.begin("a commit")
             try:
                 self._running.injector.check_write()
                 self._apply(batch)
@@ -76,7 +79,9 @@ class ReaderThread:
     def __init__(
         self, open_index: Callable[[], SqlIndex[Any]], running: RunningCalls, on_error: OnError
     ) -> None:
-        self._open_index, self._running, self._on_error = open_index, running, on_error
+        self._open_index = open_index
+        self._running = running
+        self._on_error = on_error
         self._loop = loop_calls()
         self._queue: queue.SimpleQueue[tuple[list[Read], Deliver] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(

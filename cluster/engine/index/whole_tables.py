@@ -23,7 +23,8 @@ from cluster.engine.os_errors import DamagedIndexError
 
 # Each table follows those that its changes read (see CHANGE_STATEMENTS). `usage` is derived from `head`.
 TABLES = ("head", "shard", "heal", "upload", "hint", "garbage", "note", "fence", "body", "ctl")
-_PIECE_ROWS, _PIECE_BYTES = 1024, 512 << 10
+_PIECE_ROWS = 1024
+_PIECE_BYTES = 512 << 10
 
 
 class TablePiece(NamedTuple):

@@ -193,7 +193,8 @@ def list_changes(batch: Batch) -> Iterator[Change]:
 
 def _for_each(kind: int, keys: Collection[RowKey] | Collection[int]) -> list[Change]:
     """Groups keys into changes in sorted order, because adjacent rows share pages."""
-    ordered, most = sorted(keys), _COLUMNS - 1
+    ordered = sorted(keys)
+    most = _COLUMNS - 1
     return [(kind, *ordered[at : at + most]) for at in range(0, len(ordered), most)]
 
 

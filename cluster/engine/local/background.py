@@ -25,7 +25,8 @@ from cluster.engine.rows.shards import ShardRows
 _LOG_SHARE = 128  # a log file is truncated when it exceeds 1/128 of the file system
 _IDLE_LOG_BYTES = 16 << 20  # or when it exceeds this size on a drive without commits
 # An index keeps this much of its free pages for new rows, but at most 1/256 of the file system.
-_KEPT_BYTES, _KEPT_SHARE = 4 << 20, 256
+_KEPT_BYTES = 4 << 20
+_KEPT_SHARE = 256
 
 
 class HolesUnsupported(msgspec.Struct, frozen=True):
@@ -53,9 +54,16 @@ class DriveTasks:
         runtime: Runtime,
     ) -> None:
         """`writing` holds the shards being written."""
-        self._directory, self._health, self._commits, self._rows = directory, health, commits, rows
-        self._threads, self._files, self._space = threads, files, space
-        self._settings, self._throttle, self._runtime = settings, throttle, runtime
+        self._directory = directory
+        self._health = health
+        self._commits = commits
+        self._rows = rows
+        self._threads = threads
+        self._files = files
+        self._space = space
+        self._settings = settings
+        self._throttle = throttle
+        self._runtime = runtime
         self._reclaimable = 0  # bytes, at the last measurement
         self._disk = 0  # see DriveUsage; it is looked up only once
         self._has_free_pages = trio.lowlevel.ParkingLot()
@@ -71,7 +79,8 @@ class DriveTasks:
 
         Outside the scrub window, the files of an idle drive are not examined, because that could wake its disk.
         """
-        is_idle, self._guarded = self._guarded == self._commits.durable, self._commits.durable
+        is_idle = self._guarded == self._commits.durable
+        self._guarded = self._commits.durable
         may_sleep = is_idle and self._throttle.switch.closed_seconds(self._runtime.wall_ms()) > 0
 
         def check() -> tuple[DriveState, str] | None:
@@ -96,18 +105,22 @@ class DriveTasks:
         if self._health.state not in FULL and not self._writing:
             with trio.move_on_after(self._settings.guard_seconds):
                 await self._commits.wait_beyond(self._seen)
-        is_idle, self._seen = self._seen == self._commits.durable, self._commits.durable
+        is_idle = self._seen == self._commits.durable
+        self._seen = self._commits.durable
         await self.measure()
         await self._checkpoint(is_idle=is_idle)
 
     async def measure(self) -> None:
         """Measures the free space and updates the drive's state accordingly. See FreeSpace."""
-        root, files, free_list = self._directory.root, self._files, None
+        root = self._directory.root
+        files = self._files
+        free_list = None
         free_pages = self._directory.free_pages
         with suppress(DriveError):  # the index is busy; try again next time
             free_list = await self._rows.read(lambda index: index.spare_bytes())
         committed = self._space.of_index.logged_bytes - self._commits.pending_body_bytes
-        place, of_index = self._directory.index_root, self._space.of_index
+        place = self._directory.index_root
+        of_index = self._space.of_index
         finished = self._space.list_finished(self._writing)
         try:  # query the file system last, because the update clears the reservations
             (
@@ -176,7 +189,8 @@ class DriveTasks:
         """Waits until the index has enough free pages, and returns them to the file system in throttled steps."""
         while not self._should_reclaim():
             await self._has_free_pages.park()
-        step, has_more = partial(self._directory.reclaim, self._kept_bytes() // 4), True
+        step = partial(self._directory.reclaim, self._kept_bytes() // 4)
+        has_more = True
         while has_more:
             begun = trio.current_time()
             has_more = await self._threads.run(step, may_take_long=True)
@@ -220,7 +234,8 @@ class DriveTasks:
 
     async def remove_discarded(self) -> None:
         """Removes the files of aborted stages. Raises the first OSError, and retries the failed files next time."""
-        discards, self._discards = self._discards, []
+        discards = self._discards
+        self._discards = []
         errors: list[OSError] = []
 
         def work() -> None:

@@ -33,7 +33,9 @@ class Ballast:
     """The ballast file of one drive. All methods block."""
 
     def __init__(self, root: Path, files: FileOps, wanted_bytes: int) -> None:
-        self._path, self._root, self._files = root / BALLAST_FILE, root, files
+        self._path = root / BALLAST_FILE
+        self._root = root
+        self._files = files
         self._wanted = wanted_bytes
         self.is_released = False  # also true if there was too little space to create it
 

@@ -24,7 +24,8 @@ def is_index_copied(root: Path, place: Path) -> bool:
     """Returns whether the closed drive at `root`, or its index in `place`, was copied since `record_origin`."""
     if not (root / OPENED_FILE).exists():
         return False
-    recorded, present = read_note(root, ORIGIN_NOTE).split(), _observe(root, place)
+    recorded = read_note(root, ORIGIN_NOTE).split()
+    present = _observe(root, place)
     if not recorded:  # an earlier version has used the drive
         then = read_whereabouts(root)
         return then is not None and is_copied(then, observe_drive(root, ()))

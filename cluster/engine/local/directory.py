@@ -93,7 +93,9 @@ class DriveDirectory:
         is_alone: bool = True,
         index_directories: Sequence[Path] = (),
     ) -> None:
-        self.root, self._vfs, self._files = root, vfs, files
+        self.root = root
+        self._vfs = vfs
+        self._files = files
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
         self.may_retry = False  # the last batch failed for a reason outside the drive
         self._log_checked_at = time.monotonic()  # noqa: TID251 - threads have no Trio clock
@@ -124,7 +126,8 @@ class DriveDirectory:
             self.writer = recover()
             on_error.callback(self.writer.close, checkpoint=False)
             self.writer.limit_log(int(files.free_bytes(place)[0] * _MAX_LOG_SHARE))
-            self.checkpointer, self._checkpointing = Index(place, vfs=vfs), threading.Lock()
+            self.checkpointer = Index(place, vfs=vfs)
+            self._checkpointing = threading.Lock()
             on_error.callback(self.checkpointer.close, checkpoint=False)
             self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
             self._open_files(place, files, on_error)
@@ -164,7 +167,8 @@ class DriveDirectory:
         on_error.callback(files.close, self._log)
 
     def _load_values(self, drive: DriveId, acknowledged: int) -> None:
-        root, files = self.root, self._files
+        root = self.root
+        files = self._files
         self.control = self.repair.read(self.writer, Index.control)
         self.was_clean = self.writer.value("clean") == b"1"
         self.last_body = self.repair.read(self.writer, Index.last_body)
@@ -288,10 +292,12 @@ class DriveDirectory:
     @property
     def journal_usage(self) -> JournalUsage:
         """The space of the journal, which includes that for its next rewrite or for a rebuild of the index."""
-        journal, snapshot = self.journal, self._snapshot_bytes
+        journal = self.journal
+        snapshot = self._snapshot_bytes
         if not journal.is_wanted:
             return NO_JOURNAL
-        stored, rewritten = journal.stored_bytes, journal.rewritten_bytes
+        stored = journal.stored_bytes
+        rewritten = journal.rewritten_bytes
         if stored:
             return JournalUsage(stored + rewritten, max(0, snapshot - rewritten))
         if rewritten:
@@ -300,7 +306,8 @@ class DriveDirectory:
 
     def rewrite_journal(self, keep_ms: int = 0) -> bool:
         """See Journal.rewrite_some."""
-        repair, cuts = self.repair, self.repair.cuts
+        repair = self.repair
+        cuts = self.repair.cuts
         return self.journal.rewrite_some(
             partial(Index, self.index_root, vfs=self._vfs),
             lambda: repair.is_whole and repair.cuts == cuts,

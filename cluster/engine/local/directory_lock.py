@@ -51,7 +51,8 @@ class DirectoryGuard:
     """Detects that a drive's directory has been unmounted, swapped or emptied since it was opened."""
 
     def __init__(self, root: Path, drive: DriveId) -> None:
-        self._root, self._drive = root, drive
+        self._root = root
+        self._drive = drive
         stat = root.stat()
         self._identity = (stat.st_dev, stat.st_ino)
         self._changed_ns = 0  # the directory's ctime at the last check

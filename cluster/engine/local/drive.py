@@ -81,7 +81,9 @@ class LocalDrive(IndexedDrive):
         files: FileOps,
         threads: FileThreads,
     ) -> None:
-        self.directory, self._cluster, self._files = directory, cluster, files
+        self.directory = directory
+        self._cluster = cluster
+        self._files = files
         super().__init__(directory, opening, threads)
         self.health.errors.index_place = None
         if directory.external:
@@ -244,10 +246,12 @@ class LocalDrive(IndexedDrive):
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        status, external = await super().status(), self.directory.external
+        status = await super().status()
+        external = self.directory.external
         if external is None:
             return status
-        usage, errors = self._space.of_index.usage, self.health.errors.summarize_index()
+        usage = self._space.of_index.usage
+        errors = self.health.errors.summarize_index()
         total, free = (usage.total, usage.free) if usage else (0, 0)
         directory = str(self.directory.index_root.parent)
         return replace(status, index=IndexStatus(directory, external.disk, total, free, errors))

@@ -178,7 +178,8 @@ def inspect_directory(path: DriveLocation) -> FoundDirectory:
             path=path, content=DirectoryContent.FOREIGN, detail="is not a directory"
         )
     copies = [path / name for name in COPIES]
-    problems, io_errors = [], []
+    problems = []
+    io_errors = []
     for copy in copies:
         try:
             return FoundDirectory(

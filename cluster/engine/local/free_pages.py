@@ -15,7 +15,8 @@ from cluster.engine.index.sqlite import PAGE_BYTES
 from cluster.engine.local.file_ops import FileOps, allocated_bytes
 
 # A step ends with the trunk at which it reaches one of these. A trunk lists 4 MiB.
-_STEP_TRUNKS, _STEP_HOLES = 16, 256
+_STEP_TRUNKS = 16
+_STEP_HOLES = 256
 # Some FUSE file systems refuse with EINVAL, and system call filters with EPERM. Neither means that the disk is broken.
 _NO_HOLES = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL, errno.EPERM})
 
@@ -40,8 +41,10 @@ class FreePages:
     """
 
     def __init__(self, index: Path, files: FileOps) -> None:
-        self._files, self._fd = files, files.open_update(index)
-        self.is_supported, self.residue = True, 0
+        self._files = files
+        self._fd = files.open_update(index)
+        self.is_supported = True
+        self.residue = 0
         self.file_bytes = 0  # the space that the index took at the last measurement
         self._cursor: _Cursor | None = None
         self._wanted = self._returned = self._trunks = 0  # of the current pass
@@ -64,14 +67,20 @@ class FreePages:
 
         Call it only within `Index.frozen_file`. Raises apsw.CorruptError if the free list is damaged.
         """
-        page, trunks, holes = self._resume(), 0, 0
+        page = self._resume()
+        trunks = 0
+        holes = 0
         if not page:
-            page, self._returned, self._trunks = find_first_trunk(self._read(1)), 0, 0
+            page = find_first_trunk(self._read(1))
+            self._returned = 0
+            self._trunks = 0
             self._wanted = self.measure(free_list_bytes) - self.residue - slack
         while page and self._returned < self._wanted and self.is_supported:
             content = self._read(page)
-            trunk, before = parse_trunk(content), os.fstat(self._fd)
-            trunks, self._trunks = trunks + 1, self._trunks + 1
+            trunk = parse_trunk(content)
+            before = os.fstat(self._fd)
+            trunks = trunks + 1
+            self._trunks = self._trunks + 1
             if self._trunks * PAGE_BYTES > before.st_size:
                 raise apsw.CorruptError("the free list is circular")
             for offset, length in trunk.runs():
@@ -97,7 +106,8 @@ class FreePages:
         trunk is therefore still on the list. An object would have to guess all its page numbers to imitate it, and
         would also have to leave zeros in its first leaf.
         """
-        cursor, self._cursor = self._cursor, None
+        cursor = self._cursor
+        self._cursor = None
         if cursor is None or self._read(cursor.page) != cursor.content:
             return 0
         trunk = parse_trunk(cursor.content)

@@ -37,7 +37,8 @@ class FreeSpace:
     """
 
     def __init__(self, *, min_free_bytes: int, min_free_ratio: float) -> None:
-        self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
+        self._min_free_bytes = min_free_bytes
+        self._min_free_ratio = min_free_ratio
         self._reserved_bytes = 0  # reserved for stages since the last measurement
         self._announced = Counter[Hashable]()  # in addition, by bucket; see `reserve_announced`
         # The sizes of the shards that no measurement has seen in full, and their sum.
@@ -46,7 +47,8 @@ class FreeSpace:
         self._spare_bytes = 0
         self.logged_bytes = 0  # the total that `reserve_log` has granted
         self._measured_log_bytes = 0  # the part of it that the last measurement has seen
-        self._free_inodes, self._inode_reserve = 0, 0
+        self._free_inodes = 0
+        self._inode_reserve = 0
         self.usage: DriveUsage | None = None
         self.counts_as_full = False  # fault injection: simulate a full drive
         self._journal = NO_JOURNAL
@@ -75,7 +77,9 @@ class FreeSpace:
         `committed` is the part of `logged_bytes` that was on the disk before the measurement. The rest stays reserved.
         """
         if self.counts_as_full:
-            total, free, spare = total or UNLIMITED, 0, 0
+            total = total or UNLIMITED
+            free = 0
+            spare = 0
             journal = NO_JOURNAL
         self._journal = journal
         self._free_inodes, self._inode_reserve = inodes[1], self.inode_reserve_of(inodes[0])
@@ -194,7 +198,8 @@ class FreeSpace:
         The log may use half of the reserve, but not the free pages of the index.
         """
         if self.usage is not None and self.usage.total:
-            log, free = self._log_bytes + size, self._free_for_data
+            log = self._log_bytes + size
+            free = self._free_for_data
             # The reservations of stages that were opened before the last measurement have been cleared.
             growth = max(self._reserved_bytes, log) - self._spare_bytes
             if log > free or log + growth > free - self.reserve_of(self.usage.total) // 2:

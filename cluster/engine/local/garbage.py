@@ -63,8 +63,12 @@ class GarbageCollector:
         wall_ms: Callable[[], int],
     ) -> None:
         """`measure` updates `space`. `may_be_copied` says whether a live copy of the drive is a backup (ADR 111)."""
-        self._rows, self._unlink, self._throttle = rows, unlink, throttle
-        self._set_aside, self._space, self._settings = set_aside, space, settings
+        self._rows = rows
+        self._unlink = unlink
+        self._throttle = throttle
+        self._set_aside = set_aside
+        self._space = space
+        self._settings = settings
         self._measure = measure
         self._may_be_copied = may_be_copied
         self._wall_ms = wall_ms
@@ -101,7 +105,8 @@ class GarbageCollector:
 
         The lock is taken for one batch at a time, so a write does not wait for more space than it needs itself.
         """
-        due_within_ms, after_ms = self._settings.read_grace_ms - age_ms, -1
+        due_within_ms = self._settings.read_grace_ms - age_ms
+        after_ms = -1
         while is_needed() and self._rows.may_have_garbage:
             async with self._lock:
                 if not is_needed():
@@ -182,7 +187,8 @@ class GarbageCollector:
     async def _remove_excess(self, groups: Sequence[GarbageGroup]) -> None:
         """Removes bodies if they are still garbage. A forced recovery may have revived them since they were listed."""
         due_times = {body: group.due_ms for group in groups for body in group.bodies}
-        bodies, batch_size = list(due_times), self._settings.collect_batch
+        bodies = list(due_times)
+        batch_size = self._settings.collect_batch
         for start in range(0, len(bodies), batch_size):
             batch = bodies[start : start + batch_size]
             async with self._lock:
@@ -219,7 +225,8 @@ class GarbageCollector:
         """
         if not self._throttle.switch.is_paused:
             self._unpaused_ms = self._wall_ms()
-        settings, is_short = self._settings, self._space.is_short
+        settings = self._settings
+        is_short = self._space.is_short
         early_ms = settings.read_grace_ms - self.grace_ms
         async with self._lock:
             late = await self._rows.collect(

@@ -58,11 +58,15 @@ class DriveHealth:
         self, drive: DriveId, root: DriveLocation, emit: Emit, errors: ErrorCounter
     ) -> None:
         self.errors = errors
-        self._drive, self._root, self._emit = drive, root, emit
+        self._drive = drive
+        self._root = root
+        self._emit = emit
         self._when_out: tuple[Callable[[str], None], ...] = ()
-        self.state, self.reason = DriveState.ACTIVE, ""
+        self.state = DriveState.ACTIVE
+        self.reason = ""
         self.out_of_service = trio.Event()  # `state` and `reason` say why
-        self._damaged, self._damage_reported_at = 0, -math.inf
+        self._damaged = 0
+        self._damage_reported_at = -math.inf
 
     def when_out(self, *calls: Callable[[str], None]) -> None:
         """Adds callbacks that fail pending work. They receive the reason when the drive leaves service."""
@@ -70,7 +74,8 @@ class DriveHealth:
 
     def set_state(self, state: DriveState, reason: str) -> None:
         """Sets the state and its reason, without emitting an event."""
-        self.state, self.reason = state, reason
+        self.state = state
+        self.reason = reason
 
     def take_out(self, state: DriveState, reason: str) -> None:
         """Takes the drive out of service. It acknowledges nothing afterwards, and all waiting callers get an error."""

@@ -26,7 +26,8 @@ class LivePages:
     def __init__(
         self, access: Index, file: DirectFile, planned: Mapping[int, bytes] | None = None
     ) -> None:
-        self._file, self._planned = file, planned or {}
+        self._file = file
+        self._planned = planned or {}
         self._damaged: dict[int, BadPageError] = {}
         self._log = access.path.with_name(f"{access.path.name}-wal")
         self._logged: dict[int, int] = {}  # the offset of each page's newest content in the log

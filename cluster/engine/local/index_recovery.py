@@ -32,10 +32,13 @@ from cluster.engine.rows.shards import ShardRows
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_ALL
 
-_ROWS_AT_A_TIME, _CHECKED_ROWS = 256, 64
+_ROWS_AT_A_TIME = 256
+_CHECKED_ROWS = 64
 _POLL_SECONDS = 1.0
 # Detached pages are read again after this time, or after this multiple of the time for which the disk has struggled.
-_RETRY_SECONDS, _RETRY_FACTOR, _MAX_RETRY_SECONDS = 3.0, 50, 600.0
+_RETRY_SECONDS = 3.0
+_RETRY_FACTOR = 50
+_MAX_RETRY_SECONDS = 600.0
 _T = TypeVar("_T")
 
 
@@ -73,10 +76,8 @@ class IndexRecovery:
         """Reports the pages that have been cut out since the last call, and wakes the jobs."""
         while pages := self._directory.repair.cut_pages:
             damage, table = pages.popleft()
-            error, place = (
-                damage.error or "it fails its checksum",
-                f"{INDEX_FILE} page {damage.page}",
-            )
+            error = damage.error or "it fails its checksum"
+            place = f"{INDEX_FILE} page {damage.page}"
             self._health.report_error(DiskErrorKind.of_read(error), place, error)
             self._emit(IndexPageLost(str(self._directory.root), table, str(damage)))
             self._on_loss(table)
@@ -108,7 +109,9 @@ class IndexRecovery:
 
     async def restore(self) -> None:
         """Waits for a cut. Then it puts back the rows that have become readable, and corrects the totals."""
-        directory, repair, restored = self._directory, self._directory.repair, set()
+        directory = self._directory
+        repair = self._directory.repair
+        restored = set()
         self.report()
         while not repair.detachments and repair.losses.miscounted is None:
             await self._idle.park()
@@ -130,7 +133,8 @@ class IndexRecovery:
         repair = self._directory.repair
         while not repair.detachments:
             await self._idle.park()
-        cuts, detachments = repair.cuts, repair.detachments
+        cuts = repair.cuts
+        detachments = repair.detachments
         if repair.losses.ranges:
             return
         trees = {detachment.tree for detachment in detachments}
@@ -146,11 +150,9 @@ class IndexRecovery:
 
     async def _wait_for_heads(self, start: RowKey, stop: RowKey, *, with_data: bool) -> None:
         """Waits until the rows of a range are intact, and with `with_data` also their bodies and shards."""
-        registers, rows, now_ms = (
-            self._registers,
-            self._registers.rows,
-            self._registers.clock.hybrid_ms(),
-        )
+        registers = self._registers
+        rows = self._registers.rows
+        now_ms = self._registers.clock.hybrid_ms()
         while start < stop and self._directory.repair.detachments:
             page = await self._read(
                 partial(
@@ -172,10 +174,8 @@ class IndexRecovery:
                 start = page.next or stop
 
     async def _wait_for_small_shards(self) -> None:
-        after, check = (
-            NO_DATA_ID,
-            partial(IndexCheck.check_shards, before=None, limit=_CHECKED_ROWS),
-        )
+        after = NO_DATA_ID
+        check = partial(IndexCheck.check_shards, before=None, limit=_CHECKED_ROWS)
         while self._directory.repair.detachments and (
             found := await self._read(partial(check, after=after))
         ):
@@ -201,7 +201,8 @@ class IndexRecovery:
 
     async def _recount(self) -> None:
         directory = self._directory
-        cuts, span = directory.repair.cuts, directory.repair.losses.miscounted
+        cuts = directory.repair.cuts
+        span = directory.repair.losses.miscounted
         if span is None:
             return
         cursor, stop = span

@@ -93,14 +93,19 @@ class IndexRepair:
         has_journal: Callable[[], bool],
     ) -> None:
         """`without_writes` must hold back all commits and checkpoints. Raises apsw.Error or OSError."""
-        self._writer, self._drive, self._file = writer, drive, file
-        self._without_writes, self._has_journal = without_writes, has_journal
+        self._writer = writer
+        self._drive = drive
+        self._file = file
+        self._without_writes = without_writes
+        self._has_journal = has_journal
         self._open = partial(open_page_access, writer.path.parent, vfs)
         self.cut_pages: deque[CutPage] = deque()
         self.on_cut: Callable[[], None] = lambda: None
         self._recounted_to: RowKey | None = None  # by `correct_totals`
         self._evicts_from = 0.0
-        self.cuts, self.losses, self.is_quorum = 0, NO_LOSSES, False
+        self.cuts = 0
+        self.losses = NO_LOSSES
+        self.is_quorum = False
         self.losses = decode_losses(self.read(writer, lambda index: index.value(LOSSES)))
         self.detachments = decode_detachments(
             self.read(writer, lambda index: index.value(DETACHMENTS))
@@ -116,14 +121,16 @@ class IndexRepair:
     def read(self, index: Index, work: Callable[[Index], _T]) -> _T:
         """Returns `work(index)`, during which `index.losses` was true. Raises as `attempt`."""
         while True:
-            index.losses, index.is_quorum = self.losses, self.is_quorum
+            index.losses = self.losses
+            index.is_quorum = self.is_quorum
             result = self.attempt(partial(work, index), work)
             if index.losses is self.losses:
                 return result
 
     def commit(self, batch: Batch) -> None:
         """Commits a batch on the writer's connection, without a repair. No other commit may be running."""
-        losses, detachments = self.losses, self.detachments
+        losses = self.losses
+        detachments = self.detachments
         if detachments:
             detachments = tuple(note_deletions(cut, batch, losses) for cut in detachments)
             if detachments != self.detachments or DETACHMENTS in batch.ctl:  # from before a cut
@@ -132,11 +139,13 @@ class IndexRepair:
             losses = losses.after_refill(batch.refilled)
             batch.ctl[LOSSES] = msgspec.msgpack.encode(losses)
         self._writer.apply(batch)
-        self.losses, self.detachments = losses, detachments
+        self.losses = losses
+        self.detachments = detachments
 
     def recount(self, start: RowKey, stop: RowKey, cuts: int) -> None:
         """Counts the next rows of `losses.miscounted`, unless `cuts` is out of date. No commit may be running."""
-        span, db = self.losses.miscounted, self._writer.connection
+        span = self.losses.miscounted
+        db = self._writer.connection
         if cuts != self.cuts or span is None:
             return
         self._recounted_to = None
@@ -157,7 +166,8 @@ class IndexRepair:
             DamagedIndexError: The loss cannot be bounded. The message says which page it is, and why.
             OSError, apsw.Error: The disk fails as a whole.
         """
-        first, tries = self.cuts, 0
+        first = self.cuts
+        tries = 0
         while True:
             before = self.cuts
             try:
@@ -198,7 +208,8 @@ class IndexRepair:
                 tables.store_value(db, LOSSES, losses)
                 tables.store_value(db, DETACHMENTS, detachments)
             if not rehearsal:
-                self.losses, self.detachments = losses, detachments
+                self.losses = losses
+                self.detachments = detachments
             return True
 
     def release(self, cuts: int) -> None:
@@ -241,7 +252,8 @@ class IndexRepair:
         """
         db = self._writer.connection
         with self._without_writes(), suppress(apsw.FullError):
-            is_next, self._recounted_to = start in {FIRST_ROW, self._recounted_to}, None
+            is_next = start in {FIRST_ROW, self._recounted_to}
+            self._recounted_to = None
             if not is_next or self.losses.miscounted is not None:
                 return
             if start == FIRST_ROW:
@@ -286,10 +298,12 @@ class IndexRepair:
 
     def _repair(self, probe: Callable[[PageAccess], object]) -> None:
         with self._open() as access:
-            access.losses, access.is_quorum = self.losses, self.is_quorum
+            access.losses = self.losses
+            access.is_quorum = self.is_quorum
             if not _meets_damage(partial(probe, access)):
                 return  # another thread has repaired the page
-        among, plan = access.pages_read, _Plan([], [])
+        among = access.pages_read
+        plan = _Plan([], [])
         with self._without_writes():
             # Bad sectors come in groups, so a cut may fail on a neighbour, which is then cut out along with it.
             while len(plan.cuts) < _MAX_PAGES:
@@ -332,8 +346,10 @@ class IndexRepair:
             raise _unbounded(damage, "it lists shards that are moving to the drive")
 
     def _carry_out(self, access: PageAccess, plan: "_Plan") -> None:
-        control, before = access.control(), self.losses
-        losses, detachments = before, self.detachments
+        control = access.control()
+        before = self.losses
+        losses = before
+        detachments = self.detachments
         deleted = None if has_stale_partitions(control.holdings) else frozenset[RowKey]()
         for name, cut in plan.cuts:
             first = losses.last_number + 1

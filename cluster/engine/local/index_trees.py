@@ -47,7 +47,8 @@ class IndexTrees:
         with closing(directory.open_check()) as index:
             while self._left:
                 work = partial(IndexCheck.read_tree, name=self._left[-1], after=self._after)
-                before, self._after = self._after, index.run(work)
+                before = self._after
+                self._after = index.run(work)
                 if self._left[-1] == "head":
                     directory.repair.correct_totals(
                         (*before, FIRST_ROW)[0], (*self._after, AFTER_ALL)[0]

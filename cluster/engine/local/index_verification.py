@@ -38,7 +38,9 @@ def reloaded_from_disk(index: Path, files: FileOps) -> Iterator[None]:
 
 def _read_back(index: Path, files: FileOps) -> OSError | None:
     files.evict(index)
-    fd, buffer, offset = files.open_read(index), bytearray(_READ_BYTES), 0
+    fd = files.open_read(index)
+    buffer = bytearray(_READ_BYTES)
+    offset = 0
     try:
         offset = files.read(fd, [bytearray(PAGE_BYTES)], 0)
         while count := files.read(fd, [buffer], offset):

@@ -31,7 +31,8 @@ _NO_SPACE = (
 )
 _SLACK_BYTES = 8 << 20  # a journal may always be this much longer than its index, space permitting
 _IDLE_SECONDS = 10.0
-_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 2.0, 3600.0
+_FIRST_RETRY_SECONDS = 2.0
+_LAST_RETRY_SECONDS = 3600.0
 
 
 class IndexRebuilt(msgspec.Struct, frozen=True):
@@ -113,7 +114,8 @@ class JournalTasks:
         journal = self._directory.journal
         with trio.move_on_after(_IDLE_SECONDS if journal.is_wanted else math.inf):
             await self._commits.wait_beyond(self._seen)
-        is_idle, self._seen = self._seen == self._commits.durable, self._commits.durable
+        is_idle = self._seen == self._commits.durable
+        self._seen = self._commits.durable
         if journal.is_wanted:
             await self._threads.run(journal.sync)
             if not is_idle or self._needs_rewrite or self._obstacle:
@@ -146,7 +148,8 @@ class JournalTasks:
     async def rewrite(self) -> None:
         """Waits until it is woken, and rewrites the journal if that is due. Raises apsw.Error for a damaged index."""
         await self._woken.wait()
-        self._woken, journal = trio.Event(), self._directory.journal
+        self._woken = trio.Event()
+        journal = self._directory.journal
         while journal.errors:
             self._report_write_error(journal.errors.popleft())
         if journal.is_current and self._switch.settings is None:
@@ -182,7 +185,8 @@ class JournalTasks:
 
     async def _rewrite_if_due(self) -> str:
         """Returns what prevents a rewrite that is due, or ""."""
-        directory, journal = self._directory, self._directory.journal
+        directory = self._directory
+        journal = self._directory.journal
         snapshot = await self._threads.run(directory.measure_snapshot, may_take_long=True)
         if not self._needs_rewrite and not self._is_too_long(snapshot):
             return ""
@@ -196,7 +200,8 @@ class JournalTasks:
         step = partial(directory.rewrite_journal, self._garbage.grace_ms)
         has_more = True
         while has_more:
-            begun, durable = trio.current_time(), self._commits.durable
+            begun = trio.current_time()
+            durable = self._commits.durable
             async with self._changing:
                 if self._away_until > decided_at:
                     return _NO_SPACE

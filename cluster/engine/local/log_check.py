@@ -72,7 +72,8 @@ class StoredLog:
         return ""
 
     def _read(self, start: int, stop: int) -> bytes:
-        at, pieces = start - start % PAGE_BYTES, []
+        at = start - start % PAGE_BYTES
+        pieces = []
         while at < min(stop, self._size):
             piece = self._file.read(at, stop + -stop % PAGE_BYTES - at)
             if not piece.data:
@@ -146,6 +147,7 @@ def _read_frames(
     read: Callable[[int, int], bytes], header: bytes, frames: range
 ) -> Iterator[LogFrame]:
     for start in frames[::_FRAMES_AT_A_TIME]:
-        first, stop = max(start - 1, 0), min(start + _FRAMES_AT_A_TIME, frames.stop)
+        first = max(start - 1, 0)
+        stop = min(start + _FRAMES_AT_A_TIME, frames.stop)
         data = read(offset_of_frame(first), offset_of_frame(stop))
         yield from (one for one in parse_frames(header, data, first) if one.number >= start)

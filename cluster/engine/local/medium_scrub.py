@@ -143,7 +143,8 @@ class LocalMedium:
         return _Finding(len(piece.data), None, {name: damage}, repair)
 
     def _examine_index(self, offset: int) -> _Finding:
-        directory, file = self._directory, self._directory.index_file
+        directory = self._directory
+        file = self._directory.index_file
         if (start := file.find_data(offset)) is None:
             return _Finding()
         piece = file.read(start)

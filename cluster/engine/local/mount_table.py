@@ -42,7 +42,8 @@ def parse_mounts(mountinfo: str) -> list[Mount]:
         number, _, device, root, point, of_mount, *_ = before.split(" ")
         kind, source, *_, of_file_system = after.split(" ")
         options = frozenset(f"{of_mount},{of_file_system}".split(","))
-        at, below = PurePath(_unescape(point)), PurePath(_unescape(root))
+        at = PurePath(_unescape(point))
+        below = PurePath(_unescape(root))
         mounts.append(Mount(int(number), device, _unescape(source), at, kind, options, below))
     return mounts
 

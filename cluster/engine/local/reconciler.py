@@ -61,12 +61,19 @@ class Reconciler:
         knows_its_shards: Callable[[], bool],
     ) -> None:
         """`begin_at` is the first directory to scan. `writing` holds the shards whose files are being changed."""
-        self._root, self._cluster = root, cluster
-        self._rows, self._commits, self._threads, self._files = rows, commits, threads, files
-        self._writing, self._knows_its_shards = writing, knows_its_shards
+        self._root = root
+        self._cluster = cluster
+        self._rows = rows
+        self._commits = commits
+        self._threads = threads
+        self._files = files
+        self._writing = writing
+        self._knows_its_shards = knows_its_shards
         self._kept: set[ShardKey] = set()  # incomplete files that may still be needed
-        self._directory, self._saved_at = begin_at, trio.current_time()
-        self._throttle, self._running = throttle, trio.CancelScope()
+        self._directory = begin_at
+        self._saved_at = trio.current_time()
+        self._throttle = throttle
+        self._running = trio.CancelScope()
         self._wanted: set[ShardKey] = set()
         self.abandoned: set[ShardKey] = set()  # by a gateway that has died, and not reconciled yet
         self._has_abandoned = trio.lowlevel.ParkingLot()
@@ -84,7 +91,8 @@ class Reconciler:
     def restart(self) -> None:
         """Begins the scan again, because the index has lost rows of shards. A running call of `run` returns."""
         self._running.cancel()
-        self._directory, self._commits.batch.ctl[RECONCILED] = 0, b"0"
+        self._directory = 0
+        self._commits.batch.ctl[RECONCILED] = b"0"
         self._commits.schedule()
 
     def is_ahead(self, shard: ShardKey) -> bool:
@@ -104,7 +112,8 @@ class Reconciler:
             files = list_directory(self._root, self._directory)
             while some := await self._threads.run(partial(self._list, files)):
                 begun = trio.current_time()
-                wanted, self._wanted = self._wanted, set()
+                wanted = self._wanted
+                self._wanted = set()
                 ahead = [(*shard, shard_path(self._root, *shard)) for shard in wanted]
                 await self._reconcile(ahead)
                 await self._reconcile(some)

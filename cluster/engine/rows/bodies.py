@@ -17,7 +17,9 @@ class RowBodies:
     def __init__(
         self, commits: GroupCommit, reads: GroupRead, cache: RowCache, *, last: int
     ) -> None:
-        self._commits, self._reads, self._cache = commits, reads, cache
+        self._commits = commits
+        self._reads = reads
+        self._cache = cache
         self._next = last + 1
         self._corrupt: dict[int, None] = {}  # rowids, oldest first; a forgotten one is found again
 

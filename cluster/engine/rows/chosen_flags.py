@@ -68,9 +68,12 @@ class ChosenFlags:
         """Adds all pending flags to the open batch."""
         if self._holds_dead and self._rows:
             self._dead_seq = self._commits.seq
-        rows, self._rows, self._holds_dead = self._rows, {}, False
+        rows = self._rows
+        self._rows = {}
+        self._holds_dead = False
         for row in rows.values():
-            row.lacks_flag, row.flag_seq = False, self._commits.seq
+            row.lacks_flag = False
+            row.flag_seq = self._commits.seq
         if rows:
             self._commits.batch.chosen.update(rows)
             self._commits.schedule()

@@ -35,12 +35,14 @@ def roll_up(
     """
     found: list[ScanRow] = []
     cursor: RowKey | None = start
-    seen, count = 0, _FIRST_ROWS
+    seen = 0
+    count = _FIRST_ROWS
     while cursor is not None and len(found) < limit and seen < ROWS_SEEN:
         count = min(count, _PAGE_ROWS, ROWS_SEEN - seen)
         page, cursor = scan(cursor, stop, count)
         seen += count
-        skip_to, used = b"", 0
+        skip_to = b""
+        used = 0
         for row in page:
             if row.row < skip_to:
                 continue

@@ -63,7 +63,8 @@ _PURGE_BYTES = 200  # memory per tracked row, without its key
 _ROWS_AT_A_TIME = 64
 _UNDECIDED_SCAN = "undecided"
 # One search for undecided rows makes so many reads of so many rows, which is about 1 MiB of the index.
-_SEARCH_READS, _SEARCHED_ROWS = 64, 64
+_SEARCH_READS = 64
+_SEARCHED_ROWS = 64
 
 
 AntiEntropyRequest: TypeAlias = (
@@ -90,8 +91,11 @@ class RowComparison:
         commits: GroupCommit,
         reads: GroupRead,
     ) -> None:
-        self._rows, self._deleted_buckets, self._acceptor = rows, deleted_buckets, acceptor
-        self._commits, self._reads = commits, reads
+        self._rows = rows
+        self._deleted_buckets = deleted_buckets
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
         self._pages = IndexPages(acceptor.control, reads)
         self._searched_for: int | None = None  # `undecided.left_out` when the last search began
         self._purged: OrderedDict[RowKey, int] = OrderedDict()  # row -> batch that purged it
@@ -139,7 +143,8 @@ class RowComparison:
         return self._pages.show(request, holdings, reply)
 
     def _refuse(self, request: AntiEntropyRequest) -> Reply | None:
-        refusal, holdings = self._acceptor.check_epoch(request.epoch), self._acceptor.holdings
+        refusal = self._acceptor.check_epoch(request.epoch)
+        holdings = self._acceptor.holdings
         if refusal is None and isinstance(request, GetBallots | Purge):
             votes = all(holdings.votes_on(request.set_id, named.row) for named in request.rows)
             return None if votes and holdings.votes else REBUILDING
@@ -149,7 +154,8 @@ class RowComparison:
         return refusal
 
     def _report_holdings(self, request: ReadHoldings, reply: ReplyTo) -> None:
-        holdings, outdated = self._acceptor.holdings, self._rows.outdated
+        holdings = self._acceptor.holdings
+        outdated = self._rows.outdated
         report = HoldingsReport(
             self._acceptor.fenced.hlc,
             sorted(holdings.stale),
@@ -160,7 +166,8 @@ class RowComparison:
         )
 
         def on_read(by_tag: dict[int, tuple[int, int]] | None, error: str) -> None:
-            sizes, versions = Counter[int](), 0
+            sizes = Counter[int]()
+            versions = 0
             for tag, (size, count) in (by_tag or {}).items():
                 sizes[holdings.set_of(tag)] += size
                 versions += count
@@ -190,7 +197,8 @@ class RowComparison:
 
     def _list_missing(self, request: ListMissing) -> list[MissingRow]:
         """Lists missing and undecided rows, dropping those of deleted buckets, which can never be repaired."""
-        dead, found = self._acceptor.control.dead, []
+        dead = self._acceptor.control.dead
+        found = []
         # Half of the page for each kind, so that neither starves the other.
         half = 0 if request.only_corrupt else (request.limit + 1) // 2
         undecided = self._rows.undecided.due(request, half, trio.current_time())
@@ -230,7 +238,9 @@ class RowComparison:
 
     def _note_undecided(self, stored: RowAt, flags: int) -> None:
         """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""
-        row, ballot, undecided = stored.row, stored.ballot, self._rows.undecided
+        row = stored.row
+        ballot = stored.ballot
+        undecided = self._rows.undecided
         holdings = self._acceptor.holdings
         place = holdings.find(holdings.set_of(flags), row)
         is_needed = place is not None and place.role is not DriveRole.FORMER
@@ -258,7 +268,8 @@ class RowComparison:
         If a row cannot be read or the request is refused, `reply` receives the error and `conclude` is not called. The
         rows are not kept in the cache, because background scans visit every row and would flush it.
         """
-        left, is_over = len(request.rows), False
+        left = len(request.rows)
+        is_over = False
 
         def fail(answer: Reply) -> None:
             nonlocal is_over
@@ -287,7 +298,8 @@ class RowComparison:
     def _get_ballots(self, request: GetBallots, reply: ReplyTo) -> None:
         """Replies with the ballots of the requested rows, and records a row as missing if its ballot is too old."""
         ballots: list[Ballot | None] = [None] * len(request.rows)
-        seq, holdings = 0, self._acceptor.holdings
+        seq = 0
+        holdings = self._acceptor.holdings
 
         def handle_row(offset: int, named: RowAt, row: Row) -> None:
             nonlocal seq
@@ -413,7 +425,8 @@ class RowComparison:
                     self._rows.missing.add(row.row, holdings.set_of(row.flags), None)
             control = self._acceptor.control
             fences = control.fences.items() if request.fences else []
-            dead, is_swept = control.dead, self._deleted_buckets.is_swept
+            dead = control.dead
+            is_swept = self._deleted_buckets.is_swept
             reply(
                 SyncPage(
                     rows,
@@ -460,7 +473,8 @@ def _read_page(
     """
     wanted = set(request.partitions) or _served_partitions(holdings, request)
     rows: list[SyncRow] = []
-    cursor, size = request.start, 0
+    cursor = request.start
+    size = 0
     for _ in range(ROWS_PASSED // request.limit + 1):
         listed = index.scan_flags(cursor, request.stop, request.limit)
         found = [

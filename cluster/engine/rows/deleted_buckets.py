@@ -29,7 +29,10 @@ class DeletedBuckets:
     def __init__(
         self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead, rows: RegisterRows
     ) -> None:
-        self._acceptor, self._commits, self._reads, self._rows = acceptor, commits, reads, rows
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
+        self._rows = rows
         self._swept: set[BucketId] = set()
         self._accepted: dict[BucketId, int] = {}  # the batch that holds its last writes
 
@@ -73,11 +76,14 @@ def _read_some(
     bucket: BucketId, index: IndexReads
 ) -> list[tuple[HeadRow, list[Part], set[DataId]]]:
     """Reads some rows of a bucket, each with the parts that it references and the data that it recently removed."""
-    stop, found, left = successor(bucket), [], _PARTS_AT_A_TIME
+    stop = successor(bucket)
+    found = []
+    left = _PARTS_AT_A_TIME
     for head in index.scan_heads(
         RowKey(bucket), None if stop is None else RowKey(stop), ROWS_AT_A_TIME
     ):
-        parts, removed = list[Part](), set[DataId]()
+        parts = list[Part]()
+        removed = set[DataId]()
         with suppress(msgspec.DecodeError):  # left to the scan for unreferenced shards
             state = decode_state(head.state)
             removed.update(*(applied.removed for applied in state.ring))

@@ -20,7 +20,9 @@ class DriveClock:
     def __init__(
         self, acceptor: Acceptor, commits: GroupCommit, steady_ms: Callable[[], int]
     ) -> None:
-        self._acceptor, self._commits, self._steady_ms = acceptor, commits, steady_ms
+        self._acceptor = acceptor
+        self._commits = commits
+        self._steady_ms = steady_ms
         self._lead_ms = max(0, acceptor.control.clock_ms - steady_ms())
         self._hybrid = HybridClock(steady_ms, 0)
         self.follow_ceiling()
@@ -31,7 +33,8 @@ class DriveClock:
 
     def due_in(self, delay_ms: int) -> int:
         """Returns the due time for an entry that the caller adds to the open batch, and saves the clock if needed."""
-        now_ms, control = self.now_ms(), self._acceptor.control
+        now_ms = self.now_ms()
+        control = self._acceptor.control
         if now_ms >= control.clock_ms + _SAVE_MS:
             control.clock_ms = now_ms
             self._commits.batch.ctl["clock_ms"] = b"%d" % now_ms

@@ -26,11 +26,14 @@ class KnownGaps:
     """A set of open key intervals that contain no stored or accepted row."""
 
     def __init__(self, commits: GroupCommit, reads: GroupRead, limit: int = GAPS_KEPT) -> None:
-        self._commits, self._reads, self._limit = commits, reads, limit
+        self._commits = commits
+        self._reads = reads
+        self._limit = limit
         self._starts: list[bytes] = []  # in order; the intervals do not overlap
         self._ends: dict[bytes, bytes] = {}  # by start
         self._written: set[RowKey] | None = None  # rows that the running lookup may not see
-        self._misses, self._backoff = 0, 1
+        self._misses = 0
+        self._backoff = 1
 
     def __contains__(self, row: RowKey) -> bool:
         """Returns whether the row is known not to exist."""
@@ -44,11 +47,13 @@ class KnownGaps:
         """Splits the gap around a row that the drive is writing."""
         if self._written is not None:
             self._written.add(row)
-        starts, ends = self._starts, self._ends
+        starts = self._starts
+        ends = self._ends
         at = bisect_left(starts, row)
         if at and row < (end := ends[start := starts[at - 1]]):
             starts[at:at] = (row,)  # ten times as fast as `insert`, which moves the rest one by one
-            ends[start], ends[row] = row, end
+            ends[start] = row
+            ends[row] = end
             if len(starts) > self._limit:
                 self._drop(slice(None, None, 2))
 
@@ -57,7 +62,8 @@ class KnownGaps:
         self._misses += 1
         if self._written is not None or self._misses < self._backoff:
             return
-        self._misses, self._backoff = 0, min(2 * self._backoff, _MAX_BACKOFF)
+        self._misses = 0
+        self._backoff = min(2 * self._backoff, _MAX_BACKOFF)
         in_flight = self._commits.in_flight
         # The lookup ignores `row` itself, which may have been written and committed since it was read.
         self._written = {row, *self._commits.batch.heads}
@@ -70,7 +76,8 @@ class KnownGaps:
         self._ends.clear()
 
     def _on_found(self, found: tuple[RowKey, RowKey] | None, _: str) -> None:
-        written, self._written = self._written or set(), None
+        written = self._written or set()
+        self._written = None
         if found is None:
             return
         start, end = found

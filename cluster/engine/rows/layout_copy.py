@@ -32,9 +32,13 @@ class LayoutCopy:
         delete_system_rows: Callable[[], Awaitable[None]],
     ) -> None:
         """Gives the acceptor the holdings of the stored layout. `on_kept` is called when a later one takes effect."""
-        self._drive, self._acceptor, self._control = drive, acceptor, acceptor.control
-        self._commits, self._on_kept = commits, on_kept
-        self._delete_system_rows, self._leaving = delete_system_rows, trio.Lock()
+        self._drive = drive
+        self._acceptor = acceptor
+        self._control = acceptor.control
+        self._commits = commits
+        self._on_kept = on_kept
+        self._delete_system_rows = delete_system_rows
+        self._leaving = trio.Lock()
         self._newest = self._control.epoch, self._control.layout  # the last passed to `keep`
         self._written = acceptor.holdings  # the newest in a batch
         self._writes = self._applied = 0
@@ -65,7 +69,8 @@ class LayoutCopy:
                     await self._leave_system_set()
         if epoch < self._newest[0]:
             return  # a newer layout is being written and must not be overwritten
-        self._newest, batch = (epoch, data), self._commits.batch
+        self._newest = (epoch, data)
+        batch = self._commits.batch
         batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
         if layout is None:  # the drive holds nothing until its node sends the layout again
             await self._store(Holdings.stored(self._drive, None, self._written.record))
@@ -105,21 +110,27 @@ class LayoutCopy:
         await self._store(self._written.after_cleanup(begun, deleted))
 
     async def _store(self, holdings: Holdings) -> None:
-        commits, (epoch, data) = self._commits, self._newest
-        self._written, self._writes = holdings, self._writes + 1
+        commits = self._commits
+        (epoch, data) = self._newest
+        self._written = holdings
+        self._writes = self._writes + 1
         if holdings.record is not None:
             commits.batch.ctl["holdings"] = msgspec.msgpack.encode(holdings.record)
-        seq, number = commits.seq, self._writes
+        seq = commits.seq
+        number = self._writes
         commits.schedule()
         if not await commits.committed(seq):
             raise DriveError(f"the layout could not be stored: {commits.failed}")
         if number > self._applied:  # the tasks that wait for one batch wake in any order
-            self._applied, self._control.epoch, self._control.layout = number, epoch, data
+            self._applied = number
+            self._control.epoch = epoch
+            self._control.layout = data
             self._apply(holdings)
             self._on_kept()
 
     def _apply(self, holdings: Holdings) -> None:
-        acceptor, layout = self._acceptor, holdings.layout
+        acceptor = self._acceptor
+        layout = holdings.layout
         acceptor.holdings = holdings
         if layout is not None:
             acceptor.is_gc_paused = layout.is_gc_paused

@@ -43,7 +43,9 @@ class ListingPages:
     """The handler of Scan, ScanUploads and ReadCounts requests."""
 
     def __init__(self, acceptor: Acceptor, reads: GroupRead, rows: RegisterRows) -> None:
-        self._acceptor, self._reads, self._rows = acceptor, reads, rows
+        self._acceptor = acceptor
+        self._reads = reads
+        self._rows = rows
 
     def handle(self, request: Scan | ScanUploads, reply: ReplyTo) -> Withdraw | None:
         """Replies with one page, which holds what the drive can read in one slice of time."""
@@ -185,7 +187,8 @@ def _read_counts(
     if index.losses.lacks_totals:
         return NotVoting("the drive is counting its rows again")
     set_id = set_of(min(asked))
-    tagged, mask = holdings.tagged_mask(set_id), holdings.masks.get(set_id, 0)
+    tagged = holdings.tagged_mask(set_id)
+    mask = holdings.masks.get(set_id, 0)
     is_whole = all(asked >= set(family_of(one, tagged, mask)) for one in asked)
     tags = [holdings.tag_of(one) for one in asked]
     hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))

@@ -52,7 +52,9 @@ class OutdatedRows:
     """
 
     def __init__(self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead) -> None:
-        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
         # The epoch in which the last census began that found nothing, or 0. It is None until it has been read.
         self._recoded_since: int | None = None
         self._arrivals = 0  # of states with outdated bodies
@@ -104,7 +106,8 @@ class OutdatedRows:
 
     def end_census(self, census: Census, *, own_bytes: int, has_found: bool) -> None:
         """Records the result of a scan of all pages. `own_bytes` is what the drive's node is to recode for it."""
-        self._counted_in, self._left_bytes = census.epoch, own_bytes
+        self._counted_in = census.epoch
+        self._left_bytes = own_bytes
         if not has_found:
             self.stuck = 0
             if census.arrivals == self._arrivals:
@@ -130,7 +133,8 @@ def _find_outdated(
     holdings: Holdings, start: RowKey, limit: int, index: IndexReads
 ) -> tuple[list[OutdatedRow], RowKey | None]:
     """Reads a page. A corrupt row is skipped, because nobody can read its state, and a repair is an arrival."""
-    heads, found = index.checked_heads(start, None, limit), []
+    heads = index.checked_heads(start, None, limit)
+    found = []
     for head in (head for _, head in heads if head is not None):
         outdated = [part for part in _list_parts(head, index) if holdings.is_outdated(part)]
         holding = holdings.find(holdings.set_of(head.flags), head.row) if outdated else None

@@ -46,7 +46,9 @@ class PartitionCleanup:
     """The cleanup of one drive. `step` must be called periodically."""
 
     def __init__(self, registers: Registers, commits: GroupCommit, reads: GroupRead) -> None:
-        self._registers, self._commits, self._reads = registers, commits, reads
+        self._registers = registers
+        self._commits = commits
+        self._reads = reads
         self._pass: _Pass | None = None
         self._has_strays = False
         self._lock = trio.Lock()
@@ -86,7 +88,8 @@ class PartitionCleanup:
 
     def _plan(self) -> _Pass | None:
         """Returns the next pass. After a forced recovery, only the rows that are in the way are deleted."""
-        holdings, is_paused = self._registers.holdings, self._registers.is_gc_paused
+        holdings = self._registers.holdings
+        is_paused = self._registers.is_gc_paused
         deleted = holdings.stale.intersection(holdings.roles) if is_paused else holdings.stale
         has_data = bool(deleted - {SYSTEM})
         has_shards = (has_data or self._has_strays) and not is_paused
@@ -131,7 +134,8 @@ class PartitionCleanup:
         return page.next
 
     async def _clean_rows(self, now: _Pass, start: RowKey) -> RowKey | None:
-        holdings, rows = now.holdings, self._registers.rows
+        holdings = now.holdings
+        rows = self._registers.rows
         heads = await self._reads.run_scan(
             lambda index: index.scan_heads(start, now.last_row, _AT_A_TIME)
         )
@@ -159,10 +163,8 @@ def _find_strays(
     sets = sets_of_bodies(index, holdings, {one.data_id: one.owner for one in shards})
 
     def is_stray(shard: ShardRow) -> bool:
-        wanted, found = (
-            holdings.sets_for_shard(shard.owner, shard.position),
-            sets.get(shard.data_id),
-        )
+        wanted = holdings.sets_for_shard(shard.owner, shard.position)
+        found = sets.get(shard.data_id)
         return not wanted if found is None else found.shards not in wanted
 
     return [shard for shard in shards if is_stray(shard)]

@@ -70,8 +70,11 @@ class RegisterRows:
         on_write: Callable[[RowKey], None],
     ) -> None:
         """`on_write` is called for each row that is written, before any read can observe the change."""
-        self._acceptor, self._commits, self._reads = acceptor, commits, reads
-        self.clock, self._on_write = clock, on_write
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
+        self.clock = clock
+        self._on_write = on_write
         self.cache = RowCache(cache_bytes)
         self._waiting: dict[RowKey, list[tuple[Callable[[Row], None], ReplyTo]]] = {}
         self._not_kept: set[RowKey] = set()  # rows being read that are to be evicted after use
@@ -149,7 +152,8 @@ class RegisterRows:
 
     async def visit(self, keys: Sequence[RowKey], then: Callable[[RowKey, Row], None]) -> None:
         """Calls `then` for each of these rows, without keeping them in the cache. Raises DriveError."""
-        left, is_done = set(keys), trio.Event()
+        left = set(keys)
+        is_done = trio.Event()
         errors: list[Reply] = []
 
         def on_row(key: RowKey, row: Row) -> None:
@@ -172,7 +176,8 @@ class RegisterRows:
     def _on_read(self, found: FoundHeads, wanted: list[RowKey], error: str) -> None:
         rows = found.rows
         for key in wanted:
-            waiting, is_kept = self._waiting.pop(key, []), key not in self._not_kept
+            waiting = self._waiting.pop(key, [])
+            is_kept = key not in self._not_kept
             self._not_kept.discard(key)
             if error:
                 for _, reply in waiting:
@@ -181,7 +186,8 @@ class RegisterRows:
             row = self.cache.get(key)
             if row is None and key in found.lost:
                 # It counts as corrupt, but only while its range lasts. It cannot be repaired, since its set is unknown.
-                row, is_kept = decode_row(None, {}), False
+                row = decode_row(None, {})
+                is_kept = False
                 self.cache.put(key, row)
             elif row is None:
                 is_stored = key in rows
@@ -280,7 +286,8 @@ class RegisterRows:
     def write(self, key: RowKey, row: Row, write: WriteRow) -> None:
         """Adds an accepted state to the open batch, and sets `row.seq` to the number of that batch."""
         self._on_write(key)
-        commits, batch = self._commits, self._commits.batch
+        commits = self._commits
+        batch = self._commits.batch
         old = row.register.state if row.register is not None else BOTTOM.state
         register = write.register
         state = register.state
@@ -294,7 +301,8 @@ class RegisterRows:
             self.reference_checks.on_shared_write(key, write.holding.set_id, old, state)
         if not state.versions or old.uploads:
             self.deletions += 1
-        row.register, row.seq = register, commits.seq
+        row.register = register
+        row.seq = commits.seq
         if row.has_old_lists and register.chosen:
             self.bodies.drop_old_lists(row, state)
         encoded = write.encoded
@@ -331,7 +339,8 @@ class RegisterRows:
         """
         self._on_write(key)
         holdings = self._acceptor.holdings
-        row.register, row.seq = None, self._commits.seq
+        row.register = None
+        row.seq = self._commits.seq
         row.tag = holdings.tag_of(holdings.locate(set_id, key))
         flags = CHOSEN | LIVE | row.tag | (CHANGES if has_changes else 0)
         self._commits.batch.heads[key] = HeadRow(key, BALLOT_ZERO, flags, b"", b"", is_corrupt=True)
@@ -343,7 +352,8 @@ class RegisterRows:
 
     def _write_dependents(self, key: RowKey, row: Row, old: KeyState, write: WriteRow) -> None:
         """Updates the other tables for a row whose old or new state references shards or open uploads."""
-        batch, register = self._commits.batch, write.register
+        batch = self._commits.batch
+        register = write.register
         self.reference_checks.on_write(key, row.register, write)
         row.superseded += write.superseded
         if is_part(key):
@@ -378,7 +388,8 @@ class RegisterRows:
 
     def mark_chosen(self, key: RowKey, row: Row, decision: MarkChosen) -> None:
         """Sets a row's chosen flag, and discards what the chosen state replaced."""
-        batch, register = self._commits.batch, decision.register
+        batch = self._commits.batch
+        register = decision.register
         row.register = register
         head = batch.heads.get(key)
         if row.has_old_lists and self.bodies.drop_old_lists(row, register.state):
@@ -406,7 +417,9 @@ class RegisterRows:
                 self.with_row(named.row, partial(self._drop_changes, message, named), ignore_reply)
 
     def _drop_changes(self, message: DropChanges, named: RowAt, row: Row) -> None:
-        held, key, batch = row.register, named.row, self._commits.batch
+        held = row.register
+        key = named.row
+        batch = self._commits.batch
         if held is None or (dropped := message.apply(named, held.state)) is None:
             return
         state, encoded = dropped
@@ -448,10 +461,12 @@ class RegisterRows:
 
     def write_again(self, key: RowKey, row: Row) -> None:
         """Adds a row to the open batch as it is, but with a current tag, unless it is corrupt or empty."""
-        register, batch = row.register, self._commits.batch
+        register = row.register
+        batch = self._commits.batch
         if register is None or register.ballot == BALLOT_ZERO:
             return
-        row.tag, row.flag_seq = self._find_tag(key, row), self._commits.seq
+        row.tag = self._find_tag(key, row)
+        row.flag_seq = self._commits.seq
         batch.heads[key] = _head_row(key, register, encode_state(register.state), row)
         batch.chosen.discard(key)
         self.chosen_flags.drop(key)

@@ -84,7 +84,9 @@ class Registers:
         on_write: Callable[[RowKey], None],
         losses: Callable[[], Losses],
     ) -> None:
-        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
         self.clock = DriveClock(acceptor, commits, steady_ms)
         self.rows = RegisterRows(
             acceptor,

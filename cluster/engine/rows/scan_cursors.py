@@ -25,7 +25,10 @@ class ScanCursors:
     def __init__(
         self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead, rows: RegisterRows
     ) -> None:
-        self._acceptor, self._commits, self._reads, self._rows = acceptor, commits, reads, rows
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
+        self._rows = rows
         self._stored: dict[str, RowKey] | None = None
         self._cursors: dict[str, RowKey] = {}
         self._saved_at = -math.inf
@@ -58,7 +61,8 @@ class ScanCursors:
             self._cursors[scan] = row
         is_due = trio.current_time() >= self._saved_at + _SAVE_SECONDS
         if is_due and self._cursors != self._stored and self._acceptor.holdings.record is not None:
-            self._stored, self._saved_at = dict(self._cursors), trio.current_time()
+            self._stored = dict(self._cursors)
+            self._saved_at = trio.current_time()
             before = self._commits.newest
             self._commits.batch.ctl[_NAME] = msgspec.msgpack.encode(self._stored)
             self._commits.schedule()

@@ -53,7 +53,9 @@ class ShardRows:
         commits: GroupCommit,
         reads: GroupRead,
     ) -> None:
-        self._registers, self._commits, self._reads = registers, commits, reads
+        self._registers = registers
+        self._commits = commits
+        self._reads = reads
         self._no_garbage = KnownEmpty(commits)
         self._removing: set[ShardKey] = set()
         self.on_damage: Callable[[str], None] = lambda _: None  # gets why a shard was unreadable

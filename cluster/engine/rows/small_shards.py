@@ -58,7 +58,8 @@ class SmallShards:
 
     def _deliver(self, found: _Found | None, _error: str) -> None:
         found = found or [{} for _ in self._waiting]
-        answered, self._waiting = self._waiting[: len(found)], self._waiting[len(found) :]
+        answered = self._waiting[: len(found)]
+        self._waiting = self._waiting[len(found) :]
         if self._waiting:
             self._reads.submit(self._read_waiting, self._deliver)
         for (_, then), shards in zip(answered, found, strict=True):

@@ -40,9 +40,13 @@ class SupersededData:
         on_deleted: Callable[[RowKey], None],
         read_body: ReadBodyOf,
     ) -> None:
-        self._commits, self._reads, self._reference_checks = commits, reads, reference_checks
-        self._clock, self._grace_ms = clock, grace_ms
-        self._on_deleted, self._read_body = on_deleted, read_body
+        self._commits = commits
+        self._reads = reads
+        self._reference_checks = reference_checks
+        self._clock = clock
+        self._grace_ms = grace_ms
+        self._on_deleted = on_deleted
+        self._read_body = read_body
 
     def discard_replaced(self, key: RowKey, row: Row, register: Register) -> None:
         """Discards what the row's newly chosen state replaced. It does not block."""
@@ -62,7 +66,8 @@ class SupersededData:
             self.discard(removed - referred - recoded)
             self.discard(recoded, is_recoded=True)
             for version, rowid in row.old_lists:
-                body, upload = version.body, version.upload_id
+                body = version.body
+                upload = version.upload_id
                 assert body is not None
                 if row.body_rowids.get(body.id) == rowid:
                     continue  # the state that dropped the list was never chosen
@@ -76,7 +81,10 @@ class SupersededData:
         for upload in row.closed_uploads:
             if upload not in still_open:  # the state that closed it was chosen
                 self._close_upload(key, upload, row, register)
-        row.superseded, row.old_lists, row.closed_uploads, row.has_gap = (), (), (), False
+        row.superseded = ()
+        row.old_lists = ()
+        row.closed_uploads = ()
+        row.has_gap = False
 
     def discard(self, data: set[DataId], *, is_recoded: bool = False) -> None:
         """Marks unreferenced data as garbage. The grace period lets reads in flight finish."""
@@ -128,14 +136,16 @@ class SupersededData:
 
         If the object may have moved to a spill register, this is left to healing, which can read that register.
         """
-        state, chosen = register.state, register.ballot
+        state = register.state
+        chosen = register.ballot
         referred = set(record_data(state))
         bucket = bucket_of(key)
         # This is not always the newest version, since others may have been added before this state was chosen.
         made = next((v for v in state.versions if v.upload_id == upload), None)
         if made is None and may_have_moved(upload, state):
             return
-        start, stop = part_row(bucket, upload, 0), end_of(bucket + b"p" + upload)
+        start = part_row(bucket, upload, 0)
+        stop = end_of(bucket + b"p" + upload)
 
         def on_read(rows: list[ScanRow] | None, _: str) -> None:
             for found in rows or ():

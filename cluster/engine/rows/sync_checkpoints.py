@@ -30,7 +30,8 @@ class SyncCheckpoints:
     """The checkpoints of one drive, one for the partitions of a set that it got in one epoch."""
 
     def __init__(self, commits: GroupCommit, reads: GroupRead) -> None:
-        self._commits, self._reads = commits, reads
+        self._commits = commits
+        self._reads = reads
         self._saved: dict[tuple[int, int], SyncCheckpoint] | None = None
 
     async def load(self, set_id: int, since: int) -> SyncCheckpoint:

@@ -43,7 +43,9 @@ _COMMIT_SECONDS = 5.0  # a record usually follows its shards within this time
 _MAX_NEW = 8192  # bodies that are remembered; a pass over all shards finds the others
 _PAGE_BODIES = 64
 # A step of a pass ends after this many pages or seconds, and is followed by a pause of ten times its duration.
-_STEP_PAGES, _STEP_SECONDS, _PAUSE_FACTOR = 32, 0.25, 10
+_STEP_PAGES = 32
+_STEP_SECONDS = 0.25
+_PAUSE_FACTOR = 10
 _SPILLS_READ = 64  # spill registers read per key for one page of bodies
 _SOON_MS = 60_000  # a version is usually committed within this time of its data
 

@@ -36,7 +36,8 @@ from cluster.register.records import EMPTY
 
 _TRIES = 3  # attempts to copy a row that keeps changing
 # A page holds up the clients' operations on its stream, so its size follows the rate of the link.
-_PAGE_SECONDS, _LEAST_PAGE_BYTES = 1.0, 64 * 1024
+_PAGE_SECONDS = 1.0
+_LEAST_PAGE_BYTES = 64 * 1024
 _RECENT_KEPT = 8192  # rows; more than one page from each source
 
 
@@ -154,7 +155,8 @@ async def _read_page(
 
     Returns the page, the target drive's version from before the read, and the layout epoch of both requests.
     """
-    epoch, settings = copier.epoch, copier.settings
+    epoch = copier.epoch
+    settings = copier.settings
     if epoch < progress.since:
         # A source in an older epoch could still accept states that this page would not show.
         return None
@@ -163,7 +165,8 @@ async def _read_page(
     missing = await copier.missing_rows(drive, 0)
     if missing is None:
         return None
-    size, begun = min(progress.page_bytes, settings.page_bytes), trio.current_time()
+    size = min(progress.page_bytes, settings.page_bytes)
+    begun = trio.current_time()
     request = Sync(
         start=start, stop=stop, limit=limit or settings.rows, max_bytes=size,
         epoch=epoch, fences=fences, set_id=copier.set_id,

@@ -33,7 +33,9 @@ class LostWriteFound(msgspec.Struct, frozen=True):
 
 async def settle_lone_row(copier: Copier, own: Drive, lone: RowAt) -> None:
     """Writes a new tombstone if enough drives can have purged a row, or else copies it to them. Raises ClusterError."""
-    row, registers, ref = lone.row, copier.registers, healing_ref(lone.row, copier.set_id)
+    row = lone.row
+    registers = copier.registers
+    ref = healing_ref(lone.row, copier.set_id)
     members = registers.members_for(ref)
     held = await copier.ask(
         own, Query(row=row, epoch=members.epoch, bucket_epoch=ref.bucket_epoch, set_id=ref.set_id)

@@ -50,14 +50,17 @@ async def refill_page(
         UnavailableError: Too few drives can supply the start of the range.
         DriveError: The drive itself has failed.
     """
-    holdings, epoch = drive.holdings, registers.layout().epoch
+    holdings = drive.holdings
+    epoch = registers.layout().epoch
     if holdings.layout is None or holdings.layout.epoch != epoch:
         raise UnavailableError("the layout is changing: try again")
     by_set: dict[int, dict[PartitionId, Members]] = {}
     for partition, place in holdings.held.items():
         if (partition == SYSTEM) is (lost.start < AFTER_SYSTEM):
             by_set.setdefault(place.set_id, {})[partition] = registers.members_of(partition)
-    until, found, floor = lost.stop, list[tuple[int, SyncRow]](), BALLOT_ZERO
+    until = lost.stop
+    found = list[tuple[int, SyncRow]]()
+    floor = BALLOT_ZERO
     for set_id, partitions in by_set.items():
         request = Sync(
             start=lost.start, stop=until, limit=settings.rows, max_bytes=settings.page_bytes,

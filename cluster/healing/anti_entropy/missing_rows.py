@@ -67,7 +67,9 @@ async def deliver_hints(
     `cursors` holds this drive's position in each peer's hints, and wraps around after the last page. Together, the
     hints of n - Qw + 1 peers cover every missed row that was learned as chosen.
     """
-    epoch, lacked, dropped = copier.epoch, 0, 0
+    epoch = copier.epoch
+    lacked = 0
+    dropped = 0
     start, _ = span_of(copier.set_id)
     afters = [(peer, cursors.get(peer.drive_id, start)) for peer in peers]
     for peer, page in zip(peers, await list_hints(copier, drive.drive_id, afters), strict=True):
@@ -88,7 +90,8 @@ async def list_hints(
     copier: Copier, drive: DriveId, afters: Sequence[tuple[Drive, RowKey]]
 ) -> list[RowPage | None]:
     """Returns from each peer the next page of the rows that a drive has missed, or None if it does not respond."""
-    partitions, (_, stop) = copier.partitions_of(drive), span_of(copier.set_id)
+    partitions = copier.partitions_of(drive)
+    (_, stop) = span_of(copier.set_id)
     members = copier.registers.members_of(partitions[0]).drives if partitions else ()
     position = next((at for at, one in enumerate(members) if one.drive_id == drive), None)
     if position is None:
@@ -116,7 +119,9 @@ async def find_missed_rows(
     """
     cursors = [(peer, span_of(copier.set_id)[0]) for peer in peers]
     while cursors:
-        epoch, asked, cursors = copier.epoch, cursors, []
+        epoch = copier.epoch
+        asked = cursors
+        cursors = []
         pages = await list_hints(copier, drive.drive_id, asked)
         for (peer, _), page in zip(asked, pages, strict=True):
             if page is None:

@@ -47,13 +47,17 @@ class AntiEntropyScan:
 
     def __init__(self, drive: DriveId, pause: float, count_outages: Callable[[], int]) -> None:
         """Creates the scan. `pause` is the number of seconds between two passes."""
-        now, phase = trio.current_time(), drive[0] / 256
+        now = trio.current_time()
+        phase = drive[0] / 256
         self._schedules = {
             kind: ScanSchedule(n * pause, pause, now, phase) for kind, n in _PERIODS.items()
         }
-        self._count_outages, self._outages = count_outages, 0
+        self._count_outages = count_outages
+        self._outages = 0
         self._commits: int | None = None
-        self._pause, self._deletions, self._idle_from = pause, 0, -math.inf
+        self._pause = pause
+        self._deletions = 0
+        self._idle_from = -math.inf
 
     async def step(
         self,
@@ -86,14 +90,16 @@ class AntiEntropyScan:
         cursors = drive.scan_cursors
         if cursors is None:
             raise DriveError("the drive is out of service")
-        before, self._outages = self._outages, self._count_outages()
+        before = self._outages
+        self._outages = self._count_outages()
         members = copier.peers_of(drive.drive_id)
         if self._outages != before or any(one.state not in VOTING for one in members):
             for schedule in self._schedules.values():
                 schedule.hurry()
         self._rest_if_idle(cursors, purge_after_ms, may_sleep=may_sleep)
         for kind, schedule in self._schedules.items():
-            begun, name = trio.current_time(), f"{copier.set_id}/{kind.name.lower()}"
+            begun = trio.current_time()
+            name = f"{copier.set_id}/{kind.name.lower()}"
             if begun < schedule.due:
                 continue
             start = await cursors.load(name)

@@ -2,7 +2,8 @@
 
 # The delay after a page, as a multiple of the time that it took. It applies even on an idle node, because some
 # differences persist: a full drive lacks rows until it has free space again.
-_SPACING, _SPACING_AFTER_WORK = 100.0, 3.0
+_SPACING = 100.0
+_SPACING_AFTER_WORK = 3.0
 _LONGEST_INTERVALS = 10  # the longest delay between two pages, in units of `interval`
 
 
@@ -11,7 +12,8 @@ class ScanSchedule:
 
     def __init__(self, period: float, interval: float, now: float, phase: float) -> None:
         """Creates a schedule with `interval` seconds between passes. `phase` (0 to 1) staggers a node's drives."""
-        self._period, self._interval = period, interval
+        self._period = period
+        self._interval = interval
         self._hurried = 0  # fast passes left, including the current one
         self._pages = self._pages_before = 0  # in this pass and in the previous one
         self.due = now + phase * _LONGEST_INTERVALS * interval
@@ -39,7 +41,9 @@ class ScanSchedule:
         wait = min((_SPACING_AFTER_WORK if had_work else _SPACING) * seconds, self._interval)
         if is_last:
             self._hurried = max(0, self._hurried - 1)
-            self._pages_before, self._pages, wait = self._pages, 0, self._interval
+            self._pages_before = self._pages
+            self._pages = 0
+            wait = self._interval
         elif not self._hurried:
             even = self._period / max(self._pages, self._pages_before)
             wait = max(wait, min(even, _LONGEST_INTERVALS * self._interval))

@@ -39,7 +39,8 @@ async def purge(
     """
     if layout.import_stage == "keys":  # a key without a tombstone would be imported again (I41)
         return ScannedPage(next=start)
-    now_ms, members_of = copier.registers.clock.tick().hlc, copier.registers.members_of
+    now_ms = copier.registers.clock.tick().hlc
+    members_of = copier.registers.members_of
     # A drive may be away for months.
     before_ms = {
         one: now_ms - after_ms * (1 if leads is None or one in leads else 2)

@@ -86,7 +86,8 @@ async def _collect_fences(
     registers: RegisterClient, layout: Layout
 ) -> tuple[dict[BucketId, int], set[BucketId]]:
     """Returns each bucket's highest fence on any readable drive, and the buckets that any of them marks as dead."""
-    epochs, dead = dict[BucketId, int](), set[BucketId]()
+    epochs = dict[BucketId, int]()
+    dead = set[BucketId]()
     for set_id in layout.by_set:
         cover = registers.directory.of_set(set_id)
         drives = [cover.drives[index] for index in cover.voted]

@@ -27,7 +27,8 @@ from cluster.register.shared import SpacePart
 
 _KEPT_SHARE = 0.5  # of a quota is kept as garbage for the whole grace period
 # After reading the quotas, the node pauses for this multiple of the time that it took, and at least this long.
-_PAUSE_FACTOR, _PAUSE_SECONDS = 20, 1.0
+_PAUSE_FACTOR = 20
+_PAUSE_SECONDS = 1.0
 
 
 class HeldQuota(NamedTuple):
@@ -114,7 +115,8 @@ class QuotaLimits:
         return self._has_removed
 
     async def _apply(self, collectors: Collection[LimitedCollector]) -> None:
-        context, begun = self._context, trio.current_time()
+        context = self._context
+        begun = trio.current_time()
         ledgers = await context.quotas.read_all()
         has_quotas = any(ledger != Ledger() for ledger in ledgers.values())
         quotas = assign_quotas(await context.buckets.list(), ledgers) if has_quotas else None

@@ -53,8 +53,12 @@ class ReferenceCheckWorker:
         settings: HealingSettings,
         throttle: Throttle,
     ) -> None:
-        self._registers, self._own, self._layout = registers, own, registers.layout
-        self._runtime, self._settings, self._throttle = runtime, settings, throttle
+        self._registers = registers
+        self._own = own
+        self._layout = registers.layout
+        self._runtime = runtime
+        self._settings = settings
+        self._throttle = throttle
         self.delivery = CheckDelivery(registers.layout, drives_of, own, settings)
 
     async def run(self, quota_limits: QuotaLimits) -> None:
@@ -74,7 +78,9 @@ class ReferenceCheckWorker:
         )
 
     async def _every_period(self, work: Callable[[], Awaitable[bool]]) -> None:
-        period, more, spent = self._settings.reference_seconds, False, 0.0
+        period = self._settings.reference_seconds
+        more = False
+        spent = 0.0
         while True:
             # Jitter keeps the nodes from all querying at the same time.
             spread = period * (0.75 + self._runtime.rng.random() / 2)

@@ -40,7 +40,8 @@ _COMMIT_SECONDS = 1.0  # for the bodies that were complete when the code changed
 
 def plan_resize_steps(layout: Layout, states: States, dead: Collection[DriveId]) -> Layout | None:
     """Returns the next layout, in which each resize that is copying is cancelled or switched if it should be. Pure."""
-    usable, changed = {one.drive for one in usable_drives(layout)}, []
+    usable = {one.drive for one in usable_drives(layout)}
+    changed = []
     for partition in layout.partitions:
         begun = partition.resize
         if begun is None or begun.switched_since:

@@ -41,8 +41,11 @@ class ClusterGrowth:
         is_routable: Callable[[NodeId], bool],
         settings: HealingSettings,
     ) -> None:
-        self._me, self._agreement, self._registers = me, agreement, registers
-        self._layout_drives, self._is_routable = layout_drives, is_routable
+        self._me = me
+        self._agreement = agreement
+        self._registers = registers
+        self._layout_drives = layout_drives
+        self._is_routable = is_routable
         self._settings = settings
 
     async def run(self) -> None:
@@ -50,7 +53,8 @@ class ClusterGrowth:
 
         A forced system set tolerates no failure at all, so it is replaced at once.
         """
-        seen, since = None, 0.0
+        seen = None
+        since = 0.0
         while True:
             await trio.sleep(_CHECK_SECONDS)
             layout = self._agreement.current
@@ -61,7 +65,8 @@ class ClusterGrowth:
                 else (layout, self._layout_drives.free_drives())
             )
             if now != seen:
-                seen, since = now, trio.current_time()
+                seen = now
+                since = trio.current_time()
             if len(layout.nodes) == 1 and layout.recovery is None and layout.system_set != SYSTEM:
                 continue  # a single node has no other machine to spread to
             is_quiet = trio.current_time() - since >= self._settings.grow_after_seconds
@@ -71,7 +76,8 @@ class ClusterGrowth:
 
     async def is_fresh(self, ref: DriveRef) -> bool:
         """Returns whether an unused drive responds and holds no rows. Old rows could resurrect deleted data."""
-        copier, reply = Copier(self._registers, SYSTEM, self._settings), None
+        copier = Copier(self._registers, SYSTEM, self._settings)
+        reply = None
         for _ in range(_ADOPTION_TRIES):
             request = ListRows(
                 kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=1, epoch=copier.epoch

@@ -53,7 +53,8 @@ class Inventory:
         That is the used space of its file system, unless that exceeds what its objects could take even with one data
         shard. The file system then holds other data too, and the objects are assumed to have the full code.
         """
-        usage, report = self.usage.get(drive), self.reports.get(drive)
+        usage = self.usage.get(drive)
+        report = self.reports.get(drive)
         used = usage.total - usage.free if usage is not None and usage.total else None
         if report is None:
             return used or 0
@@ -87,7 +88,8 @@ class Inventory:
     @cached_property
     def set_bytes(self) -> Mapping[int, int]:
         """The size of the objects whose records are in each set, before erasure coding."""
-        sizes, shares = Counter[int](), dict.fromkeys(self.layout.by_set, 0.0)
+        sizes = Counter[int]()
+        shares = dict.fromkeys(self.layout.by_set, 0.0)
         for drive, report in self.reports.items():
             sizes.update(dict(zip(report.sets, report.set_bytes, strict=True)))
             for target in find_positions(self.layout, drive):
@@ -105,16 +107,15 @@ class Inventory:
 
         A drive that version 1.0 has begun to empty is listed as retiring.
         """
-        layout, sizes = (
-            self.layout,
-            {key: one.total for key, one in self.usage.items() if one.total},
-        )
+        layout = self.layout
+        sizes = {key: one.total for key, one in self.usage.items() if one.total}
         usual = median_low(
             [*sizes.values()] or [one.capacity for one in layout.drives] or [_DEFAULT_CAPACITY]
         )
         found = []
         for ref in self.refs:
-            listed, size = layout.entries.get(ref.drive), sizes.get(ref.drive)
+            listed = layout.entries.get(ref.drive)
+            size = sizes.get(ref.drive)
             places = [one.positions[at] for one, at in layout.positions_of(ref.drive)]
             if listed is not None:
                 if size and self._is_resized(listed, size):

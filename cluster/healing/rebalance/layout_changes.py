@@ -66,7 +66,8 @@ def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
         for number in resize.list_receivers(partition):
             if partition.resize is not None and partition.positions[number].node == node:
                 refs, needed = resize.find_sources(partition, number)
-                target, drive = PositionRef(partition.id, number), partition.positions[number].ref
+                target = PositionRef(partition.id, number)
+                drive = partition.positions[number].ref
                 found.append(
                     Rebuild(target, drive, partition.resize.since, dict.fromkeys(refs, 0), needed)
                 )
@@ -131,9 +132,13 @@ class LayoutChanger:
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
     ) -> None:
-        self._me, self._agreement, self._registers = me, agreement, registers
-        self._layout_drives, self._is_routable = layout_drives, is_routable
-        self._own, self._settings = own, settings
+        self._me = me
+        self._agreement = agreement
+        self._registers = registers
+        self._layout_drives = layout_drives
+        self._is_routable = is_routable
+        self._own = own
+        self._settings = settings
         self._progress: dict[tuple[DriveId, int, int], SyncProgress] = {}  # drive, set, since
 
     @property
@@ -168,7 +173,8 @@ class LayoutChanger:
         if not ready:
             return
         sources = {ref for rebuild, _ in ready for ref in _drives_of(layout, rebuild.target)}
-        epochs, gone = await self._ask_epochs(layout, sources), self._layout_drives.find_dropped()
+        epochs = await self._ask_epochs(layout, sources)
+        gone = self._layout_drives.find_dropped()
         steps = {
             one.target: partial(
                 _give_vote,
@@ -183,11 +189,9 @@ class LayoutChanger:
         self, layout: Layout, rebuilds: Sequence[Rebuild]
     ) -> list[tuple[Rebuild, set[DriveId]]]:
         """Continues the sync of positions that one drive got together, and returns those that have enough sources."""
-        drive, set_id, since = (
-            self._layout_drives.drive(rebuilds[0].drive),
-            rebuilds[0].target.set_id,
-            rebuilds[0].since,
-        )
+        drive = self._layout_drives.drive(rebuilds[0].drive)
+        set_id = rebuilds[0].target.set_id
+        since = rebuilds[0].since
         if layout.feature_level >= SECOND_LEVEL:
             report = await Copier(self._registers, set_id, self._settings).ask(
                 drive, ReadHoldings(epoch=layout.epoch)
@@ -214,7 +218,8 @@ class LayoutChanger:
         self, layout: Layout, set_id: int, drive: Drive, rebuilds: Sequence[Rebuild], since: int
     ) -> set[DriveId]:
         """Like `_sync` for a drive of this node, which stores the progress, so that a restart does not undo it."""
-        key, hosted = (drive.drive_id, set_id, since), self._own().get(drive.drive_id)
+        key = (drive.drive_id, set_id, since)
+        hosted = self._own().get(drive.drive_id)
         checkpoints = None if hosted is None else hosted.sync_checkpoints
         if checkpoints is None:
             raise UnavailableError("the drive is out of service")
@@ -227,7 +232,8 @@ class LayoutChanger:
             partitions = [one.target.partition for one in served]
             progress.request_from(ref.drive, partitions, max(one.sources[ref] for one in served))
         progress.masks = layout.masks
-        pages, synced = progress.pages, await self._sync(set_id, drive, sources, since)
+        pages = progress.pages
+        synced = await self._sync(set_id, drive, sources, since)
         if progress.pages > pages:
             saved = SyncCheckpoint(
                 since, dict(progress.cursors), tuple(sorted(synced)), dict(progress.voted)
@@ -266,9 +272,11 @@ class LayoutChanger:
         await self._agreement.propose(self._registers, lambda now: step(now, evidence))
 
     async def _sync_system_set(self, layout: Layout) -> Evidence:
-        old, new = layout.system_drives, layout.system_next
+        old = layout.system_drives
+        new = layout.system_next
         if layout.system_previous:
-            old, new = layout.system_previous, layout.system
+            old = layout.system_previous
+            new = layout.system
         synced: dict[DriveId, set[DriveId]] = {}
         for ref in new:
             drive = self._layout_drives.drive(ref)

@@ -46,10 +46,12 @@ def plan_endings(
     layout: Layout, states: Mapping[DriveId, DriveState], dead: Collection[DriveId]
 ) -> dict[PositionRef, PositionStep]:
     """Cancels the handovers that a drive's absence has stalled, or that are in the way of a rebuild or not wanted."""
-    usable, steps = {one.drive for one in usable_drives(layout)}, dict[PositionRef, PositionStep]()
+    usable = {one.drive for one in usable_drives(layout)}
+    steps = dict[PositionRef, PositionStep]()
     for target, position in list_moving(layout):
         if position.handover == "copying" and position.learner is not None:
-            learner, partition = position.learner.drive, layout.partition(target.partition)
+            learner = position.learner.drive
+            partition = layout.partition(target.partition)
             # A partition of one or two drives cannot accept writes without the learner.
             is_needed = len(partition.positions) <= 2 or any(
                 states[p.drive] not in VOTING for p in partition.positions
@@ -87,7 +89,8 @@ def _list_heirs(
     position: Position, states: Mapping[DriveId, DriveState], usable: Collection[DriveId]
 ) -> list[DriveRef]:
     """Returns the drives that may take the position of a dead one now, the best first."""
-    fallback, learner = find_fallback(position), position.learner
+    fallback = find_fallback(position)
+    learner = position.learner
     learners = [learner] if learner is not None and states[learner.drive] in STAGING else []
     if fallback is None or states[fallback.drive] not in STAGING:
         return learners
@@ -150,11 +153,14 @@ def plan_wave(
     inventory: Inventory, movable: Mapping[PositionRef, DriveRef]
 ) -> dict[PositionRef, PositionStep]:
     """Begins those of the `movable` handovers whose drives are ready, and whose learners have the space."""
-    layout, reports = inventory.layout, inventory.reports
-    incoming, moving = Counter[DriveId](), set[PartitionId]()
+    layout = inventory.layout
+    reports = inventory.reports
+    incoming = Counter[DriveId]()
+    moving = set[PartitionId]()
     steps = dict[PositionRef, PositionStep]()
     for target, learner in movable.items():
-        partition, report = layout.partition(target.partition), reports.get(learner.drive)
+        partition = layout.partition(target.partition)
+        report = reports.get(learner.drive)
         others = [reports.get(one.drive) for one in partition.positions]
         if target.partition in moving or report is None or target.partition in report.stale:
             continue
@@ -163,7 +169,8 @@ def plan_wave(
             one is None or one.has_old_tags for one in others
         ):
             continue
-        size, usage = inventory.position_bytes(partition), inventory.usage.get(learner.drive)
+        size = inventory.position_bytes(partition)
+        usage = inventory.usage.get(learner.drive)
         if (
             usage is not None
             and incoming[learner.drive] + size <= usage.available - _MARGIN * usage.total

@@ -69,7 +69,8 @@ def progress_document(registers: RegisterClient) -> Document[MoveProgress]:
 
 def measure_moves(before: MoveProgress, inventory: Inventory) -> MoveProgress:
     """Returns the progress, without a rate and a refusal. `before` is the last measurement. Pure."""
-    layout, statuses = inventory.layout, inventory.statuses
+    layout = inventory.layout
+    statuses = inventory.statuses
     since = before.since or layout.epoch
     positions = [position for one in layout.partitions for position in one.positions]
     queues = {
@@ -112,7 +113,8 @@ def measure_recoding(before: RecodingProgress, inventory: Inventory) -> Recoding
         before = RecodingProgress()
     if len(counted) < len(reports):
         return before
-    left, stuck = sum(r.outdated_bytes for r in counted), sum(r.stuck for r in counted)
+    left = sum(r.outdated_bytes for r in counted)
+    stuck = sum(r.stuck for r in counted)
     return RecodingProgress(layout.code_since, max(before.total_bytes, left), left, 0, stuck)
 
 
@@ -142,7 +144,8 @@ class _Rate:
             self._samples.clear()
             return 0
         self._samples.append((trio.current_time(), done_bytes))
-        (first_time, first_bytes), (time, done) = self._samples[0], self._samples[-1]
+        (first_time, first_bytes) = self._samples[0]
+        (time, done) = self._samples[-1]
         if len(self._samples) > _STALLED_SAMPLES and self._samples[-_STALLED_SAMPLES][1] >= done:
             return 0
         seconds = time - first_time
@@ -153,10 +156,13 @@ class MoveRecorder:
     """Keeps the document up to date while `run` is running and this node's rebalancer is the one that acts."""
 
     def __init__(self, rebalancer: Rebalancer, registers: RegisterClient, runtime: Runtime) -> None:
-        self._rebalancer, self._registers, self._runtime = rebalancer, registers, runtime
+        self._rebalancer = rebalancer
+        self._registers = registers
+        self._runtime = runtime
         self._document = progress_document(registers)
         self._last: MoveProgress | None = None  # None until this node has read it
-        self._moving, self._recoding = _Rate(), _Rate()
+        self._moving = _Rate()
+        self._recoding = _Rate()
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -170,7 +176,9 @@ class MoveRecorder:
 
     async def _record(self) -> None:
         last = self._last = self._last or await self._document.read()
-        now, recoding, layout = MoveProgress(), RecodingProgress(), self._registers.layout()
+        now = MoveProgress()
+        recoding = RecodingProgress()
+        layout = self._registers.layout()
         if layout.has_moves or layout.code_change is not None:
             inventory = await self._rebalancer.take_inventory()
             if inventory.layout is not layout or layout is not self._registers.layout():

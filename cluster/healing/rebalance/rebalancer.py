@@ -92,14 +92,15 @@ class Rebalancer:
         settings: HealingSettings,
         switch: BackgroundSwitch,
     ) -> None:
-        self._me, self._agreement, self._registers, self._drives = (
-            me,
-            agreement,
-            registers,
-            layout_drives,
-        )
-        self._is_routable, self._in_maintenance = is_routable, in_maintenance
-        self._runtime, self._settings, self._switch = runtime, settings, switch
+        self._me = me
+        self._agreement = agreement
+        self._registers = registers
+        self._drives = layout_drives
+        self._is_routable = is_routable
+        self._in_maintenance = in_maintenance
+        self._runtime = runtime
+        self._settings = settings
+        self._switch = switch
         self._absences = Absences()
         self._idle = trio.CancelScope()
         self._new: tuple[set[DriveRef], float] = set(), 0.0  # unlisted drives, and since when
@@ -155,7 +156,8 @@ class Rebalancer:
 
     def known_drives(self) -> list[DriveRef]:
         """Returns the drives of the layout, followed by those that nodes have reported and it does not list yet."""
-        layout, free = self._agreement.current, self._drives.free_drives()
+        layout = self._agreement.current
+        free = self._drives.free_drives()
         reported = (DriveRef(drive, node) for node, drives in free.items() for drive in drives)
         return list(dict.fromkeys((*layout.named_drives.values(), *reported)))
 
@@ -244,7 +246,8 @@ class Rebalancer:
             added = [one for one in entries if one.ref in new - due]
             check = partial(would_shrink, inventory, added)
             if added and not is_leaving and await self._runtime.offload(check):
-                self._held, new = (self._new[0], layout.drives), new & due
+                self._held = (self._new[0], layout.drives)
+                new = new & due
             await self._list(
                 [one for one in entries if one.ref in new or one.drive in layout.entries]
             )

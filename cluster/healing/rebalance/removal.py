@@ -30,7 +30,9 @@ def find_shortage(
     They must hold the data, and survive the loss of a machine or a zone if the store does so now. While the code
     changes, the new code counts.
     """
-    layout, set_bytes, keep = inventory.layout, inventory.set_bytes, None
+    layout = inventory.layout
+    set_bytes = inventory.set_bytes
+    keep = None
     if keeps_tolerance:
         with suppress(ShortageError):  # it has too few drives for its new code already
             keep = _find_tolerance_to_keep(inventory)
@@ -76,7 +78,8 @@ def would_shrink(inventory: Inventory, new: Collection[DriveEntry]) -> bool:
     shards as a large one. A large store takes seconds.
     """
     layout = inventory.layout
-    disks, spaces = disks_of(layout), key_spaces(layout, inventory.set_bytes)
+    disks = disks_of(layout)
+    spaces = key_spaces(layout, inventory.set_bytes)
     more = [*disks, *disks_of(layout, list(new))]
     try:
         before, after = (usable_bytes(some, assign(some, spaces)) for some in (disks, more))

@@ -89,7 +89,9 @@ class BodyRecoder:
         self, version: Version, parts: tuple[Part, ...], originals: Sequence[Part]
     ) -> tuple[Version, tuple[Part, ...]] | None:
         """Replaces some parts in one commit. Returns the version and its parts then, or None if it has changed."""
-        context, begun, watch = self._context, self._context.layout(), CommitWatch()
+        context = self._context
+        begun = self._context.layout()
+        watch = CommitWatch()
         copies: dict[DataId, Part] = {}
         try:
             for part in originals:
@@ -138,7 +140,9 @@ class BodyRecoder:
         begun: Layout,
         copies: Collection[Part],
     ) -> Awaitable[Committed]:
-        registers, ref, owner = self._context.registers, self._ref, owner_row(self._ref.row)
+        registers = self._context.registers
+        ref = self._ref
+        owner = owner_row(self._ref.row)
         revise = partial(require_in_place, self._context, owner, begun, copies)
         if is_part(ref.row):
             return registers.commit(ref, mutation, revise=revise)
@@ -195,10 +199,14 @@ class _Original:
 
     async def pause(self) -> None:
         """Waits as long as the throttle demands for what has been read."""
-        moved, self._charged = max(1, self._read - self._charged) / self._k, self._read
-        begun, self._begun = self._begun, trio.current_time()
+        moved = max(1, self._read - self._charged) / self._k
+        self._charged = self._read
+        begun = self._begun
+        self._begun = trio.current_time()
         await self._throttle.pause(Priority.REPAIR, begun, moved=moved)
-        self._begun, self._read, self._charged = trio.current_time(), 0, 0
+        self._begun = trio.current_time()
+        self._read = 0
+        self._charged = 0
 
 
 @contextmanager

@@ -96,7 +96,9 @@ class Recoder:
         # The recoder reads and writes as clients do. It must not yield to its own waits.
         self._context = msgspec.structs.replace(context, waits=ClientWaits())
         self._context.waits.in_cluster = context.waits.in_cluster
-        self._own, self._settings, self._switch = own, settings, switch
+        self._own = own
+        self._settings = settings
+        self._switch = switch
         self._reported: set[RowKey] = set()
         self._awaited: list[
             tuple[OutdatedRows, RowKey]
@@ -107,7 +109,9 @@ class Recoder:
         """Runs until cancelled. A layout change starts a round early."""
         pacing = RoundPacing(self._settings.repair_seconds)
         while True:
-            begun, before, layout = trio.current_time(), self.count.bodies, self._context.layout()
+            begun = trio.current_time()
+            before = self.count.bodies
+            layout = self._context.layout()
             await self.recode_all()
             is_idle = self.count.bodies == before
             with trio.move_on_after(
@@ -146,15 +150,15 @@ class Recoder:
         return not is_widening and not layout.is_gc_paused
 
     async def _scan(self, scan: _Scan, *, is_counting: bool) -> None:
-        context, rows, before = self._context, scan.rows, self.count.bodies
+        context = self._context
+        rows = scan.rows
+        before = self.count.bodies
         with trio.fail_after(_DRIVE_SECONDS):
             census = await rows.begin_census() if self._may_work() else None
         if census is None:
             return
-        code_since, throttle = (
-            context.layout().code_since,
-            self._switch.throttle(scan.drive.drive_id),
-        )
+        code_since = context.layout().code_since
+        throttle = self._switch.throttle(scan.drive.drive_id)
         start: RowKey | None = AFTER_SYSTEM
         collected: list[OutdatedRow] = []
         while start is not None:
@@ -182,7 +186,8 @@ class Recoder:
 
     def _take_share(self, scan: _Scan, page: Sequence[OutdatedRow]) -> list[OutdatedRow]:
         """Returns the rows that this drive is responsible for, and samples the others (Vitter's algorithm R)."""
-        layout, share = self._context.layout(), []
+        layout = self._context.layout()
+        share = []
         for one in page:
             scan.found += 1
             holding = one.holding
@@ -199,7 +204,8 @@ class Recoder:
 
     async def _recode_rows(self, scan: _Scan, share: Sequence[OutdatedRow]) -> None:
         """Recodes rows concurrently, in the order in which they were written, and so lie on the disks."""
-        settings, layout = self._settings, self._context.layout()
+        settings = self._settings
+        layout = self._context.layout()
         memory = Window(lambda: settings.repairs_at_once * layout.chunk)
 
         async def recode(one: OutdatedRow) -> None:
@@ -213,7 +219,9 @@ class Recoder:
 
     async def _recode_row(self, scan: _Scan, outdated: OutdatedRow) -> None:
         """Recodes the bodies of a row's chosen state. Raises ClusterError."""
-        context, row, set_id = self._context, outdated.row, outdated.holding.set_id
+        context = self._context
+        row = outdated.row
+        set_id = outdated.holding.set_id
         await self._switch.wait_running()
         if not self._may_work() or not has_all_drives(context, set_id, row):
             return
@@ -226,7 +234,8 @@ class Recoder:
             scan.own_bytes -= part.size
             scan.rows.note_recoded(part.size)
 
-        ref, throttle = healing_ref(row, set_id), self._switch.throttle(scan.drive.drive_id)
+        ref = healing_ref(row, set_id)
+        throttle = self._switch.throttle(scan.drive.drive_id)
         recoder = BodyRecoder(context, ref, throttle, self._settings.limits.max_put_ms, on_recoded)
         is_current = False  # whether the chosen state is outdated too, and not only this drive's
         for version in (await context.registers.read(ref)).state.versions:
@@ -249,7 +258,9 @@ class Recoder:
         """Gives the chosen state of a row to this drive and to the responsible one. Raises ClusterError."""
         if await self._drop_if_closed(scan, outdated):
             return
-        context, copier, row = self._context, self._copier(outdated), outdated.row
+        context = self._context
+        copier = self._copier(outdated)
+        row = outdated.row
         await copier.decide_row(scan.drive, row, outdated.ballot)
         members = context.registers.members_of(copier.locate(row))
         await copier.install_chosen(

@@ -102,11 +102,15 @@ class Completion:
         settings: HealingSettings,
         may_be_lost: Callable[[DataId], bool],
     ) -> None:
-        self._agreement, self._context, self._registers = agreement, context, context.registers
+        self._agreement = agreement
+        self._context = context
+        self._registers = context.registers
         self._may_be_lost = may_be_lost
         # The lost bodies of which a drive has all that is left, with the epoch in which it got their position.
         self._salvaged: set[tuple[DataId, DriveId, int]] = set()
-        self._layout_drives, self._own, self._settings = layout_drives, own, settings
+        self._layout_drives = layout_drives
+        self._own = own
+        self._settings = settings
         self._checks = CheckCopier(layout_drives)
         # By (new drive, set, previous drive): the positions whose shards are being compared, each with the epoch in
         # which the drive got it, and the last shard that the new drive has or does not need, or None at the end.
@@ -114,13 +118,15 @@ class Completion:
 
     async def step(self, unnamed: Collection[DataId]) -> None:
         """Advances each new position. No record refers to the bodies in `unnamed`, so their shards are not required."""
-        unreferenced, layout = frozenset(unnamed), self._agreement.current
+        unreferenced = frozenset(unnamed)
+        layout = self._agreement.current
         steps: dict[PositionRef, PositionStep] = {}
         is_idle = True
         for drive in self._own().values():
             drive.exclude_unreferenced(unreferenced)
             for set_id, positions in incomplete_positions(layout, drive.drive_id).items():
-                is_idle, copier = False, Copier(self._registers, set_id, self._settings)
+                is_idle = False
+                copier = Copier(self._registers, set_id, self._settings)
                 with suppress(ClusterError, DriveError):  # the next step tries again
                     for target in await self._find_complete(
                         copier, layout, drive, positions, unreferenced
@@ -178,9 +184,11 @@ class Completion:
         The drives that respond have just shown that they hold the current epoch. If they include a read quorum, no
         write that counts on a shard of the previous drive can be chosen any more. Raises ClusterError.
         """
-        found, by_previous = dict(left), dict[DriveRef, dict[PartitionId, PositionRef]]()
+        found = dict(left)
+        by_previous = dict[DriveRef, dict[PartitionId, PositionRef]]()
         for partition, target in left.items():
-            position, members = position_at(layout, target), copier.registers.members_of(partition)
+            position = position_at(layout, target)
+            members = copier.registers.members_of(partition)
             if position.was_handed_over and position.previous is not None:
                 by_previous.setdefault(position.previous, {})[partition] = target
                 if members.electorate.read.is_lost(members.unable()):

@@ -61,7 +61,9 @@ class DamagedBody:
         part: Part,
         written_off: Collection[DriveId] = (),
     ) -> None:
-        self._context, self._owner, self._part = context, owner, part
+        self._context = context
+        self._owner = owner
+        self._part = part
         self._shape = Geometry(
             size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk
         )
@@ -106,7 +108,8 @@ class DamagedBody:
 
         The other blocks fail their checksums there too. Raises UnavailableError or DriveError.
         """
-        digests, position = await self._read_digests(), header.position
+        digests = await self._read_digests()
+        position = header.position
         intact = 0
         stage = drive.open_stage(header, self._part.size // header.k + 1, for_repair=True)
         try:
@@ -151,7 +154,8 @@ class DamagedBody:
 
     async def _read_position(self, piece: Piece, position: int) -> dict[int, memoryview]:
         """Returns the intact blocks of a chunk at one position, by stripe."""
-        header, found = piece.shard(self._owner, position), dict[int, memoryview]()
+        header = piece.shard(self._owner, position)
+        found = dict[int, memoryview]()
         for drive in self._sources[position]:
             if len(found) < len(piece.run):
                 found |= await self._read_run(drive, header, piece.run)

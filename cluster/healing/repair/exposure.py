@@ -53,7 +53,8 @@ async def has_exposed_body(
         if part is None:
             return
         # A body that is already unreadable must not block the restart of every node.
-        holders, intact = drives_of(body.partition)[: part.k + part.m], body.count_intact(part)
+        holders = drives_of(body.partition)[: part.k + part.m]
+        intact = body.count_intact(part)
         formers = [one.former for one in holders if isinstance(one, SucceedingDrive)]
         leaving = [one for one in (*holders, *formers) if one.drive_id in stopping]
         if intact < part.k <= intact + await _count_shards(copier, leaving, body):

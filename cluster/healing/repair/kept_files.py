@@ -21,10 +21,8 @@ async def confirm_lacking(
     lacking: Collection[int],
 ) -> list[int]:
     """Returns the positions of `lacking` except those whose new drive has an intact or unverified file of the body."""
-    positions, drives = (
-        context.layout().partition(partition).positions,
-        context.drives_of(partition),
-    )
+    positions = context.layout().partition(partition).positions
+    drives = context.drives_of(partition)
     new = {at for at, one in enumerate(positions) if not (one.data_complete or one.was_handed_over)}
     return [at for at in lacking if at not in new or await _lacks(copier, drives[at], data_id, at)]
 

@@ -63,7 +63,8 @@ async def find_lost_data(
         if (shards := body.count_intact(part)) >= part.k:
             return
         if is_shared(ref.row):
-            shared, users = SharedBody(ref.row, ref.set_id), []
+            shared = SharedBody(ref.row, ref.set_id)
+            users = []
             for referrer in dict.fromkeys(await list_referrers(registers, shared, limit)):
                 key = healing_ref(referrer.owner, referrer.home)
                 users += await _find_users(registers, key, lambda one: one.shared == shared)
@@ -79,7 +80,8 @@ async def find_lost_data(
 
 async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> None:
     """Like `find_lost_data`, for the rows that drives have found corrupt, and that the others cannot supply."""
-    registers, rows = copier.registers, dict[RowKey, None]()
+    registers = copier.registers
+    rows = dict[RowKey, None]()
     drives = [
         one for one in registers.directory.of_set(copier.set_id).drives if one.state in ANSWERING
     ]
@@ -117,7 +119,8 @@ async def _find_users(
                 parts = () if data is None else decode_parts(data)
             found.extend((row, version, part) for part in parts if is_wanted(part))
 
-    own, bucket = (await registers.read(ref)).state, bucket_of(ref.row)
+    own = (await registers.read(ref)).state
+    bucket = bucket_of(ref.row)
     await search(ref.row, own)
     spans = [spills_from(ref.row)] if own.spilled is not None else []
     spans += [

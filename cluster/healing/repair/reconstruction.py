@@ -79,7 +79,8 @@ class Rebuilder:
     """Rebuilds shards for one node."""
 
     def __init__(self, context: StoreContext, switch: BackgroundSwitch) -> None:
-        self._context, self._switch = context, switch
+        self._context = context
+        self._switch = switch
         # These are separate from the threads of the drives, so that clients do not queue behind repairs.
         self._readers = defaultdict[DriveId, FileThreads](FileThreads)
         self._coders = FileThreads(limit=_CODERS)
@@ -91,7 +92,8 @@ class Rebuilder:
 
     def _limit_memory(self) -> float:
         """Returns the bytes that may be in flight: what the sources deliver soon, or the share beside many clients."""
-        context, measured = self._context, self._delivered.read(trio.current_time())
+        context = self._context
+        measured = self._delivered.read(trio.current_time())
         wanted = max(measured, self._switch.fair_bytes, context.layout().chunk)
         return min(wanted, context.settings.buffer_budget // 2)
 
@@ -159,7 +161,8 @@ class Rebuilder:
 
         Chunks must not overtake each other here, because a chunk keeps both until its predecessor is written.
         """
-        buffers, size = self._context.buffers, piece.held_bytes
+        buffers = self._context.buffers
+        size = piece.held_bytes
         async with AsyncExitStack() as held:
             async with self._admissions[throttle]:
                 await held.enter_async_context(throttle.repair_slot(size, size / piece.part.k))
@@ -198,7 +201,8 @@ class Rebuilder:
 
     async def _compute_locally(self, body: _Body, piece: Piece) -> _Rebuilt | None:
         """Computes the lost blocks from this node's shard files, or returns None if ChunkRead must be used."""
-        context, part = self._context, piece.part
+        context = self._context
+        part = piece.part
         if piece.held_bytes <= SMALL_WORK or (body.digests is None and not piece.is_whole):
             return None
         shards = _find_local_shards(context, body.owner, piece, body.positions)
@@ -207,7 +211,8 @@ class Rebuilder:
         drives = context.drives_for(part.set_id, body.owner)
         lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         size = direct_io_buffer_size([part.block] * len(piece.run))
-        buffer, got = context.buffers.take_buffer(part.k * size), dict[int, Sequence[memoryview]]()
+        buffer = context.buffers.take_buffer(part.k * size)
+        got = dict[int, Sequence[memoryview]]()
 
         async def read(index: int, position: int) -> None:
             into = buffer[index * size :][: direct_io_buffer_size(lengths)]
@@ -267,7 +272,8 @@ def _list_local_sources(
         for at, one in drives.items()
         if at in lost and isinstance(one, SucceedingDrive) and one.former.state in ANSWERING
     } or {at: one for at, one in drives.items() if at not in lost}
-    piece, now = cut_piece(context, part, 0, part.size), trio.current_time()
+    piece = cut_piece(context, part, 0, part.size)
+    now = trio.current_time()
     return [
         (drive.drive_id, shard)
         for at, drive in sources.items()
@@ -280,7 +286,9 @@ def _find_local_shards(
     context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int]
 ) -> dict[int, LocalShard]:
     """Returns k shards on this node by position, or none if it has fewer."""
-    shards, now, part = dict[int, LocalShard](), trio.current_time(), piece.part
+    shards = dict[int, LocalShard]()
+    now = trio.current_time()
+    part = piece.part
     drives = context.drives_for(part.set_id, owner)
     for position, drive in ((p, drives[p]) for p in piece.positions if p < len(drives)):
         is_wanted = len(shards) < part.k and position not in lost
@@ -310,7 +318,8 @@ def _verify_and_code(
 async def _compute(
     context: StoreContext, owner: RowKey, piece: Piece, lost: Sequence[int], digests: bytes | None
 ) -> _Rebuilt:
-    read, is_small = ChunkRead(context, owner, piece, lost), piece.held_bytes <= SMALL_WORK
+    read = ChunkRead(context, owner, piece, lost)
+    is_small = piece.held_bytes <= SMALL_WORK
     if is_small:  # many small repairs already run concurrently
         await read.read_sequentially()
     try:
@@ -338,7 +347,8 @@ def _open_stages(
     context: StoreContext, owner: RowKey, home: int, part: Part, positions: Collection[int]
 ) -> list[_LostShard]:
     partition = context.partition_for(part.set_id, owner)
-    drives, lost = context.drives_of(partition), []
+    drives = context.drives_of(partition)
+    lost = []
     for position in positions:
         header = ShardHeader(
             data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
@@ -359,7 +369,8 @@ def _open_stages(
 
 def _code(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]]:
     """Returns the blocks for each of `positions`. Data blocks are views of the plaintext."""
-    codec, k = codec_for(part.k, part.m, part.codec), part.k
+    codec = codec_for(part.k, part.m, part.codec)
+    k = part.k
     parity = [position for position in positions if position in codec.parity_positions]
     blocks: list[list[Blob]] = [[] for _ in positions]
     for pieces in plain:

@@ -187,7 +187,8 @@ async def _find_lacking(
     without: Collection[DriveId],
 ) -> dict[DriveId, set[DataId]]:
     """Asks each drive once about the bodies of all its partitions, and returns what those that respond lack."""
-    drives, held = dict[DriveId, Drive](), dict[DriveId, tuple[PartitionId, ...]]()
+    drives = dict[DriveId, Drive]()
+    held = dict[DriveId, tuple[PartitionId, ...]]()
     for partition, some in holders.items():
         formers = [one.former for one in some if isinstance(one, SucceedingDrive)]
         for drive in (*some, *(one for one in formers if one.state in ANSWERING)):
@@ -234,8 +235,12 @@ class ShardRepair:
     def __init__(
         self, context: StoreContext, settings: HealingSettings, switch: BackgroundSwitch
     ) -> None:
-        self._context, self._settings, self._switch = context, settings, switch
-        self._me, self._layout, self._runtime = context.node_id, context.layout, context.runtime
+        self._context = context
+        self._settings = settings
+        self._switch = switch
+        self._me = context.node_id
+        self._layout = context.layout
+        self._runtime = context.runtime
         # Bodies that were queued because of an accepted state that may never be chosen.
         self._unnamed: set[DataId] = set()
         self._left: set[DataId] = set()  # a sample of the bodies seen in the previous round
@@ -255,9 +260,11 @@ class ShardRepair:
         """
         pacing = RoundPacing(self._settings.repair_seconds)
         while True:
-            begun, before = trio.current_time(), (self.count.shards, self.count.dropped)
+            begun = trio.current_time()
+            before = (self.count.shards, self.count.dropped)
             self._unnamed.clear()
-            self._left, self._lacking = self._lacking, set()
+            self._left = self._lacking
+            self._lacking = set()
             await self.repair_all()
             await after_round(self._unnamed)
             is_idle = before == (self.count.shards, self.count.dropped)
@@ -293,7 +300,8 @@ class ShardRepair:
         while after is not None:
             await self._switch.wait_running()
             is_first = after == NO_DATA_ID
-            drives_of, mine = self._context.drives_of, self._own_drives(set_id)
+            drives_of = self._context.drives_of
+            mine = self._own_drives(set_id)
             bodies, after, _ = await read_repair_queues(copier, drives_of, mine, after)
             if not bodies:
                 continue
@@ -320,7 +328,8 @@ class ShardRepair:
         layout = self._layout()
 
         def is_mine(body: LackingBody) -> bool:
-            positions, first = layout.partition(body.partition).positions, min(body.lacking)
+            positions = layout.partition(body.partition).positions
+            first = min(body.lacking)
             is_first = first < len(positions) and positions[first].node == self._me
             # The responsible node may not know that its drive lacks the shard, if the state that refers to it reached
             # only a few drives.
@@ -403,7 +412,8 @@ class ShardRepair:
         gone: list[DataId],
     ) -> None:
         """Looks up the queued bodies of one key. Adds referenced ones to `parts`, and garbage to `gone`."""
-        ref, registers = healing_ref(owner, home), self._context.registers
+        ref = healing_ref(owner, home)
+        registers = self._context.registers
         wanted = {repair.data_id for repair in repairs}
         try:
             state = (await registers.read(ref)).state
@@ -426,7 +436,8 @@ class ShardRepair:
                 self._unnamed.add(data_id)
 
     async def _repair(self, body: LackingBody, part: Part, set_id: int) -> None:
-        repair, lost = body.repair, self.count.lost
+        repair = body.repair
+        lost = self.count.lost
         home = set_id if repair.home is None else repair.home
         drives = self._context.drives_for(part.set_id, repair.owner)
         positions = [at for at in body.lacking if at < min(part.k + part.m, len(drives))]

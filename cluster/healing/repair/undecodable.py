@@ -59,8 +59,11 @@ class Survey:
         drives: LayoutDrives,
         survivors: Collection[DriveId],
     ) -> None:
-        self._registers, self._layout, self._drives = registers, layout, drives
-        self._survivors, self._settings = survivors, HealingSettings()
+        self._registers = registers
+        self._layout = layout
+        self._drives = drives
+        self._survivors = survivors
+        self._settings = HealingSettings()
 
     async def bucket_names(self) -> dict[BucketId, str]:
         """Returns the names of all buckets by id."""
@@ -69,7 +72,8 @@ class Survey:
         while start is not None:
             rows, start = await self._read_page(SYSTEM, start)
             for row in rows:
-                name, live = bucket_name(row.row), decode_state(row.encoded).live
+                name = bucket_name(row.row)
+                live = decode_state(row.encoded).live
                 body = live.body if name and live is not None else None
                 if body is not None and (data := await self._read_body(SYSTEM, row, body)):
                     names[decode_bucket(data).bucket_id] = name
@@ -115,13 +119,15 @@ class Survey:
         self, parts: Sequence[tuple[RowKey, Part]], assumed: Collection[int] = ()
     ) -> Counter[DataId]:
         """Counts for each part and owner the positions that are in `assumed`, or whose shard a survivor has."""
-        counts, size = Counter[DataId](), self._settings.rows
+        counts = Counter[DataId]()
+        size = self._settings.rows
         by_partition: dict[PartitionId, set[DataId]] = {}
         for owner, part in parts:
             key = partition_of(self._layout.masks, part.set_id, owner)
             by_partition.setdefault(key, set()).add(part.data_id)
         for key, data in by_partition.items():
-            partition, wanted = self._layout.partition(key), list(data)
+            partition = self._layout.partition(key)
+            wanted = list(data)
             holders = [
                 (number, self._drives.drive(ref))
                 for number, position in enumerate(partition.positions)
@@ -137,9 +143,11 @@ class Survey:
     async def _count_files(self, owner: RowKey, part: Part) -> int:
         """Counts the shard files of a part on faulty drives, at the positions that have no survivor."""
         partition = self._layout.partition(partition_of(self._layout.masks, part.set_id, owner))
-        stripes, count = -(-part.size // (part.k * part.block)), 0
+        stripes = -(-part.size // (part.k * part.block))
+        count = 0
         for number, position in enumerate(partition.positions[: part.k + part.m]):
-            drive, refs = self._drives.drive(position.ref), (position.ref, position.previous)
+            drive = self._drives.drive(position.ref)
+            refs = (position.ref, position.previous)
             is_counted = any(ref is not None and ref.drive in self._survivors for ref in refs)
             if drive.state is DriveState.FAULTY and not is_counted:
                 header = ShardHeader(

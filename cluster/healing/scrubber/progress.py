@@ -62,12 +62,16 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         # A repair may restart the scan for whose findings an operator is waiting.
         if not (self.request == RESTART and self.is_serving_request):
             self.corruptions = 0
-        self.is_urgent, self.request = request != self.request, request
+        self.is_urgent = request != self.request
+        self.request = request
         self.begun_ms = now_ms
-        self.cursor, self.batch = _START, None
-        self.done, self.worked_seconds = 0, 0.0
+        self.cursor = _START
+        self.batch = None
+        self.done = 0
+        self.worked_seconds = 0.0
         self.total = 0
-        self.marks, self.newest = [(_START, now_ms)], NO_DATA_ID if ends is None else ends[1]
+        self.marks = [(_START, now_ms)]
+        self.newest = NO_DATA_ID if ends is None else ends[1]
         if ends is None:
             self.before = self.before or self.marks.copy()  # a new drive: there is nothing to check
         elif self.origin == NO_DATA_ID:
@@ -76,7 +80,8 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
 
     def reach(self, cursor: ScrubCursor, now_ms: int) -> bool:
         """Records that everything before `cursor` is verified. Returns whether the remaining bytes need a recount."""
-        is_next_phase, self.cursor = cursor[0] != self.cursor[0], cursor
+        is_next_phase = cursor[0] != self.cursor[0]
+        self.cursor = cursor
         self.batch = None
         is_marked = self.done * _MARKS >= self.total * len(self.marks)
         if is_marked and len(self.marks) < 2 * _MARKS:
@@ -91,14 +96,17 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
         self.worked_seconds += seconds
         if self.cursor[0] == ROWS:
             self.before_shards = self.worked_seconds, self.done
-        took, size = self.worked_seconds - self.before_shards[0], self.done - self.before_shards[1]
+        took = self.worked_seconds - self.before_shards[0]
+        size = self.done - self.before_shards[1]
         if took >= _SAMPLE_SECONDS and size > 0:
             self.needed_seconds = self.worked_seconds + (self.total - self.done) * took / size
         self.needed_seconds = max(self.needed_seconds, self.worked_seconds)
 
     def finish(self) -> None:
         """Records the end of the scan."""
-        self.cursor, self.before, self.marks = (OVER, b""), self.marks, []
+        self.cursor = (OVER, b"")
+        self.before = self.marks
+        self.marks = []
         self.needed_seconds = self.worked_seconds
 
     def limit_to(self, now_ms: int) -> None:
@@ -111,7 +119,8 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True):
 
     def next_ms(self, period_ms: int, window: ScrubWindow | None = None) -> int:
         """Returns the earliest start of the next scan, unless an operator requests one."""
-        earliest, due = self.begun_ms + int(_LEAST_SHARE * period_ms), self.begun_ms + period_ms
+        earliest = self.begun_ms + int(_LEAST_SHARE * period_ms)
+        due = self.begun_ms + period_ms
         if window is None:
             return earliest
         opening = window.last_opening_ms(due)

@@ -38,9 +38,11 @@ from cluster.register.keys import bucket_of
 _ROWS_AT_A_TIME = 64  # decoding holds the GIL, which delays clients
 _SHARDS_AT_A_TIME = 64
 # The shards that are sorted by their addresses at a time. Those of one time lie in a few runs across the disk.
-_BATCH_SHARDS, _BATCH_BYTES = 2048, 1 << 30
+_BATCH_SHARDS = 2048
+_BATCH_BYTES = 1 << 30
 # The small files that are read without a delay between them, in bytes and in seconds of the operator's speed limit.
-_GROUP_BYTES, _GROUP_SECONDS = 4 << 20, 0.25
+_GROUP_BYTES = 4 << 20
+_GROUP_SECONDS = 0.25
 _LATE_SHARD_MS = 60_000  # a shard may still arrive this long after its PUT
 _SAVE_SECONDS = 60.0  # between two commits of the checkpoint
 
@@ -57,11 +59,17 @@ class Scrubber:
     """Implements DriveScrubber. Each scan ends within `period_seconds`, unless the drive cannot keep up."""
 
     def __init__(self, drive: ScrubTarget, period_seconds: float) -> None:
-        self._open_index, self._acceptor = drive.open_index, drive.acceptor
-        self._registers, self._rows = drive.registers, drive.rows
-        self._begin_check, self._medium = drive.begin_check, drive.medium
-        self._commits, self._threads, self._runtime = drive.commits, drive.threads, drive.runtime
-        self._throttle, self._switch = drive.throttle, drive.throttle.switch
+        self._open_index = drive.open_index
+        self._acceptor = drive.acceptor
+        self._registers = drive.registers
+        self._rows = drive.rows
+        self._begin_check = drive.begin_check
+        self._medium = drive.medium
+        self._commits = drive.commits
+        self._threads = drive.threads
+        self._runtime = drive.runtime
+        self._throttle = drive.throttle
+        self._switch = drive.throttle.switch
         self._period_ms = int(period_seconds * 1000)
         self._checkpoint = (
             ScrubCheckpoint() if drive.saved is None else _decoder.decode(drive.saved)
@@ -113,7 +121,8 @@ class Scrubber:
     async def _begin(self) -> None:
         await self._rows.commit_deferred()
         ends = await self._read(SqlChecks.ends)
-        now_ms, rng = self._now_ms(), self._runtime.rng
+        now_ms = self._now_ms()
+        rng = self._runtime.rng
         self._checkpoint.begin(now_ms, self._switch.scrub_request, ends, rng)
         self._checkpoint.file_cursor = FIRST_FILE if self._medium else None
         await self._count()
@@ -134,7 +143,8 @@ class Scrubber:
 
     async def _check_piece(self, medium: ScrubMedium, cursor: FileCursor) -> None:
         """Verifies a piece of the index, or of another file that is not a shard."""
-        begun, checkpoint = trio.current_time(), self._checkpoint
+        begun = trio.current_time()
+        checkpoint = self._checkpoint
         piece = await medium.check_piece(cursor)
         checkpoint.file_cursor = piece.next
         checkpoint.corruptions += piece.corruptions
@@ -144,7 +154,8 @@ class Scrubber:
 
     async def _check_rows(self, start: RowKey) -> None:
         """Verifies a page of registers."""
-        begun, holdings = trio.current_time(), self._acceptor.holdings
+        begun = trio.current_time()
+        holdings = self._acceptor.holdings
         old_ms = max(self._registers.clock.hybrid_ms() - _LATE_SHARD_MS, self._loss_ms)
         page = await self._read(
             lambda index: index.check_heads(start, _ROWS_AT_A_TIME, holdings, old_ms)
@@ -166,7 +177,9 @@ class Scrubber:
 
     async def _check_shards(self, phase: int, after: bytes) -> None:
         """Verifies the next batch of shards, or the rest of one that was interrupted."""
-        begun, checkpoint, is_early = trio.current_time(), self._checkpoint, phase == EARLY_SHARDS
+        begun = trio.current_time()
+        checkpoint = self._checkpoint
+        is_early = phase == EARLY_SHARDS
         resumed = checkpoint.batch
         last, address = resumed or (checkpoint.origin if is_early else checkpoint.newest, 0)
         rows = await self._list_batch(DataId(after), DataId(last + b"\0"))
@@ -225,11 +238,13 @@ class Scrubber:
 
     async def _check_next_files(self, files: deque[tuple[int, ShardRow]]) -> None:
         """Takes one large file or several small ones from the queue, and verifies them."""
-        begun, limit = trio.current_time(), min(_GROUP_BYTES, self._switch.speed * _GROUP_SECONDS)
+        begun = trio.current_time()
+        limit = min(_GROUP_BYTES, self._switch.speed * _GROUP_SECONDS)
         if self._medium is None or files[0][1].payload_bytes > limit:
             await self._check_file(files.popleft()[1])
             return
-        rows, size = [], 0
+        rows = []
+        size = 0
         while files and size + files[0][1].payload_bytes <= limit:
             rows.append(files.popleft()[1])
             size += rows[-1].payload_bytes
@@ -240,7 +255,8 @@ class Scrubber:
         await self._pause(size, begun)
 
     async def _check_file(self, row: ShardRow) -> None:
-        begun, check = trio.current_time(), self._begin_check(row)
+        begun = trio.current_time()
+        check = self._begin_check(row)
         try:
             while (moved := await check()) is not None:
                 await self._pause(moved, begun)
@@ -277,7 +293,8 @@ class Scrubber:
 
     async def _count(self) -> None:
         """Counts the bytes that the scan has yet to read."""
-        (phase, key), origin = self._checkpoint.cursor, self._checkpoint.origin
+        (phase, key) = self._checkpoint.cursor
+        origin = self._checkpoint.origin
         end = DataId(self._checkpoint.newest + b"\0")
 
         def count(index: SqlChecks[Any]) -> int:
@@ -315,7 +332,8 @@ class Scrubber:
     async def _yield(self, moved: int, begun: float) -> None:
         """Waits as long as the throttle requires."""
         late = self._checkpoint.late_seconds(self._now_ms(), self._period_ms)
-        settings, was_paused = self._switch.settings, self._switch.is_paused
+        settings = self._switch.settings
+        was_paused = self._switch.is_paused
         await self._throttle.pause(Priority.SCRUB, begun, moved=moved, late_seconds=late)
         if self._switch.settings is settings and not was_paused:  # a pause is no working time
             self._checkpoint.note_work(trio.current_time() - begun)

@@ -75,7 +75,8 @@ async def request_restore(
 async def _mark(
     context: StoreContext, request: RestoreRequest, bucket: Bucket
 ) -> tuple[RestoreOutcome, Version]:
-    registers, ref = context.registers, context.key_ref(bucket, request.key)
+    registers = context.registers
+    ref = context.key_ref(bucket, request.key)
     version_id = await resolve_version(registers, ref, request.version_id)
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(registers, ref, version_id)
@@ -86,7 +87,8 @@ async def _mark(
         if tiered.restore_days:
             return RestoreOutcome.IN_PROGRESS, version
         if version.is_cold:
-            outcome, wanted = RestoreOutcome.STARTED, replace(tiered, restore_days=request.days)
+            outcome = RestoreOutcome.STARTED
+            wanted = replace(tiered, restore_days=request.days)
         else:
             outcome = RestoreOutcome.EXTENDED
             wanted = replace(tiered, restored_until_ms=request.expiry_of(request.days))
@@ -160,8 +162,11 @@ class Restorer:
         return 0 if found[1].is_cold else self._expiry_of(1) - self._context.runtime.wall_ms()
 
     async def _download(self, task: TierTask, cold: Object, tiered: Tiered) -> None:
-        context, begun = self._context, self._context.layout()
-        ref, parts, offset = healing_ref(task.owner, task.home), [], 0
+        context = self._context
+        begun = self._context.layout()
+        ref = healing_ref(task.owner, task.home)
+        parts = []
+        offset = 0
         context.registers.members_for(ref).require_free_space()
         for outline in await cold.parts():
             parts.append(await self._store_part(ref, cold, offset, outline))
@@ -209,7 +214,8 @@ class Restorer:
         bodies: Mapping[BodyId, bytes] | None = None,
         check: Callable[[], None] | None = None,
     ) -> bool:
-        context, key = self._context, object_key(task.owner)
+        context = self._context
+        key = object_key(task.owner)
 
         async def commit(bucket: Bucket) -> bool:
             ref = context.key_ref(bucket, key)

@@ -107,7 +107,8 @@ class TierScrubber:
 
     async def _take_turns(self) -> bool:
         """Does one step for each tier, and returns whether any had work to do."""
-        context, has_worked = self._store.context, False
+        context = self._store.context
+        has_worked = False
         tiers = await context.tiers.storage.list_tiers()
         known = await health_of_tiers(context.registers).read() if tiers else {}
         is_review_due = trio.current_time() >= self._review_at
@@ -130,7 +131,8 @@ class TierScrubber:
             await change_health(registers, tier, lambda old: old.without_losses(gone))
 
     def _is_due(self, health: TierHealth) -> bool:
-        context, last = self._store.context, health.scrub
+        context = self._store.context
+        last = health.scrub
         if last.request < self._switch.scrub_request:
             return True
         if last.bucket is not None or "tiers" in context.layout().turned_off:
@@ -141,7 +143,8 @@ class TierScrubber:
         return 0 < period_ms <= abs(context.runtime.wall_ms() - last.begun_ms)
 
     async def _begin(self, tier: str, last: TierPass) -> None:
-        context, buckets = self._store.context, await self._store.list_buckets()
+        context = self._store.context
+        buckets = await self._store.list_buckets()
         size = sum(counts.tiered_bytes for counts in await self._store.usage(buckets))
         start = last.window[0] if last.bucket is not None else sum(last.window) % 1
         begun = TierPass(
@@ -159,7 +162,9 @@ class TierScrubber:
         """Checks the next page, unless the tier is unavailable. Returns whether it has done so."""
         if trio.current_time() < self._retry_at.get(tier, 0.0):
             return False
-        registers, before, findings = self._store.context.registers, health.scrub, _Findings()
+        registers = self._store.context.registers
+        before = health.scrub
+        findings = _Findings()
         begun = trio.current_time()
         bucket, entries, following = await self._list_page(before)
         await self._switch.throttle().pause(Priority.REBALANCE, begun)
@@ -188,7 +193,8 @@ class TierScrubber:
     ) -> tuple[Bucket | None, Sequence[VersionEntry], TierPass]:
         """Returns the next versions with their bucket, and the pass with the position that follows them."""
         assert at.bucket is not None
-        bucket, entries = None, list[VersionEntry]()
+        bucket = None
+        entries = list[VersionEntry]()
         with suppress(NotFoundError):  # the bucket was deleted
             if at.bucket != _FIRST_BUCKET:
                 bucket, start = (
@@ -219,9 +225,11 @@ class TierScrubber:
         entry: VersionEntry,
     ) -> None:
         """Checks one copy. Raises UnavailableError if the whole tier or this cluster is unavailable."""
-        context, version = self._store.context, entry.version
+        context = self._store.context
+        version = entry.version
         assert version is not None and version.tiered is not None  # noqa: PT018
-        tiered, result = version.tiered, "failed"
+        tiered = version.tiered
+        result = "failed"
         await self._switch.wait_running()
         try:
             if tiered.copy_id in suspects or is_in_window(tiered.copy_id, window):

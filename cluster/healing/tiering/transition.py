@@ -100,11 +100,13 @@ class _Transition:
     _cause: Cause
 
     async def run(self, tier: str, settings: TransferSettings) -> bool:
-        context, version = self._context, self._listed
+        context = self._context
+        version = self._listed
         found = await self._find()
         if not can_transition(version) or self._relabel(found.version) is None:
             return False
-        parts, registers = tuple(await found.parts()), context.registers
+        parts = tuple(await found.parts())
+        registers = context.registers
         seconds = settings.seconds + version.size / settings.slowest_rate
         seconds = min(seconds, _MAX_TRANSFER_SECONDS)
         until_ms = context.clock.tick().hlc + int(seconds * 1000) + registers.op_ttl_ms
@@ -128,7 +130,8 @@ class _Transition:
         return True
 
     async def _upload(self, found: Object, tiered: Tiered, seconds: float) -> None:
-        context, tier = self._context, tiered.tier
+        context = self._context
+        tier = tiered.tier
         with trio.move_on_after(seconds):
             content = _Content(context, found, tiered)
             await context.tiers.storage.write(tier, tiered.copy_id, content)
@@ -144,7 +147,8 @@ class _Transition:
 
     async def _find(self) -> Object:
         """Looks the version up. Raises NotFoundError, or SupersededError if its data is no longer where it was."""
-        context, listed = self._context, self._listed
+        context = self._context
+        listed = self._listed
         version_id = listed.version_id or NULL_VERSION
         found = await context.buckets.retry_after_fence(
             self._bucket, lambda bucket: find_object(context, bucket, self._key, version_id)
@@ -198,14 +202,17 @@ class _Content:
     """The frames of a new copy. Implements CopyContent."""
 
     def __init__(self, context: StoreContext, found: Object, tiered: Tiered) -> None:
-        self._context, self._found = context, found
+        self._context = context
+        self._found = found
         self._frames = frames = Frames(tiered, found.version.size)
-        self.size, self.alignment = frames.offset(frames.count), frames.length(0)
+        self.size = frames.offset(frames.count)
+        self.alignment = frames.length(0)
 
     @asynccontextmanager
     async def open(self, start: int, stop: int) -> AsyncIterator[AsyncIterable[bytes]]:
         """See CopyContent."""
-        frames, numbers = self._frames, range(start // self.alignment, -(-stop // self.alignment))
+        frames = self._frames
+        numbers = range(start // self.alignment, -(-stop // self.alignment))
         span = frames.data_offset(numbers.start), frames.data_offset(numbers.stop)
         async with aclosing(await object_source(self._found, *span)) as source:
             yield _FrameSource(self._context, frames, source, iter(numbers))
@@ -224,7 +231,8 @@ class _FrameSource:
         return self
 
     async def __anext__(self) -> bytes:
-        frames, number = self._frames, next(self._numbers, None)
+        frames = self._frames
+        number = next(self._numbers, None)
         if number is None:
             raise StopAsyncIteration
         block = bytearray(frames.data_offset(number + 1) - frames.data_offset(number))

@@ -96,7 +96,8 @@ class TierWorker:
     async def _start_due(
         self, tier: str, queue: TaskQueue, slots: trio.Semaphore, nursery: trio.Nursery
     ) -> None:
-        registers, this_pass = self.context.registers, _Pass()
+        registers = self.context.registers
+        this_pass = _Pass()
         grace_seconds = self.settings.grace_seconds if queue is TaskQueue.CLEANUP else 0
         due_ms = registers.clock.tick().hlc - int(grace_seconds * 1000)
         start: RowKey | None = None
@@ -119,7 +120,8 @@ class TierWorker:
                 return
 
     async def _run_task(self, queued: QueuedTask, slots: trio.Semaphore, this_pass: _Pass) -> None:
-        registers, task = self.context.registers, queued.task
+        registers = self.context.registers
+        task = queued.task
         try:
             again_ms = await self._attempt(task, this_pass)
             with suppress(ClusterError):  # the task stays, and runs again
@@ -139,7 +141,8 @@ class TierWorker:
             return None if await clean_up(self.context, task) else 0
         except ClusterError as error:
             this_pass.failures += 1
-            queue, copy = task.queue.value, task.copy_id.hex()
+            queue = task.queue.value
+            copy = task.copy_id.hex()
             TIER_OPERATIONS.add(1, (task.tier, queue, "failed"))
             self.context.runtime.emit(
                 TierTaskFailed(tier=task.tier, queue=queue, copy=copy, reason=str(error))
@@ -157,7 +160,8 @@ async def clean_up(context: StoreContext, task: TierTask) -> bool:
     A copy is referenced at most once. If the step that the task guards has taken effect, the outcome is therefore
     final. Otherwise that step must be ruled out first. Raises ClusterError.
     """
-    registers, is_upload = context.registers, task.kind is TaskKind.UPLOAD
+    registers = context.registers
+    is_upload = task.kind is TaskKind.UPLOAD
     is_needed = await find_referrer(registers, task) is not None
     if is_needed != is_upload:
         if not await settle(registers, task):

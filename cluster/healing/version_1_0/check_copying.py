@@ -70,7 +70,8 @@ class CheckCopier:
             for ref in (one.ref, one.previous if one.was_handed_over else None)
             if ref is not None and ref.drive != drive.drive_id
         }
-        wanted, silent = {(target, one.since) for target, one in positions.items()}, set[DriveId]()
+        wanted = {(target, one.since) for target, one in positions.items()}
+        silent = set[DriveId]()
         for ref in others:
             key = drive.drive_id, copier.set_id, ref.drive
             covered, after = self._cursors.get(key, (set(), None))
@@ -97,7 +98,8 @@ class CheckCopier:
         page = await copier.ask(self._layout_drives.drive(other), request)
         if not isinstance(page, CheckPage) or drive.reference_checks is None:
             return after  # no progress: this drive may know of bodies that no other has reported
-        numbers, zero = {one.partition: one.position for one in targets}, BALLOT_ZERO.pack()
+        numbers = {one.partition: one.position for one in targets}
+        zero = BALLOT_ZERO.pack()
         await drive.reference_checks.add_checks(
             [
                 msgspec.structs.replace(

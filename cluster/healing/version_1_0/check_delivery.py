@@ -34,7 +34,10 @@ class CheckDelivery:
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
     ) -> None:
-        self._layout, self._drives_of, self._own, self._settings = layout, drives_of, own, settings
+        self._layout = layout
+        self._drives_of = drives_of
+        self._own = own
+        self._settings = settings
 
     async def deliver(self) -> bool:
         """Delivers checks to the drives that hold the bodies. Returns whether there may be more.

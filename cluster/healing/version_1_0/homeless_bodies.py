@@ -94,7 +94,8 @@ async def _fence_absent_row(
 ) -> Ballot | None:
     """Returns a ballot that all drives which could hold a row have promised without having it, or None."""
     for _ in range(_TRIES):
-        layout, ballot = registers.layout(), registers.clock.tick()
+        layout = registers.layout()
+        ballot = registers.clock.tick()
         # A drive with several sets promises a ballot only once, and that promise holds in all of them.
         requests: dict[DriveId, tuple[Drive, Prepare]] = {}
         for set_id in layout.by_set:

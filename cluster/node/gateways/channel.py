@@ -93,7 +93,8 @@ class GatewayChannel:
         with closing(self.handover):
             async with trio.open_nursery() as nursery:
                 self._background = Background(nursery, emit)
-                self._serve_control, self._serve_drives = serve_control, serve_drives
+                self._serve_control = serve_control
+                self._serve_drives = serve_drives
                 for link in self._links:
                     nursery.start_soon(run_link, link)
 
@@ -128,7 +129,8 @@ class GatewayTransport:
     """A gateway's Transport, which reaches its own node over the channel and the others over the network."""
 
     def __init__(self, me: NodeId, channel: GatewayChannel) -> None:
-        self._me, self._channel = me, channel
+        self._me = me
+        self._channel = channel
         self.network: Transport | None = None  # None if the node has no peer port
 
     async def open_stream(

@@ -104,7 +104,8 @@ class GatewayCore(Coordinator):
             if peer.peer in self._state.peers:
                 peer.follow(self._state.peers[peer.peer])
         late = [node for node, view in self._state.peers.items() if view.is_late]
-        now, senders = trio.current_time(), [notice.sender for notice in self._state.notices]
+        now = trio.current_time()
+        senders = [notice.sender for notice in self._state.notices]
         monitor = self.store.context.write_monitor
         return GatewayReport(
             epoch=self.layout.epoch,

@@ -48,7 +48,8 @@ class GatewayGroup:
 
     def __init__(self, describe: DescribeNode, on_heard: Callable[[NodeId, float], None]) -> None:
         """`on_heard` is called with a late peer, and the Trio time at which a gateway last had a sign of its life."""
-        self._describe, self._on_heard = describe, on_heard
+        self._describe = describe
+        self._on_heard = on_heard
         self._gateways: list[_Gateway] = []
         self._woken = trio.Event()
         self.serving: dict[int, SendQuery] = {}  # the gateways that accept clients, by number
@@ -60,13 +61,16 @@ class GatewayGroup:
 
         `heard_at` returns the Trio time of its latest bytes.
         """
-        gateway, patience = _Gateway(send), Patience(_HUNG_SECONDS)
-        silent_polls, is_failing = 0, False
+        gateway = _Gateway(send)
+        patience = Patience(_HUNG_SECONDS)
+        silent_polls = 0
+        is_failing = False
 
         async def beat() -> None:
             nonlocal silent_polls, is_failing
             while True:
-                woken, sent_at = self._woken, trio.current_time()
+                woken = self._woken
+                sent_at = trio.current_time()
                 is_failing = await self._update(gateway) is None
                 if not is_failing:
                     silent_polls = 0
@@ -89,7 +93,8 @@ class GatewayGroup:
 
     def wake(self) -> None:
         """Sends the next heartbeats now, because the state has changed."""
-        woken, self._woken = self._woken, trio.Event()
+        woken = self._woken
+        self._woken = trio.Event()
         woken.set()
 
     def count_waiting(self) -> float:
@@ -137,8 +142,12 @@ class GatewayGroup:
         `sender` is the node whose notice is being answered, or None for a mere query. A gateway that does not answer
         counts as an upload in flight.
         """
-        down, uploads, settle = set(own.down), own.uploads, own.settle_ms / 1000
-        slow, left_out, queued = set(own.slow), list(own.left_out.items()), own.queued
+        down = set(own.down)
+        uploads = own.uploads
+        settle = own.settle_ms / 1000
+        slow = set(own.slow)
+        left_out = list(own.left_out.items())
+        queued = own.queued
         for report in await self.sync():
             if report is None:
                 uploads += sender is not None

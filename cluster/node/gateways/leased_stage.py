@@ -46,8 +46,12 @@ class LeasedStage:
         size_hint: int,
         by_rpc: Stage,
     ) -> None:
-        self._files, self._node, self._drive, self._header = files, node, drive, header
-        self._size_hint, self._by_rpc = size_hint, by_rpc
+        self._files = files
+        self._node = node
+        self._drive = drive
+        self._header = header
+        self._size_hint = size_hint
+        self._by_rpc = by_rpc
         self._has_begun = self._is_over = False
         self._lease: int | None = None  # its number, from the request until it is ended
         self._writer: ShardWriter | None = None  # None if the shard goes by RPC
@@ -93,7 +97,8 @@ class LeasedStage:
     def abort(self) -> None:
         """See Stage."""
         self._by_rpc.abort()
-        was_over, self._is_over = self._is_over, True
+        was_over = self._is_over
+        self._is_over = True
         if not was_over and self._lease is not None:
             self._files.background.start_soon(self._give_up)
 
@@ -101,7 +106,8 @@ class LeasedStage:
         """Runs a step on the file, or returns False if the shard goes by RPC. Any error aborts the stage."""
         try:
             self._require_open()
-            is_first, self._has_begun = not self._has_begun, True
+            is_first = not self._has_begun
+            self._has_begun = True
             if is_first and not is_small:
                 await self._begin_lease()
             if self._writer is not None:
@@ -112,7 +118,8 @@ class LeasedStage:
         return self._writer is not None
 
     async def _begin_lease(self) -> None:
-        files, header = self._files, self._header
+        files = self._files
+        header = self._header
         self._lease = next(files.lease_numbers)
         reply = await self._ask(BeginLease(self._lease, self._drive, header, self._size_hint))
         self._require_open()
@@ -134,7 +141,8 @@ class LeasedStage:
         await self._files.threads_of(self._drive).run(partial(self._work, writer, step))
         self._require_open()
         if self._errno == errno.EEXIST and not self._has_file:
-            self._writer, self._errno = None, 0
+            self._writer = None
+            self._errno = 0
         if self._writer is None or self._errno:
             await self._ask(self._end_lease())  # raises what the errno means for the drive
 
@@ -177,7 +185,8 @@ class LeasedStage:
 
     def _end_lease(self, durable_bytes: int | None = None) -> EndLease:
         assert self._lease is not None
-        number, self._lease = self._lease, None
+        number = self._lease
+        self._lease = None
         seconds = 0.0 if self._writer is None else self._writer.sync_seconds
         return EndLease(number, self._drive, durable_bytes, self._has_file, self._errno, seconds)
 

@@ -39,7 +39,9 @@ class GatewayLeases:
             self._busy.popitem()[1].note_activity(self, 0, 0.0)
 
     async def _answer(self, request: FileRequest) -> FileReply:
-        drive, granted, failure = self._drives().get(request.drive), None, None
+        drive = self._drives().get(request.drive)
+        granted = None
+        failure = None
         try:
             match request, drive:
                 case EndLease() as end, _:
@@ -54,7 +56,8 @@ class GatewayLeases:
             failure = error
         state = DriveState.MISSING if drive is None else drive.state
         if granted is not None:
-            root, syncs = os.fsencode(granted.root), granted.syncs
+            root = os.fsencode(granted.root)
+            syncs = granted.syncs
             return FileReply(state, root, is_slow=syncs.is_slow, in_group=syncs.is_wanted)
         if failure is None:
             return FileReply(state)

@@ -59,11 +59,14 @@ class ShardFiles:
         hung_seconds: float,
     ) -> None:
         """`cluster` is the id in the headers of the files. See DriveSettings for `hung_seconds`."""
-        self.cluster, self.background, self.ops = cluster, background, ops
+        self.cluster = cluster
+        self.background = background
+        self.ops = ops
         self.paths: Mapping[DriveId, bytes] = {}  # of the drives that are in service
         self.row_bytes = row_shard_limit(None)  # up to which new shards go into the index
         self.lease_numbers = count()
-        self._ask, self._hung_seconds = ask, hung_seconds
+        self._ask = ask
+        self._hung_seconds = hung_seconds
         self._cached: dict[tuple[DriveId, bytes], tuple[Path, CachedFileOps]] = {}
         self._work: dict[DriveId, _DriveWork] = {}
         self._batch = _Batch()
@@ -120,7 +123,8 @@ class ShardFiles:
             if work.reads or seconds or work.was_busy:
                 self.tell(DriveActivity(drive, work.reads, seconds, tuple(work.bodies)))
                 work.bodies.clear()
-                work.reads, work.was_busy = 0, seconds > 0
+                work.reads = 0
+                work.was_busy = seconds > 0
             if seconds > self._hung_seconds + _VERDICT_SECONDS:
                 work.threads.interrupt("a read, write or sync of a file hangs")
 
@@ -149,7 +153,8 @@ class ShardFiles:
 
     async def ask(self, request: FileRequest) -> FileReply:
         """Sends a request even if this is cancelled, and returns its reply. Raises DriveError if there is none."""
-        batch, index = self._batch, len(self._batch.requests)
+        batch = self._batch
+        index = len(self._batch.requests)
         self.tell(request)
         await batch.done.wait()
         if not batch.replies:
@@ -165,7 +170,8 @@ class ShardFiles:
     async def _send(self) -> None:
         try:
             while self._batch.requests:
-                batch, self._batch = self._batch, _Batch()
+                batch = self._batch
+                self._batch = _Batch()
                 with suppress(TransportError):
                     batch.replies = await self._ask(FileRequests(batch.requests))
                 batch.done.set()

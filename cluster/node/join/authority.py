@@ -51,7 +51,8 @@ class AuthorityKeeper:
 
     async def begin(self, rotation: Rotation) -> Rotation:
         """Makes a new CA and stores it beside the current one. Returns the rotation to it."""
-        core, current = self._core, await self.read()
+        core = self._core
+        current = await self.read()
         if current is None:
             raise ConfigError(
                 "this store has no certificate authority to rotate: it gets one with its first peer port or backup"
@@ -72,7 +73,9 @@ class AuthorityKeeper:
 
     async def follow(self, record: RotationRecord) -> None:
         """Does what the step of the rotation asks of this node."""
-        rotation, offload, current = record.rotation, self._core.runtime.offload, await self.read()
+        rotation = record.rotation
+        offload = self._core.runtime.offload
+        current = await self.read()
         if current is None:
             if rotation is not None and rotation.new_authority and self._member is not None:
                 raise ConfigError(
@@ -107,7 +110,9 @@ class AuthorityKeeper:
 
     async def _reload(self, member: ClusterMember) -> None:
         """Makes the node use the CAs that its state directory holds."""
-        runtime, held, current = self._core.runtime, member.identity, await self.read()
+        runtime = self._core.runtime
+        held = member.identity
+        current = await self.read()
         if current is None:
             return
         trusted = await runtime.offload(partial(list_trusted, self._state, current))
@@ -121,7 +126,8 @@ class AuthorityKeeper:
             await member.replace_identity(identity)
 
     async def _wait_for_pin(self, member: ClusterMember) -> None:
-        core, identity = self._core, member.identity
+        core = self._core
+        identity = member.identity
         authority = fingerprint(identity.authority.certificate)
 
         def is_pinned(entry: NodeEntry) -> bool:

@@ -46,7 +46,9 @@ class ClusterBootstrap:
         code: str | None,
     ) -> None:
         """Raises ConfigError if `code` is not a valid erasure code."""
-        self._cluster, self._first, self.wanted = cluster, first, wanted
+        self._cluster = cluster
+        self._first = first
+        self.wanted = wanted
         self._profile = parse_profile(code) if code else None
         self._others: dict[NodeId, BootstrapNode] = {}
         self.uses: tuple[TokenUse, ...] = ()  # persisted later, so that used tokens stay used
@@ -58,7 +60,8 @@ class ClusterBootstrap:
 
     def add(self, joining: JoiningNode) -> None:
         """Adds a node. Raises TokenError if the token is used up, JoinPendingError if enough nodes have joined."""
-        node, address = joining.entry.node, joining.entry.address
+        node = joining.entry.node
+        address = joining.entry.address
         if node not in self._others:
             uses = use_for(joining.token, joining.entry.fingerprint, self.uses, now_ms=0)
             # A node that has lost its state directory meanwhile returns with another id, and must not count twice.
@@ -67,7 +70,8 @@ class ClusterBootstrap:
                 raise JoinPendingError(
                     f"the first {self.wanted} nodes have joined: this one joins once the cluster is formed"
                 )
-            self.uses, self._others = uses, others
+            self.uses = uses
+            self._others = others
         self._others[node] = BootstrapNode(joining.entry, joining.drives)
 
     def layout(self) -> Layout:

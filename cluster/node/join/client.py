@@ -51,7 +51,8 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
         raise ConfigError(str(error)) from error
     logged = ""
     while True:
-        reasons, advice = [], ""
+        reasons = []
+        advice = ""
         for seed in join.seeds:
             try:
                 reply = await _ask(seed, join.token, request, runtime)
@@ -66,7 +67,8 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
                 return reply
             if isinstance(reply, JoinRefused):
                 raise ConfigError(f"seed {seed} refuses this node: {reply.reason}")
-            reasons, advice = [reply.reason], ""
+            reasons = [reply.reason]
+            advice = ""
             break
         reason = ". ".join(filter(None, ["; ".join(reasons), advice]))
         if reason != logged:
@@ -96,7 +98,8 @@ async def _ask(
     seed: str, token: str, request: JoinRequest, runtime: Runtime
 ) -> JoinAccepted | JoinRefused | JoinPending:
     host, port = split_address(seed)
-    now_ms, pin = runtime.wall_ms(), decode_token(token).authority
+    now_ms = runtime.wall_ms()
+    pin = decode_token(token).authority
     async with move_on_after_waiting(JOINING_SECONDS):
         async with open_join_channel(host, port, pin, now_ms) as (channel, _):
             await channel.send(encode_join_message(replace(request, token=token, now_ms=now_ms)))

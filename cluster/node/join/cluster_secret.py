@@ -28,7 +28,8 @@ MEMBER_QUERY_PREFIX: Final = b"storectl-member/1"
 _T = TypeVar("_T")
 _NONCE_BYTES = 12
 # The recipient of a query can test guesses offline, so a secret must be random. These limits catch the obvious cases.
-_MIN_LENGTH, _MIN_DISTINCT = 32, 8
+_MIN_LENGTH = 32
+_MIN_DISTINCT = 8
 
 
 class SeedState(msgspec.Struct, frozen=True, kw_only=True):

@@ -49,7 +49,8 @@ def decide_first_start(
                 f"the seeds {', '.join(members)} are not all in the same cluster: correct the list of seeds"
             )
         return JoinThrough(members)
-    digest, first = digest_seeds(answers), min(answers)
+    digest = digest_seeds(answers)
+    first = min(answers)
     if others := [seed for seed, one in states.items() if one.seeds != digest]:
         return WaitForSeeds(
             f"the list of seeds differs on {', '.join(others)}: start all nodes with the same list"

@@ -189,7 +189,8 @@ async def bootstrap_cluster(
     wanted = options.bootstrap or len(options.seeds)
     identity = await runtime.offload(partial(_bootstrap_identity, state, runtime))
     master_key = await runtime.offload(state.read_key)
-    name, complete = identity.name, trio.Event()
+    name = identity.name
+    complete = trio.Event()
     secrets = ClusterSecrets(
         cluster=name.cluster, authority=identity.authority, master_key=master_key
     )
@@ -279,7 +280,8 @@ async def _open_request(
     config: Config, key: bytes, paths: Sequence[DriveLocation]
 ) -> AsyncIterator[JoinRequest]:
     """Yields this node's request without a token, and meanwhile lets seeds verify the address in it."""
-    signing_request, drives = make_request(key), _drive_ids(key, paths)
+    signing_request = make_request(key)
+    drives = _drive_ids(key, paths)
     async with listen_for_proof(config.peer_listen, request_fingerprint(signing_request)) as port:
         yield JoinRequest(
             protocol=PROTOCOL, token="", signing_request=signing_request,

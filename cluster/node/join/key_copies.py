@@ -41,7 +41,8 @@ _EARLIER_COPY_FILE = "node-key.old"  # the copy under another CA
 
 async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: Runtime) -> None:
     """Writes the copy to the drives that lack it, skipping those that fail or hang."""
-    secret, key = derive_members_secret(identity.authority.key), identity.credentials.key
+    secret = derive_members_secret(identity.authority.key)
+    key = identity.credentials.key
     encrypted = seal(
         KeyPair(access_key=KEY_COPY_FILE, secret_key=key.decode()), secret, runtime.rng
     )

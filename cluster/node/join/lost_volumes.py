@@ -82,7 +82,8 @@ class LostVolumes:
         The authority decrypts the copy of the node's key on its drives, and with that key the node gets the master key
         like any member. Its peers still check whether the drives are copies (I30).
         """
-        state, offload = self._state, self._runtime.offload
+        state = self._state
+        offload = self._runtime.offload
         peers = [entry.address for entry in layout.nodes if entry.node != plan.node]
         while peers and not await offload(self._has_authority):
             await offload(partial(self._check_state_disk, plan, layout))

@@ -83,8 +83,11 @@ class ClusterMember:
     ) -> None:
         self.transport, self.identity = port
         self.join_server: JoinServer | None = None  # None until `open` is called
-        self._config, self._state, self._secret = config, state, secret
-        self._core, self._runtime = core, core.runtime
+        self._config = config
+        self._state = state
+        self._secret = secret
+        self._core = core
+        self._runtime = core.runtime
         self._history = history
         self._opened = trio.Event()
         self._replaced = trio.Event()  # set and replaced by `replace_identity`
@@ -131,7 +134,9 @@ class ClusterMember:
             self._core.gateways.sync()
         )  # the peers refuse their old key once the new one is pinned
         self.transport.replace_credentials(identity.credentials)  # in case of a renewal meanwhile
-        replaced, self.identity, self._replaced = self._replaced, identity, trio.Event()
+        replaced = self._replaced
+        self.identity = identity
+        self._replaced = trio.Event()
         replaced.set()
 
     async def with_each_identity(self, service: Callable[[], Awaitable[None]]) -> None:
@@ -173,7 +178,8 @@ class ClusterMember:
 
     async def _admit(self, joining: JoiningNode) -> Layout:
         """Adds a node to the layout. Raises TokenError or ClusterError."""
-        core, entry = self._core, joining.entry
+        core = self._core
+        entry = joining.entry
         known = {(node.node, node.fingerprint) for node in core.layout.nodes}
         if (entry.node, entry.fingerprint) in known and entry.node not in core.layout.excluded:
             # A repeated request: the reply was lost, or the cluster has only just been formed.
@@ -296,7 +302,8 @@ def _catch_up_with_layout(state: Path, layout: Layout, me: NodeId) -> None:
 
 def _refuse_outdated(state: Path, layout: Layout, me: NodeId) -> None:
     """Raises ConfigError if a start with the CA of the state directory would undo a rotation. Blocking."""
-    held, has_next = read_authority(state), read_next_authority(state) is not None
+    held = read_authority(state)
+    has_next = read_next_authority(state) is not None
     if held is None or not held.is_intact or not held.is_of(layout.cluster):
         return  # `recover_identity` reports the problem
     if is_authority_outdated(layout, me, held, has_next=has_next):
@@ -330,7 +337,8 @@ def _find_identity(
     """Reads or creates the node's identity. Blocking. Raises ConfigError."""
     identity = read_identity(state.path)
     if identity is None:
-        name, has_peers = PeerName(layout.cluster, me), len(layout.nodes) > 1
+        name = PeerName(layout.cluster, me)
+        has_peers = len(layout.nodes) > 1
         return recover_identity(state.path, name, runtime.wall_ms(), has_peers=has_peers)
     if (identity.name.cluster, identity.name.node) != (layout.cluster, me):
         raise ConfigError(

@@ -16,7 +16,8 @@ from cluster.node.core import Core
 from cluster.topology.changes.members import change_node, reverse_succession
 from storectl import __version__
 
-_FIRST_RETRY_SECONDS, _POLL_SECONDS = 0.2, 5.0
+_FIRST_RETRY_SECONDS = 0.2
+_POLL_SECONDS = 5.0
 _RECORD_SECONDS = 3.0
 _ListRevoked = Callable[[Layout], tuple[bytes, ...]]
 _KEEP_REVOKED: _ListRevoked = attrgetter("revoked_secrets")

@@ -101,7 +101,8 @@ def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: boo
     If `has_peers` is true, other nodes would not accept a new CA, so a missing or damaged one raises ConfigError. So
     does a CA of another cluster.
     """
-    authority, path = read_authority(state), state / AUTHORITY_FILE
+    authority = read_authority(state)
+    path = state / AUTHORITY_FILE
     if authority is not None and authority.is_intact:
         if authority.is_of(name.cluster):
             return issue_own_certificate(state, authority, name, now_ms)

@@ -33,7 +33,8 @@ class PeerWatermarks:
 
     def __init__(self, state: Path) -> None:
         """Reads the file. Blocking."""
-        self._path, self._writer = state / PEER_WATERMARKS_FILE, trio.CapacityLimiter(1)
+        self._path = state / PEER_WATERMARKS_FILE
+        self._writer = trio.CapacityLimiter(1)
         self._stored: _Content = {}
         self._problem = ""
         try:
@@ -72,7 +73,8 @@ class PeerWatermarks:
         content = _collect(core)
         if (content == self._stored and not self._problem) or not core.copies.is_on:
             return
-        self._stored, problem = content, "its disk does not answer"
+        self._stored = content
+        problem = "its disk does not answer"
         with trio.move_on_after(_WRITE_SECONDS, shield=True):
             try:
                 await trio.to_thread.run_sync(

@@ -35,10 +35,12 @@ def prepare_rejoin(
     Startup then continues as for a new node. In every other case this returns None, and remembers the token. If the
     token is unusable, it raises ConfigError and changes nothing.
     """
-    seen, digest = state.path / LAST_TOKEN_FILE, hashlib.sha256(token.encode()).hexdigest().encode()
+    seen = state.path / LAST_TOKEN_FILE
+    digest = hashlib.sha256(token.encode()).hexdigest().encode()
     if not token or (seen.exists() and read_mirrored(seen) == digest):
         return None
-    record, rejoins = state.read_record(), None
+    record = state.read_record()
+    rejoins = None
     was_member = record is not None or (state.has_key and not state.is_joining)
     if was_member and are_drives_unused(list_locations(state, expand_drives(config.drives))):
         if not config.peer_listen:

@@ -108,9 +108,13 @@ class JoinServer:
         token when it asks, unless that secret `is_revoked`. `forming` is the digest of the seeds while the cluster is
         being formed.
         """
-        self.secrets, self.admit = secrets, admit
-        self._runtime, self._token_salt = runtime, token_salt
-        self._shared, self._is_revoked, self._forming = shared, is_revoked, forming
+        self.secrets = secrets
+        self.admit = admit
+        self._runtime = runtime
+        self._token_salt = token_salt
+        self._shared = shared
+        self._is_revoked = is_revoked
+        self._forming = forming
 
     def make_token(self, *, uses: int, seconds: float) -> str:
         """Creates a token that admits `uses` nodes within `seconds`."""
@@ -153,7 +157,8 @@ class JoinServer:
         return self._shared.make_reply(query_untrusted, state, self._runtime.rng)
 
     async def _answer(self, request: JoinRequest) -> JoinReply:
-        secrets, now_ms = self.secrets, self._runtime.wall_ms()
+        secrets = self.secrets
+        now_ms = self._runtime.wall_ms()
         token = decode_token(request.token)
         ahead = request.now_ms - now_ms
         # Check the clocks first, because a wrong clock can make a valid token look expired.

@@ -41,8 +41,11 @@ class SeedSurvey:
     def __init__(
         self, seeds: tuple[str, ...], secret: ClusterSecret, key: bytes, runtime: Runtime
     ) -> None:
-        self._seeds, self._secret, self._runtime = seeds, secret, runtime
-        request, now_ms = make_request(key), runtime.wall_ms()
+        self._seeds = seeds
+        self._secret = secret
+        self._runtime = runtime
+        request = make_request(key)
+        now_ms = runtime.wall_ms()
         self._state = SeedState(
             stage="new", key=request_fingerprint(request), seeds=digest_seeds(seeds)
         )

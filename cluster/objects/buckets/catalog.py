@@ -88,7 +88,9 @@ class Buckets:
         layout: Callable[[], Layout],
         records: RecordCache | None = None,
     ) -> None:
-        self._registers, self._runtime, self._layout = registers, runtime, layout
+        self._registers = registers
+        self._runtime = runtime
+        self._layout = layout
         self._records = records or RecordCache(registers.read)
         self._deletions = Deletions(registers)
         self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
@@ -154,7 +156,8 @@ class Buckets:
             NotFoundError: The bucket does not exist.
             BucketDeletedError: A deletion was in progress, and has removed the bucket.
         """
-        known, layout_epoch = self._known.get(name), self._layout().epoch
+        known = self._known.get(name)
+        layout_epoch = self._layout().epoch
         if known is not None:
             live = (await self._records.read_shared(known.ref)).state.live
             if live is not None and live.version_ballot == known.version_ballot:
@@ -170,7 +173,8 @@ class Buckets:
             era = self._era
             record, version_ballot = await self._find(name)
             if not record.deleting:
-                bucket, ref = _bucket(name, record, era), record_ref(self._registers, name)
+                bucket = _bucket(name, record, era)
+                ref = record_ref(self._registers, name)
                 cached = replace(bucket, epoch=pack_bucket_epoch(era, record.epoch), is_cached=True)
                 known = _KnownBucket(
                     version_ballot,
@@ -227,7 +231,8 @@ class Buckets:
         self._era = max(self._era, await read_era(self._registers))
         if (known := self._known.get(bucket.name)) is not None:
             # It matches no record now. It is not discarded, because requests that end meanwhile need `find_known`.
-            known.version_ballot, known.cached = BALLOT_ZERO, None
+            known.version_ballot = BALLOT_ZERO
+            known.cached = None
         found = await self._read(bucket.name, self._layout().epoch)
         if found.bucket_id != bucket.bucket_id:
             raise NotFoundError("bucket", bucket.name)
@@ -342,10 +347,8 @@ class Buckets:
 
     async def _fence(self, name: str, record: BucketRecord) -> None:
         """Fences all placement sets of a bucket at the epoch of its record. Raises QuorumError."""
-        registers, fence = (
-            self._registers,
-            Fence(bucket=record.bucket_id, bucket_epoch=record.epoch),
-        )
+        registers = self._registers
+        fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
 
         async def fence_one(set_id: int) -> None:
             while True:

@@ -134,7 +134,8 @@ class Deletions:
             )
 
     async def _remove(self, name: str, record: BucketRecord, version_ballot: Ballot) -> None:
-        registers, ref = self._registers, record_ref(self._registers, name)
+        registers = self._registers
+        ref = record_ref(self._registers, name)
         await registers.commit(
             ref,
             DeleteVersion(),

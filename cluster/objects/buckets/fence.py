@@ -20,8 +20,10 @@ async def fence_set(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
     their rows of the bucket prove nothing.
     """
     done = refused = wanted = 0
-    drives, unmet = cover.drives, list(cover.accepts)
-    fence, is_outdated = replace(fence, epoch=cover.epoch), False
+    drives = cover.drives
+    unmet = list(cover.accepts)
+    fence = replace(fence, epoch=cover.epoch)
+    is_outdated = False
 
     def count_reply(index: int, reply: Reply) -> bool:
         nonlocal done, refused, is_outdated, unmet
@@ -46,7 +48,8 @@ async def fence_set(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
         if not await fencing.wait(left, needs_slow_drives) or not unmet or is_outdated:
             break
         await trio.sleep(_RETRY_SECONDS)  # an overloaded node refuses at once
-        to_ask, refused = refused, 0
+        to_ask = refused
+        refused = 0
         fencing.reopen()
     if not unmet and done.bit_count() < len(drives):
         wanted = len(drives)

@@ -23,7 +23,8 @@ async def count_earlier_parts(
     objects: Objects, quotas: Quotas, bucket: Bucket, key_ref: Callable[[bytes], RegisterRef]
 ) -> None:
     """Adds the uncounted parts of a bucket to their uploads. `key_ref` returns the register of a key."""
-    start, has_more = b"", True
+    start = b""
+    has_more = True
     while has_more:
         began = trio.current_time()
         uploads, has_more = await objects.list_uploads(bucket, prefix=b"", start=start, limit=_PAGE)
@@ -40,7 +41,9 @@ async def count_earlier_parts(
 
 
 async def _add_up_parts(objects: Objects, bucket: Bucket, info: UploadInfo) -> int:
-    size, after, has_more = 0, 0, True
+    size = 0
+    after = 0
+    has_more = True
     while has_more:
         parts, has_more = await objects.list_parts(
             bucket, info.key, info.upload.upload_id, after=after, limit=_PAGE

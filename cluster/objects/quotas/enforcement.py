@@ -316,7 +316,8 @@ class Quotas:
                 limit.tally.users -= 1
 
     def _find_limits(self, bucket: Bucket, ledger: Ledger) -> list[_Limit]:
-        owner, creator = bucket.owner, bucket.creator
+        owner = bucket.owner
+        creator = bucket.creator
         limits = []
         for kind, name, quota, key in (
             ("bucket", bucket.name, bucket.quota, bucket.bucket_id),

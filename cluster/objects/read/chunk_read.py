@@ -126,7 +126,8 @@ class ChunkRead:
         Raises UnavailableError if the code has become so narrow that the part cannot be decoded any more.
         """
         part = piece.part
-        self._context, self._piece = context, piece
+        self._context = context
+        self._piece = piece
         partition = context.partition_for(part.set_id, owner)
         self._drives = context.drives_of(partition)[: part.k + part.m]
         if len(self._drives) < part.k:  # the record was read before the body was recoded
@@ -135,13 +136,15 @@ class ChunkRead:
         self._headers = [piece.shard(owner, position) for position in range(part.k + part.m)]
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._got: dict[int, Sequence[memoryview]] = {}
-        self._times, self._buffer = context.read_times, ChunkBuffer()
+        self._times = context.read_times
+        self._buffer = ChunkBuffer()
         order = self._order = piece.positions
         nearest = order_by_distance(self._drives, [p for p in order if p < len(self._drives)])
         self._left_digests = self._rank(nearest, lost)
         if piece.held_bytes > SMALL_WORK and not lost:
             if predict_rate(self._drives, part.k) < math.inf:
-                size, now = sum(self._lengths), trio.current_time()
+                size = sum(self._lengths)
+                now = trio.current_time()
                 nearest = order_by_arrival(self._drives, nearest, size, now)
             else:
                 nearest = prefer_data_shards(self._drives, nearest, order[: part.k])
@@ -157,7 +160,9 @@ class ChunkRead:
         self._scopes: list[trio.CancelScope] = []
 
     def _rank(self, nearest: Sequence[int], lost: Collection[int]) -> list[int]:
-        staged, drives, times = self._piece.part.staged, self._drives, self._times
+        staged = self._piece.part.staged
+        drives = self._drives
+        times = self._times
         # The files of a drive that is out of service are a last resort, since its disk may be failing.
         lost = [*lost, *[p for p in nearest if drives[p].state not in ANSWERING]]
         if times.are_alike and staged == (1 << len(drives)) - 1 and not lost:
@@ -197,7 +202,8 @@ class ChunkRead:
             UnavailableError: Fewer than k shards, or no copy of the digests, could be read.
             CorruptError: No combination of shards that was tried matches the digests.
         """
-        self._digests, self._buffer = digests, buffer or self._buffer
+        self._digests = digests
+        self._buffer = buffer or self._buffer
         k = self._piece.part.k
         try:
             await self._gather(k)
@@ -220,7 +226,8 @@ class ChunkRead:
 
     async def _run_in_halves(self) -> tuple[Plain, bytes]:
         """Reads each half from its own choice of shards, because their bad blocks may be in different stripes."""
-        run, owner = self._piece.run, self._headers[0].owner
+        run = self._piece.run
+        owner = self._headers[0].owner
         plain: Plain = []
         self._got.clear()
         for half in (run[: len(run) // 2], run[len(run) // 2 :]):
@@ -250,10 +257,12 @@ class ChunkRead:
 
         Raises UnavailableError if it gets fewer than min(wanted, k) shards, or lacks the digests.
         """
-        settings, needed = self._context.settings, min(wanted, self._piece.part.k)
+        settings = self._context.settings
+        needed = min(wanted, self._piece.part.k)
         stall = max(settings.stall_seconds, min(self._times.slow_seconds, settings.stage_seconds))
         begun = progress_at = trio.current_time()
-        hedge_at, stalled_at = begun + self._times.delay, begun + stall
+        hedge_at = begun + self._times.delay
+        stalled_at = begun + stall
         try:
             self._start(wanted)
             while len(self._got) < wanted or self._lacks_digests:
@@ -264,10 +273,13 @@ class ChunkRead:
                     await self._changed.wait()
                 now = trio.current_time()
                 if self._changed.is_set():
-                    progress_at, stalled_at = now, now + stall
+                    progress_at = now
+                    stalled_at = now + stall
                 elif 0 < wanted - len(self._got) <= self._count_on_their_way(begun, now):
-                    progress_at, again = now, now + min(now - begun, stall / 4)
-                    hedge_at, stalled_at = max(hedge_at, again), max(stalled_at, again)
+                    progress_at = now
+                    again = now + min(now - begun, stall / 4)
+                    hedge_at = max(hedge_at, again)
+                    stalled_at = max(stalled_at, again)
                 elif hedge_at < stalled_at:
                     hedge_at = math.inf
                     self._hedge()
@@ -289,13 +301,15 @@ class ChunkRead:
 
     def _count_on_their_way(self, begun: float, now: float) -> int:
         """Counts the open reads whose delay is explained by a full link, and which no other drive would far outrun."""
-        waited, stall = now - begun, self._context.settings.stall_seconds
+        waited = now - begun
+        stall = self._context.settings.stall_seconds
         links = [link for p in self._open if (link := self._drives[p].inflow) is not None]
         self._patience = max([self._patience, *(link.patience for link in links)])
         spare = [self._drives[p].inflow for p in self._left if self._drives[p].state in ANSWERING]
         if spare and waited > self._patience:
             return 0
-        longest, size = math.inf, sum(self._lengths)
+        longest = math.inf
+        size = sum(self._lengths)
         if spare and waited >= stall:
             longest = _FAR_SLOWER * min(link.predict_seconds(size) if link else 0 for link in spare)
         heard_since = now - min(waited, stall)
@@ -359,7 +373,8 @@ class ChunkRead:
             self._spawn(self._read, position, into)
 
     def _read_cached(self, position: int, into: Sequence[memoryview]) -> bool:
-        header, first = self._headers[position], self._piece.run.start
+        header = self._headers[position]
+        first = self._piece.run.start
         shard = self._drives[position].find_local(header)
         crcs = None if shard is None else shard.read_cached(first, into)
         return crcs is not None and crcs == block_crcs(header, first, into)
@@ -388,7 +403,8 @@ class ChunkRead:
         self._context.nursery.start_soon(run)
 
     async def _read(self, position: int, into: Sequence[memoryview] | None) -> None:
-        drive, begun = self._drives[position], trio.current_time()
+        drive = self._drives[position]
+        begun = trio.current_time()
         try:
             self._got[position] = await drive.read_blocks(
                 self._headers[position], self._piece.run.start, self._lengths, into
@@ -412,7 +428,8 @@ class ChunkRead:
         self._changed.set()
 
     async def _read_digests(self, position: int) -> None:
-        header, part = self._headers[position], self._piece.part
+        header = self._headers[position]
+        part = self._piece.part
         try:
             found = await self._drives[position].read_digests(header, self._piece.shape.stripes)
         except DriveError as error:
@@ -467,7 +484,8 @@ def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[
 
 def decode_small(piece: Piece, shards: Mapping[int, bytes]) -> Plain | None:
     """Returns the verified plaintext of a part of one stripe, or None if these shards are too few or wrong."""
-    part, length = piece.part, piece.shape.block_bytes(0)
+    part = piece.part
+    length = piece.shape.block_bytes(0)
     usable = [p for p in range(part.k + part.m) if len(shards.get(p, b"")) == length]
     if len(usable) < part.k or piece.shape.stripes != 1:
         return None

@@ -43,7 +43,8 @@ class FallbackReader:
         reader = await self._reopen(self._at)
         if reader is None:
             raise failure
-        self._reader, self._failure = reader, None
+        self._reader = reader
+        self._failure = None
 
     def give_back(self, unsent: list[memoryview]) -> None:
         """See Reader."""

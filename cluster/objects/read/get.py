@@ -119,8 +119,11 @@ class StoredObject:
         shards: Mapping[int, bytes] | None = None,
     ) -> None:
         """Wraps a version from the register `ref`. `bodies` and `shards` were read along with it (see Reading)."""
-        self._context, self._ref, self.version = context, ref, version
-        self._bodies, self._shards = bodies, shards
+        self._context = context
+        self._ref = ref
+        self.version = version
+        self._bodies = bodies
+        self._shards = shards
         self._index: PartIndex[Part] | None = None
 
     def as_cold(self) -> ColdObject:
@@ -147,7 +150,8 @@ class StoredObject:
 
     async def parts(self) -> PartIndex[Part]:
         """See Object. A part list never changes, so a long one is indexed once for all requests."""
-        body, cache = self.version.body, self._context.part_indexes
+        body = self.version.body
+        cache = self._context.part_indexes
         if body is None or not body.count:
             return index_parts(self.version.parts)
         if self._index is None:
@@ -171,7 +175,8 @@ class StoredObject:
         try:
             pieces, owners = await self.cut(start, stop)
             tried = {piece.part.data_id for piece in pieces}
-            shards, self._shards = self._shards, None
+            shards = self._shards
+            self._shards = None
             if len(pieces) == 1 and pieces[0].held_bytes <= SMALL_WORK:
                 ref = owners.get(pieces[0].part.data_id, self._ref)
                 with self._context.waits:
@@ -189,11 +194,14 @@ class StoredObject:
 
         All references are resolved now, because only the shards of a deleted body have a grace period.
         """
-        context, ranges = self._context, list[tuple[Part, int, int]]()
+        context = self._context
+        ranges = list[tuple[Part, int, int]]()
         parts = await self.parts()
         for index in parts.find_touched(start, stop):
-            part, offset = parts[index], parts.offsets[index]
-            low, high = max(start - offset, 0), min(stop - offset, part.size)
+            part = parts[index]
+            offset = parts.offsets[index]
+            low = max(start - offset, 0)
+            high = min(stop - offset, part.size)
             if low < high:
                 ranges.append((part, low, high))
         references = [part for part, _, _ in ranges if part.shared is not None]
@@ -209,7 +217,8 @@ class StoredObject:
 
         `tried` has the places that were used.
         """
-        context, current = self._context, await self._require_current()
+        context = self._context
+        current = await self._require_current()
         if not current.is_cold:
             with suppress(UnavailableError):
                 pieces, owners = await StoredObject(context, self._ref, current, {}).cut(
@@ -227,7 +236,8 @@ class StoredObject:
     async def _require_current(self) -> Version:
         """Looks the version up again after a failed read. Raises SupersededError if it no longer exists."""
         try:
-            registers, version_id = self._context.registers, self.version.version_id
+            registers = self._context.registers
+            version_id = self.version.version_id
             self._ref, state = await locate_version(registers, self._ref, version_id)
         except StaleBucketError:
             # The bucket may still exist. The caller finds out when it retries the lookup.
@@ -238,7 +248,8 @@ class StoredObject:
         raise SupersededError("the version was replaced or deleted while it was read")
 
     async def _body(self) -> bytes:
-        body, tried = self.version.body, None
+        body = self.version.body
+        tried = None
         while body is not None and (self._ref, body) != tried:
             data = self._bodies.get(body.id)
             if data is None:
@@ -246,7 +257,8 @@ class StoredObject:
             if data is not None:
                 return data
             # The version may have moved to another register, or have a new part list because it was recoded.
-            tried, current = (self._ref, body), await self._require_current()
+            tried = (self._ref, body)
+            current = await self._require_current()
             if current.is_cold != self.version.is_cold:
                 raise SupersededError("the version's data moved to or from a tier during the read")
             body = current.body
@@ -281,7 +293,8 @@ class ReadyBytes:
 
     async def next(self) -> Sequence[memoryview] | None:
         """See Reader."""
-        given, self._left = self._left, []
+        given = self._left
+        self._left = []
         return given or None
 
     def give_back(self, unsent: list[memoryview]) -> None:
@@ -314,7 +327,9 @@ class PartsReader:
         `shards` have come with the record of a small body. No drive is asked if they suffice and match its digest.
         """
         self._shards = shards
-        self._context, self._ref, self._shared = context, ref, shared
+        self._context = context
+        self._ref = ref
+        self._shared = shared
         self._requester = current_requester()
         self._pieces = pieces[::-1]
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
@@ -361,7 +376,8 @@ class PartsReader:
                 self._context.nursery.start_soon((await self._begin()).load)
             with self._context.waits:
                 await self._finish()
-        self._given, self._unsent = self._unsent, []
+        self._given = self._unsent
+        self._unsent = []
         self._read_ahead()
         return self._given
 
@@ -397,7 +413,8 @@ class PartsReader:
 
     def _release(self) -> None:
         self._given.clear()  # the caller must not hold these buffers while it waits for the next ones
-        held, self._held = self._held, None
+        held = self._held
+        self._held = None
         if held is not None:
             held.free(self._context.buffers, self._requester)
 
@@ -473,7 +490,8 @@ class PartsReader:
 
     def _wants_more(self, part: Part) -> bool:
         """Returns whether to read another run ahead, so that the stream does not wait for round trips."""
-        runs, context = len(self._ahead), self._context
+        runs = len(self._ahead)
+        context = self._context
         has_memory = context.buffers.used <= context.settings.buffer_budget // 2
         if self._predict_rate(part) * self._window.seconds < self._window.most * part.block:
             return has_memory and not runs  # more would only take the link from other readers
@@ -485,7 +503,8 @@ class PartsReader:
         return round_trip > runs * _RUN_SECONDS
 
     async def _load(self, piece: Piece) -> "_Loaded":
-        shards, self._shards = self._shards, None
+        shards = self._shards
+        self._shards = None
         data_id = piece.part.data_id
         known = self._digests[1] if self._digests[0] == data_id else None
         ref = self._shared.get(data_id, self._ref)
@@ -504,7 +523,8 @@ async def _load_piece(
     """Reads and verifies a piece of at most a chunk. The caller must have reserved its memory, unless it is small."""
     if shards and (plain := decode_small(piece, shards)) is not None:
         return _Loaded(_requested_bytes(piece, plain))
-    k, size = piece.part.k, piece.held_bytes
+    k = piece.part.k
+    size = piece.held_bytes
     lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
     if size > SMALL_WORK:
         memory = ChunkBuffer(context.buffers.take_buffer(size), k, lengths)
@@ -522,7 +542,8 @@ def _requested_bytes(piece: Piece, stripes: Plain) -> list[memoryview]:
     at = piece.run.start * piece.shape.stripe_bytes
     for blocks in stripes:
         for block in blocks:
-            low, high = max(piece.low - at, 0), min(piece.high - at, len(block))
+            low = max(piece.low - at, 0)
+            high = min(piece.high - at, len(block))
             if low < high:
                 buffers.append(block[low:high])
             at += len(block)
@@ -572,7 +593,8 @@ class _Run:
 
     def free(self, pool: BufferPool, requester: Requester) -> None:
         """Returns the memory to the pool. The buffers must not be used afterwards."""
-        pooled, self._loaded = self._loaded.pooled, _Loaded([])
+        pooled = self._loaded.pooled
+        self._loaded = _Loaded([])
         pool.unreserve(requester, self.piece.held_bytes)
         if pooled is not None:
             pool.recycle(pooled)

@@ -20,7 +20,8 @@ class ObjectSource(msgspec.Struct, frozen=True):
         pieces = await self.reader.next()
         if pieces is None:
             return 0
-        filled, unread = 0, list(pieces)
+        filled = 0
+        unread = list(pieces)
         while unread and filled < len(buffer):
             taken = min(len(unread[0]), len(buffer) - filled)
             buffer[filled : filled + taken] = unread[0][:taken]

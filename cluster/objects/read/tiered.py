@@ -135,8 +135,11 @@ class _Download:
         stop: int,
         find_current: FindCurrent | None,
     ) -> None:
-        self._context, self._frames, self._find_current = context, frames, find_current
-        self._at, self._stop = start, stop
+        self._context = context
+        self._frames = frames
+        self._find_current = find_current
+        self._at = start
+        self._stop = stop
         self._send, self.blocks = trio.open_memory_channel[memoryview](0)
         self.scope = trio.CancelScope()
         self.error: Exception | None = None
@@ -173,8 +176,10 @@ class _Download:
 
     async def _stream(self) -> memoryview:
         """Passes on the blocks of one stream, and returns its last one. It ends early if the reader is slow."""
-        frames, tiers = self._frames, self._context.tiers
-        tiered, numbers = frames.tiered, frames.covering(self._at, self._stop)
+        frames = self._frames
+        tiers = self._context.tiers
+        tiered = frames.tiered
+        numbers = frames.covering(self._at, self._stop)
         span = frames.offset(numbers.start), frames.offset(numbers.stop)
         with trio.move_on_after(_STALL_SECONDS) as waiting:
             await tiers.streams[tiered.tier].acquire()
@@ -226,7 +231,8 @@ class _FrameStream:
 
     async def take(self, length: int) -> bytearray:
         """Returns the next `length` bytes. Raises UnavailableError, or CorruptError if the response ends before."""
-        frame, tier = bytearray(), self._tiered.tier
+        frame = bytearray()
+        tier = self._tiered.tier
         while len(frame) < length:
             if not self._rest:
                 piece = await anext(self._pieces, None)
@@ -251,7 +257,8 @@ class _CopyReader:
     async def next(self) -> Sequence[memoryview] | None:
         """See Reader."""
         if self._unsent:
-            given, self._unsent = self._unsent, []
+            given = self._unsent
+            self._unsent = []
             return given
         try:
             return [await self._download.blocks.receive()]

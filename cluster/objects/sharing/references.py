@@ -32,7 +32,9 @@ def draw_reference(
     context: StoreContext, body: SharedBody, number: int, size: int, summary: BodySummary
 ) -> Part:
     """Returns a reference with a new id. It has no referrer yet."""
-    data_id, etag, attributes = context.draw_data_id(), summary.etag, summary.attributes
+    data_id = context.draw_data_id()
+    etag = summary.etag
+    attributes = summary.attributes
     return make_reference(body, data_id, number=number, size=size, etag=etag, attributes=attributes)
 
 
@@ -41,7 +43,8 @@ async def claim_body(context: StoreContext, reference: Part, holder: RegisterRef
 
     Returns False if the body is gone, or is less safe than a new body would be (I4).
     """
-    registers, body = context.registers, reference.shared
+    registers = context.registers
+    body = reference.shared
     assert body is not None
     registers.members_for(body_ref(body)).require_free_space()
     await add_referrer(registers, reference, holder)
@@ -68,7 +71,8 @@ async def abandon_reference(context: StoreContext, reference: Part) -> None:
 async def _has_enough_shards(context: StoreContext, body: SharedBody, part: Part) -> bool:
     """Returns whether as many drives report an intact shard as a PUT would need."""
     partition = context.partition_for(part.set_id, body.row)
-    layout, drives = context.layout(), context.drives_of(partition)
+    layout = context.layout()
+    drives = context.drives_of(partition)
     needed = layout.count_needed(layout.partition(partition), Code(part.k, part.m))
     answers: dict[int, bool] = {}
     decided = trio.Event()

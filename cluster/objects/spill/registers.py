@@ -188,7 +188,8 @@ def start_move(context: StoreContext, ref: RegisterRef, done: Committed) -> None
     """
     spilled = done.state.spilled
     if spilled is not None and spilled.move is not Move.NONE:
-        is_own, versions = spilled.changed == done.version_ballot, len(done.state.versions)
+        is_own = spilled.changed == done.version_ballot
+        versions = len(done.state.versions)
         if is_own or versions % MOST_VERSIONS == 0:
             context.nursery.start_soon(_try_to_finish, context.registers, ref)
 

@@ -37,7 +37,8 @@ async def change_attributes(
     changes_markers: bool = False,
 ) -> Version:
     """See Objects.change_attributes. `choose` finds the version that `version_id`, or an order key, names."""
-    ref, announce = context.key_ref(bucket, key), context.announce(bucket, key, cause)
+    ref = context.key_ref(bucket, key)
+    announce = context.announce(bucket, key, cause)
     version_id = await resolve_version(context.registers, ref, version_id)
     for _ in range(_MAX_TRIES):
         _, state = await locate_version(context.registers, ref, version_id)
@@ -74,7 +75,8 @@ async def overwrite_attributes(
     cause: Cause,
 ) -> int | None:
     """See Objects.overwrite_attributes."""
-    ballot, now_ms = version.version_ballot, context.runtime.wall_ms()
+    ballot = version.version_ballot
+    now_ms = context.runtime.wall_ms()
     # A concurrent expiry notices the overwrite only by the attributes, and the change feed only by the time,
     # which must not go back.
     is_noticeable = attributes != version.attributes and now_ms > version.mtime_ms
@@ -83,7 +85,8 @@ async def overwrite_attributes(
     unchanged = AttributesAre(version_ballot=ballot, attributes=version.attributes)
     expect = (*expect, unchanged, HeadIs(version_ballot=ballot))
     mutation = SetAttributes(version_ballot=ballot, attributes=attributes, mtime_ms=now_ms)
-    ref, announce = context.key_ref(bucket, key), context.announce(bucket, key, cause)
+    ref = context.key_ref(bucket, key)
+    announce = context.announce(bucket, key, cause)
     write = partial(
         change_version, context.registers, ref, version.version_id, mutation, expect, announce
     )

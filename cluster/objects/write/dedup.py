@@ -54,7 +54,8 @@ class _DuplicateError(Exception):
     """Ends the writing of shards, because an existing body has the same content."""
 
     def __init__(self, reference: Part, summary: BodySummary) -> None:
-        self.reference, self.summary = reference, summary
+        self.reference = reference
+        self.summary = summary
 
 
 def can_share(bucket: Bucket, part: Part) -> bool:
@@ -121,11 +122,11 @@ class DeduplicatedBody:
         self, body: SharedBody, part: Part, summary: BodySummary, sha256: bytes
     ) -> Part:
         """Makes durable shards a shared body. Returns a reference to it, or to an equal body that was indexed first."""
-        context, registers, entry = self._context, self._context.registers, self._entry_ref(sha256)
-        reference, begun = (
-            draw_reference(context, body, self._number, part.size, summary),
-            context.layout(),
-        )
+        context = self._context
+        registers = self._context.registers
+        entry = self._entry_ref(sha256)
+        reference = draw_reference(context, body, self._number, part.size, summary)
+        begun = context.layout()
         shards = (replace(part, etag="", attributes=b""),)  # these belong to each reference
         mutation = put_in_space(BodyStatus(sha256, entry.set_id), size=part.size, parts=shards)
         revise = partial(revise_parts, context, body.row, mutation, begun)
@@ -148,7 +149,8 @@ class DeduplicatedBody:
 
     async def _index(self, entry: RegisterRef, body: SharedBody) -> bool:
         """Enters a body into the index if possible. Returns False if the entry has changed since it was read."""
-        registers, rejected = self._context.registers, self._rejected
+        registers = self._context.registers
+        rejected = self._rejected
         unchanged = HeadIs(version_ballot=None if rejected is None else rejected.version_ballot)
         with suppress(ClusterError):
             registers.members_for(entry).require_free_space()
@@ -162,7 +164,8 @@ class DeduplicatedBody:
 
     async def _claim_indexed(self, sha256: bytes, size: int, summary: BodySummary) -> Part | None:
         """Returns a valid reference to the body that the index names, or None if there is none that can be used."""
-        context, self._rejected = self._context, None
+        context = self._context
+        self._rejected = None
         with suppress(ClusterError):
             entry = (await context.registers.read(self._entry_ref(sha256))).state.live
             if entry is not None:

@@ -31,7 +31,9 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
     If too few are, it copies shards to the new drives of their positions. Without spare parity, every upload that is
     running during a move would fail otherwise. Raises UnavailableError if that does not help.
     """
-    owner, drives, before = owner_row(ref.row), target.drives, target.partition
+    owner = owner_row(ref.row)
+    drives = target.drives
+    before = target.partition
     while (partition := _partition_in(context.layout(), part, owner)) is not before:
         now = context.drives_for(part.set_id, owner)
         pairs = _pair_positions(part, before, partition)
@@ -44,7 +46,9 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
                         context, owner, part, position, drives[position], now[position]
                     )
                     staged |= 1 << position
-        part, drives, before = replace(part, staged=staged), now, partition
+        part = replace(part, staged=staged)
+        drives = now
+        before = partition
         if moved and staged.bit_count() < target.needed:
             raise UnavailableError(_REPLACED)
         if not moved:
@@ -60,10 +64,8 @@ async def _copy_shard(
         data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
         block=part.block, codec=part.codec,
     )  # fmt: skip
-    stage, seconds = (
-        target.open_stage(header, part.size // part.k + 1),
-        context.settings.stage_seconds,
-    )
+    stage = target.open_stage(header, part.size // part.k + 1)
+    seconds = context.settings.stage_seconds
     try:
         runs: Sequence[range] = list(shape.chunks_for(0, part.size)) if part.size else ()
         for run in runs:

@@ -104,7 +104,8 @@ class _Put:
 
     async def receive(self, bucket: Bucket, request: PutRequest) -> _Received:
         """Receives the body and stores its shards, if it needs any."""
-        context, head = self._context, bytearray(INLINE_LIMIT + 1)
+        context = self._context
+        head = bytearray(INLINE_LIMIT + 1)
         is_copy = request.same_as is not None
         size = 0 if is_copy else await _fill(request.source, memoryview(head))
         bodies: dict[BodyId, bytes] = {}
@@ -116,7 +117,8 @@ class _Put:
         is_inline = size <= INLINE_LIMIT and (not size or home.takes_bodies)
         if self._upload_id is not None or not is_inline or is_copy:
             part, summary = await self._store(bucket, request, head[:size])
-            size, parts = part.size, (part,)
+            size = part.size
+            parts = (part,)
         else:
             data = bytes(memoryview(head)[:size])
             for digest in request.digests:
@@ -138,7 +140,9 @@ class _Put:
         self, bucket: Bucket, request: PutRequest, head: bytearray
     ) -> tuple[Part, BodySummary]:
         """See store_shards. In a bucket that deduplicates, the result is a reference to a shared body."""
-        context, ref, number = self._context, self._ref, self._number
+        context = self._context
+        ref = self._ref
+        number = self._number
         if request.same_as is None and not (bucket.deduplicates and request.is_shareable):
             return await store_shards(context, ref, request, head, number, on_closing=self._prepare)
         self.close()  # its promises would be too old
@@ -153,7 +157,8 @@ class _Put:
 
     async def commit_shards(self, bucket: Bucket, received: _Received) -> Version:
         """Commits a body that is on the drives, or gives it up if the commit fails or is cancelled."""
-        context, (part,) = self._context, received.version.parts
+        context = self._context
+        (part,) = received.version.parts
         try:
             with context.waits:
                 await self._count_part(bucket, received.version)
@@ -176,7 +181,8 @@ class _Put:
         This precedes the part's commit, so that no interruption can leave a part uncounted. A part that it replaces
         goes on counting, because its data stays until the upload ends.
         """
-        context, upload = self._context, self._upload_id
+        context = self._context
+        upload = self._upload_id
         if upload is None or bucket.quota is None:
             return
         size = counted_bytes(self._key, version.size, version.attributes)
@@ -202,8 +208,11 @@ class _Put:
             return version
 
     async def _commit(self, received: _Received, bucket: Bucket) -> Version:
-        context, key, version = self._context, self._key, received.version
-        request, is_part = self._request, self._upload_id is not None
+        context = self._context
+        key = self._key
+        version = received.version
+        request = self._request
+        is_part = self._upload_id is not None
         insertion = insertion_of(received.summary.imported)
         named = insertion is not None or (bucket.names_versions and not is_part)
         mutation = PutVersion(version=version, named=named, insertion=insertion)

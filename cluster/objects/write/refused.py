@@ -51,7 +51,8 @@ class CommitWatch:
     _before: bool = False
 
     def __enter__(self) -> Self:
-        self._before, self.may_have_written = self.may_have_written, True
+        self._before = self.may_have_written
+        self.may_have_written = True
         return self
 
     def note(self, done: Committed) -> Committed:

@@ -15,9 +15,12 @@ class ShardQueue:
     """The queue of chunks for one drive, which a dedicated task drains with `write_next`."""
 
     def __init__(self, position: int, drive: Drive, stage: Stage, drive_clock: BusyClock) -> None:
-        self.position, self.drive, self._stage = position, drive, stage
+        self.position = position
+        self.drive = drive
+        self._stage = stage
         # The first clock also runs for the other shards that this process writes to the drive.
-        self.drive_clock, self.own_clock = drive_clock, BusyClock()
+        self.drive_clock = drive_clock
+        self.own_clock = BusyClock()
         self.chunks: deque[tuple[Sequence[Blob], Lease]] = deque()
         self.scope = trio.CancelScope()
         self.is_durable = False
@@ -60,7 +63,8 @@ class ShardQueue:
             if self._flushes and self._needs_flush:
                 break
             await self._wake.sleep()
-        has_chunk, now = bool(self.chunks), trio.current_time()
+        has_chunk = bool(self.chunks)
+        now = trio.current_time()
         blocks = self.chunks[0][0] if has_chunk else ()
         is_whole = len(self.chunks) == 1 and not self.written
         self.drive_clock.begin(now)

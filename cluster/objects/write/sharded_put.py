@@ -85,7 +85,8 @@ async def store_shards(
     """
     with context.uploads.open_ticket(request.source.size_hint) as ticket:
         upload = _Upload(context, ref, request, number, ticket, on_closing, on_received)
-        notice, lacks_shards = context.stop_notices.begin_upload(), False
+        notice = context.stop_notices.begin_upload()
+        lacks_shards = False
         try:
             part, summary = await _store(upload, head)
             while not _can_commit(context, ref, part):
@@ -105,7 +106,8 @@ def note_commit(context: StoreContext, ref: RegisterRef, part: Part) -> None:
 
 
 def _can_commit(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
-    layout, code = context.layout(), Code(part.k, part.m)
+    layout = context.layout()
+    code = Code(part.k, part.m)
     partition = layout.partition(context.partition_for(part.set_id, ref.row))
     if not layout.admits(partition, code):
         return False
@@ -114,7 +116,8 @@ def _can_commit(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
 
 async def _store_again(upload: _Upload, part: Part) -> Part:
     """Recodes a body that has lost drives or outlasted a change of the code, so its client need not send it again."""
-    context, ref = upload.context, upload.ref
+    context = upload.context
+    ref = upload.ref
     summary = BodySummary(etag=part.etag, attributes=part.attributes)
     try:
         async with aclosing(await body_source(context, ref, part)) as source:
@@ -129,8 +132,11 @@ async def _store_again(upload: _Upload, part: Part) -> Part:
 
 
 async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySummary]:
-    context, ref, request = upload.context, upload.ref, upload.request
-    layout, size = context.layout(), request.source.size_hint
+    context = upload.context
+    ref = upload.ref
+    request = upload.request
+    layout = context.layout()
+    size = request.source.size_hint
     partition = context.partition_for(ref.set_id, ref.row)
     choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
     target = choice.first()
@@ -190,9 +196,14 @@ class _Body:
     """One attempt to store a body, with one code."""
 
     def __init__(self, upload: _Upload, choice: TargetChoice, target: Target, codec: str) -> None:
-        context, ref = upload.context, upload.ref
-        layout, k, n = context.layout(), target.k, target.code.n
-        self._context, self._upload, self._set_id = context, upload, target.partition.set_id
+        context = upload.context
+        ref = upload.ref
+        layout = context.layout()
+        k = target.k
+        n = target.code.n
+        self._context = context
+        self._upload = upload
+        self._set_id = target.partition.set_id
         self._header = ShardHeader(
             data_id=context.draw_data_id(), owner=owner_row(ref.row), position=0, k=k,
             m=n - k, block=layout.block, codec=codec,
@@ -203,7 +214,8 @@ class _Body:
         self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
         self._digests: list[bytes] = []
         self._size = 0
-        self._ref, self._target = ref, target
+        self._ref = ref
+        self._target = target
         self.staging = Staging(context, upload.ticket, choice, target, self._header)
 
     async def store_first(self, first: Received) -> bytes:
@@ -224,7 +236,8 @@ class _Body:
 
     async def finish(self) -> tuple[Part, BodySummary]:
         """Makes the shards durable. See Staging.close."""
-        upload, header = self._upload, self._header
+        upload = self._upload
+        header = self._header
         summary = upload.request.summarize(self._size)
         digests = b"".join(self._digests)
         if upload.on_received is not None:
@@ -276,11 +289,13 @@ class _Body:
 
     async def add(self, lease: Lease, filled: int) -> None:
         """Hashes and encodes whole stripes, and queues their blocks. Only the body's last stripe may be shorter."""
-        upload, data = self._upload, lease.buffer[:filled]
+        upload = self._upload
+        data = lease.buffer[:filled]
         new = data[upload.hashed - self._size :]
         upload.hashed += len(new)
         self._size += filled
-        offload, digests = self._context.runtime.offload, upload.request.digests
+        offload = self._context.runtime.offload
+        digests = upload.request.digests
         rest = digests[1:] if filled > MEDIUM_WORK else digests
 
         def work() -> list[list[Blob]]:
@@ -302,7 +317,8 @@ class _Body:
         Parity is copied into `parity_buffer`. Otherwise many small heap allocations would stay alive until the slowest
         drive has written them.
         """
-        k, codec = self._header.k, self._codec
+        k = self._header.k
+        codec = self._codec
         blocks: list[list[Blob]] = [[] for _ in range(codec.n)]
         for start in range(0, len(data), self._stripe):
             stripe = data[start : start + self._stripe]

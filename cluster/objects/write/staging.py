@@ -25,7 +25,8 @@ from cluster.transport.mux.stream import Waiter
 
 _FACTOR = 2  # by which a healthy drive may be slower than all others
 # A drive is not just serving other processes if it has completed nothing for so long, and for most of its busy time.
-_SILENT_SECONDS, _SILENT_SHARE = 5.0, 0.75
+_SILENT_SECONDS = 5.0
+_SILENT_SHARE = 0.75
 # Drives are compared over at least this much of a long shard, because the buffers of a connection hide a smaller lag.
 _WINDOW_BYTES = 8 << 20
 # Only a whole chunk shows progress, so `stage_seconds` applies to this much of it. That is about 4 KiB a second.
@@ -48,7 +49,10 @@ class Staging:
         target: Target,
         header: ShardHeader,
     ) -> None:
-        self._context, self._choice, self._target, self._header = context, choice, target, header
+        self._context = context
+        self._choice = choice
+        self._target = target
+        self._header = header
         self._ticket = ticket
         self._monitor = context.write_monitor
         self._needed = target.needed
@@ -68,7 +72,9 @@ class Staging:
 
     def open(self, size_hint: int) -> None:
         """Opens a shard of about `size_hint` bytes on every usable drive."""
-        self._size_hint, target, monitor = size_hint, self._target, self._monitor
+        self._size_hint = size_hint
+        target = self._target
+        monitor = self._monitor
         for position, drive in enumerate(target.drives):
             bit = 1 << position
             if drive.state not in ANSWERING or target.avoid & bit:
@@ -97,7 +103,8 @@ class Staging:
             for shard in self._shards:  # started any earlier, they would only wait for their blocks
                 self._context.nursery.start_soon(self._write_shard, shard)
         if self._window_left <= 0:
-            now, self._window_left = trio.current_time(), _WINDOW_BYTES
+            now = trio.current_time()
+            self._window_left = _WINDOW_BYTES
             self._readings.append({one.position: one.drive_clock.read(now) for one in self._shards})
         size = len(blocks[0]) * self._header.block
         self._window_left -= size
@@ -138,7 +145,8 @@ class Staging:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is not None:
-            shards, self._shards = self._shards, []
+            shards = self._shards
+            self._shards = []
             for shard in shards:
                 shard.drop()
                 self._end_trial(shard, has_kept_up=False)
@@ -152,7 +160,8 @@ class Staging:
 
     def find_laggards(self, now: float) -> list[DriveId]:
         """See WatchedWrite. A drive that serves P processes in turn seems up to P times slower to each of them."""
-        before, factor = self._readings[0], _FACTOR * (1 + self._context.waits.count_sharers())
+        before = self._readings[0]
+        factor = _FACTOR * (1 + self._context.waits.count_sharers())
 
         def measure(shard: ShardQueue) -> BusyTime:
             clock = shard.drive_clock
@@ -215,14 +224,16 @@ class Staging:
     def _end_trial(self, shard: ShardQueue, *, has_kept_up: bool) -> None:
         if self._on_trial >> shard.position & 1:
             self._on_trial &= ~(1 << shard.position)
-            drive, now = shard.drive.drive_id, trio.current_time()
+            drive = shard.drive.drive_id
+            now = trio.current_time()
             seconds = shard.own_clock.read(now)
             self._monitor.slow_drives.end_trial(drive, seconds, now, has_kept_up=has_kept_up)
 
     # -- the state of the shards
 
     async def _write_shard(self, shard: ShardQueue) -> None:
-        bit, header = 1 << shard.position, self._header
+        bit = 1 << shard.position
+        header = self._header
         try:
             with shard.scope:
                 while not self._durable & bit:
@@ -295,7 +306,8 @@ class Staging:
         if self._refusal:
             raise OverloadedError(self._refusal)
         if self._is_too_full:
-            count, n = self._full.bit_count(), self._target.code.n
+            count = self._full.bit_count()
+            n = self._target.code.n
             raise StorageFullError(f"{count} of {n} drives are out of space for this object")
         if have < self._needed:
             if self._full:

@@ -44,14 +44,17 @@ class TargetChoice:
     ) -> None:
         """Prepares the choice for a body of `size` bytes (None if unknown). See PutRequest.needs_all_drives."""
         self._needs_all_drives = self._waits_for_slow = needs_all_drives
-        self._context, self._layout = context, context.layout()
+        self._context = context
+        self._layout = context.layout()
         self._code = self._layout.code_of(partition)
         self._drives = context.drives_of(partition)[: self._code.n]
-        self._partition, self._size = self._layout.partition(partition), size
+        self._partition = self._layout.partition(partition)
+        self._size = size
         self._failed: Target | None = None  # the last failed attempt
         # Drives that refused earlier bodies are avoided. If that leaves no target, they are tried after all, because
         # they may have space again.
-        self._heeds_refusals, self._has_heeded = True, False
+        self._heeds_refusals = True
+        self._has_heeded = False
 
     def first(self) -> Target:
         """Chooses the target of the first attempt. Raises StorageFullError, QuorumError."""
@@ -77,7 +80,8 @@ class TargetChoice:
 
     def can_spare(self, slow: int, usable: int, full: int) -> bool:
         """Returns whether the body can be stored on the `usable` positions without the `slow` ones, with some code."""
-        code, left = self._code, usable & ~slow
+        code = self._code
+        left = usable & ~slow
         lost = self._partition.count_lost(code)
         k = data_shards(code.k, code.m, live=left.bit_count(), full=full.bit_count(), lost=lost)
         if k is None or self._waits_for_slow:
@@ -90,24 +94,31 @@ class TargetChoice:
     def _choose(self) -> Target | None:
         target = self._plan()
         if target is None and self._has_heeded:
-            self._heeds_refusals, self._has_heeded, self._failed = False, False, None
+            self._heeds_refusals = False
+            self._has_heeded = False
+            self._failed = None
             return self._plan()
         return target
 
     def _plan(self) -> Target | None:
         """Returns how the partition would store the body, or None if it cannot or would repeat a failed attempt."""
         partition = self._partition
-        drives, code = self._drives, self._code
-        full_drives, failed = self._context.full_drives, self._failed
+        drives = self._drives
+        code = self._code
+        full_drives = self._context.full_drives
+        failed = self._failed
         full = full_drives.find_full(drives)
         avoid = sum(1 << p for p, drive in enumerate(drives) if drive.state not in STAGING)
         if failed is not None:
-            avoid, full = avoid | failed.avoid, full | failed.full
+            avoid = avoid | failed.avoid
+            full = full | failed.full
         elif self._heeds_refusals:
             refusing = full_drives.find_refusing(drives, (self._size or 0) // code.k + 1) & ~full
-            self._has_heeded, full = self._has_heeded or bool(refusing), full | refusing
+            self._has_heeded = self._has_heeded or bool(refusing)
+            full = full | refusing
         avoid |= full
-        leaving, lost = self._find_leaving(), partition.count_lost(code)
+        leaving = self._find_leaving()
+        lost = partition.count_lost(code)
         count_k = partial(data_shards, code.k, code.m, full=full.bit_count(), lost=lost)
         # Nodes that are about to stop get no shards, unless the partition cannot do without them.
         if leaving and count_k(live=code.n - (avoid | leaving).bit_count()) is not None:

@@ -31,7 +31,8 @@ def begin_code_change(layout: Layout, target: Code) -> Layout:
     Raises:
         WrongStepError: The store has this code, or is changing to it already.
     """
-    change, present = layout.code_change, [layout.code_of(set_id) for set_id in layout.by_set]
+    change = layout.code_change
+    present = [layout.code_of(set_id) for set_id in layout.by_set]
     if all(layout.target_code(set_id) == target for set_id in layout.by_set):
         verb = "has" if change is None else "is changing to"
         raise WrongStepError(f"the store {verb} the code {target} already: there is nothing to do")

@@ -26,7 +26,8 @@ def list_drives(
 
     A drive in `dropped`, which its node has removed, is retired, and leaves the list once it holds nothing.
     """
-    members, listed = set(layout.members), dict(layout.entries)
+    members = set(layout.members)
+    listed = dict(layout.entries)
     for entry in entries:
         if entry.drive in listed:
             listed[entry.drive] = replace(listed[entry.drive], capacity=entry.capacity)

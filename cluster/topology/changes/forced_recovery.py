@@ -226,7 +226,8 @@ def _end_resize(partition: Partition) -> Partition:
 
 def _end_handover(position: Position, survivors: Survivors, recovery: Recovery) -> Position:
     """Leaves a position to one of the two drives of its handover. The forced layout's floor covers their promises."""
-    ended, old = replace(position, handover="", handover_since=0), position.previous
+    ended = replace(position, handover="", handover_since=0)
+    old = position.previous
     is_new_lost = position.handover == "switched" and position.drive not in survivors.intact
     if is_new_lost and old is not None and old.drive in survivors.intact:
         # Every ACCEPT has needed a majority with the old drive. It gets the shards that went to the new one by repair.

@@ -64,7 +64,8 @@ def _describe_recovery(old: Layout, new: Layout) -> Iterator[str]:
 def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
     before = {entry.node: entry for entry in old.nodes}
     after = {entry.node: entry for entry in new.nodes}
-    old_names, names = node_names(old.nodes), node_names(new.nodes)
+    old_names = node_names(old.nodes)
+    names = node_names(new.nodes)
     for node, entry in after.items():
         if node not in before:
             yield f"node {names[node]} joined"
@@ -111,7 +112,8 @@ def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
 def _describe_drives(old: Layout, new: Layout) -> Iterator[str]:
     changes: dict[str, list[str]] = {}
     for drive in old.entries.keys() | new.entries.keys():
-        before, now = old.entries.get(drive), new.entries.get(drive)
+        before = old.entries.get(drive)
+        now = new.entries.get(drive)
         if now is None or before is None:
             change = "left" if now is None else "joined"
         elif now.state != before.state:
@@ -134,7 +136,8 @@ def _describe_drives(old: Layout, new: Layout) -> Iterator[str]:
 
 
 def _describe_code(old: Layout, new: Layout) -> Iterator[str]:
-    before, change = old.code_change, new.code_change
+    before = old.code_change
+    change = new.code_change
     if change is not None and (before is None or before.target != change.target):
         yield f"the code begins to change to {change.target}"
     if new.code_since != old.code_since:

@@ -97,7 +97,8 @@ def reverse_succession(layout: Layout, node: NodeId) -> Layout:
 
 def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
     """Replaces the given fields of a node's entry. Raises NotInLayoutError for an unknown node."""
-    before, former = _find_entry(layout, node), layout.former_authorities
+    before = _find_entry(layout, node)
+    former = layout.former_authorities
     changed = replace(before, **fields)
     if layout.feature_level >= THIRD_LEVEL and before.authority not in {
         b"",

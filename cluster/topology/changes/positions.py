@@ -162,7 +162,8 @@ def _check_replacement(
             "resort is `storectl cluster recover`"
         )
     # The layout is stored in the system set, so activating the new drive needs that set's accept quorum.
-    quorum, is_system = _quorum_of(layout, target), target.partition == layout.system_set
+    quorum = _quorum_of(layout, target)
+    is_system = target.partition == layout.system_set
     needed = quorum.accept if is_system else quorum.read
     instead = (
         "wait until a rebuilding drive votes, or put another drive back first. If they are lost for good, the "

@@ -20,7 +20,8 @@ def refill_sources(partition: Partition, number: int) -> tuple[list[DriveRef], i
     needed.
     """
     others = [one for at, one in enumerate(partition.positions) if at != number]
-    voters, needed = [p.ref for p in others if p.voting], Quorum(len(partition.positions)).read
+    voters = [p.ref for p in others if p.voting]
+    needed = Quorum(len(partition.positions)).read
     if len(voters) >= needed:
         return voters, needed
     everyone = [p.ref for p in others if p.recovery != "lost"]
@@ -37,10 +38,8 @@ def require_refilled(
 
     `synced` and `epochs` are the fields of Evidence.
     """
-    position, label = (
-        partition.positions[number],
-        f"position {number} of partition {partition.id}",
-    )
+    position = partition.positions[number]
+    label = f"position {number} of partition {partition.id}"
     if position.recovery == "lost":
         raise WrongStepError(f"the drive at {label} is lost: replace it")
     sources, needed = refill_sources(partition, number)

@@ -63,7 +63,8 @@ def copied(
     layout: Layout, target: PositionRef, since: int, synced: Collection[DriveId]
 ) -> Position:
     """Returns the position of a receiver that has copied the drives in `synced`, from the epoch `since` on."""
-    position, partition = position_at(layout, target), layout.partition(target.partition)
+    position = position_at(layout, target)
+    partition = layout.partition(target.partition)
     is_current = partition.resize is not None and partition.resize.since == since
     if not is_current or target.position not in list_receivers(partition):
         raise WrongStepError(f"{target} is not in the resize that began in epoch {since}")
@@ -104,12 +105,15 @@ def finish_resizes(
     `floors` are those that drives have reported in `epoch`, and `gone` is as in Evidence. Raises WrongStepError if no
     resize can end.
     """
-    changed, floor_ms = [], layout.floor_ms
+    changed = []
+    floor_ms = layout.floor_ms
     for partition in layout.partitions:
-        resize, refs = partition.resize, [one.ref for one in partition.positions]
+        resize = partition.resize
+        refs = [one.ref for one in partition.positions]
         if resize is not None and 0 < resize.switched_since <= epoch:
             with suppress(NotAdoptedError):
-                old, new = refs[: resize.old], refs[: resize.new]
+                old = refs[: resize.old]
+                new = refs[: resize.new]
                 floor_ms = max(floor_ms, find_floor(old, new, floors, gone))
                 changed.append(ended(partition, resize.new))
     if not changed:

@@ -63,7 +63,8 @@ def revoke_nodes(
 def _describe_loss(layout: Layout, leaving: set[DriveId], absent: set[DriveId]) -> str:
     for partition in (SYSTEM, *(one.id for one in layout.representatives)):
         voters = voters_of(layout, partition)
-        gone, electorate = voters.bitmap(leaving | absent), voters.electorate
+        gone = voters.bitmap(leaving | absent)
+        electorate = voters.electorate
         is_lost = electorate.cannot_accept(gone) or electorate.read.is_lost(gone)
         if is_lost and voters.bitmap(leaving):
             return f"{describe_partition(layout, partition)} would have no quorum"

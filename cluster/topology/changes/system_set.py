@@ -71,9 +71,12 @@ def choose_system_drives(
             f"{size} system drives were requested, but only {len(wanted)} are eligible: choose a smaller size"
         )
     chosen: list[DriveRef] = []
-    machines, on_machine, in_zone = layout.machines, Counter[str](), Counter[str]()
+    machines = layout.machines
+    on_machine = Counter[str]()
+    in_zone = Counter[str]()
     zones = layout.zones or machines
-    disks, on_disk = layout.index_disks, Counter[int | DriveId]()
+    disks = layout.index_disks
+    on_disk = Counter[int | DriveId]()
     while len(chosen) < size:
         ref = min(
             (s for s in wanted if s not in chosen),

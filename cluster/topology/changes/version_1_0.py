@@ -55,7 +55,8 @@ def _require_whole_set(layout: Layout, target: PositionRef) -> None:
                 f"{PositionRef(target.partition, number)} is {'partial' if position.voting else 'rebuilding'}: "
                 "wait until the set is complete"
             )
-    others, needed = len(partition.positions) - 1, Quorum(partition.readers).accept
+    others = len(partition.positions) - 1
+    needed = Quorum(partition.readers).accept
     require_voters(others, needed, "copy the objects to another store instead")
 
 

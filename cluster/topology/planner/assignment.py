@@ -53,7 +53,8 @@ def assign(
     if lack := too_few_drives(disks, spaces):
         raise ShortageError(lack.describe())
     if needs_index_domains(disks, spaces):
-        disks, leaving = with_index_domains(disks), with_index_domains(leaving)
+        disks = with_index_domains(disks)
+        leaving = with_index_domains(leaving)
     domains = Domains(disks)
     groups = [[_group(domains, row) for row in space.partitions] for space in spaces]
     # Planning until nothing changes makes the function idempotent, also where it approximates.
@@ -61,7 +62,8 @@ def assign(
         strict = keep_spread(domains, spaces, {group for rows in groups for group in rows})
         shares = [share * LOAD_UNIT for share in ideal_shares(strict, spaces)]
         quotas = _balance(strict, _demands(strict, spaces, groups), shares)
-        before, groups = groups, _place_all(quotas, groups)
+        before = groups
+        groups = _place_all(quotas, groups)
         if groups == before:
             break
     sites = Domains([*disks, *leaving])
@@ -125,7 +127,8 @@ def _place_all(
     quotas: PositionQuotas, groups: Sequence[Sequence[DiskGroup]]
 ) -> list[list[DiskGroup]]:
     """Splits and places one key space after the other. Each may use the room that the others leave below the peak."""
-    level, placed = quotas.peak(), []
+    level = quotas.peak()
+    placed = []
     for space, (demand, rows) in enumerate(zip(quotas.demands, groups, strict=True)):
         targets = [counts[space] for counts in quotas.counts]
         bounds = [

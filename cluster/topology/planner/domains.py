@@ -54,7 +54,8 @@ class Domains:
         machine = next((limit for limit in limits if self.widest(limit, n) >= n), n)
         zone = next((limit for limit in limits if self.widest(machine, limit) >= n), n)
         if (most := self._at_most) is not None:
-            machine, zone = min(machine, most.per_machine), min(zone, most.per_zone)
+            machine = min(machine, most.per_machine)
+            zone = min(zone, most.per_zone)
         return Rule(per_machine=machine, per_zone=zone)
 
     def widest(self, per_machine: int, per_zone: int) -> int:

@@ -53,8 +53,10 @@ class _Board:
     """The disks of each partition, and the partitions of each disk."""
 
     def __init__(self, domains: Domains, rule: Rule, groups: Sequence[DiskGroup]) -> None:
-        self.domains, self.rule = domains, rule
-        self.origin, self.groups = groups, list(groups)
+        self.domains = domains
+        self.rule = rule
+        self.origin = groups
+        self.groups = list(groups)
         self.held: list[dict[int, None]] = [{} for _ in domains.disks]  # ordered sets
         for partition, group in enumerate(groups):
             for disk in group:
@@ -84,7 +86,9 @@ class _Greedy:
     """
 
     def __init__(self, board: _Board, n: int, quotas: Sequence[DiskQuota]) -> None:
-        self._board, self._n, self._quotas = board, n, quotas
+        self._board = board
+        self._n = n
+        self._quotas = quotas
         # A disk that exceeds its target only by filling a gap must not start another move.
         self._donors = {disk for disk in range(len(quotas)) if self._surplus(disk) > 0}
         self._neediest = [sorted(map(self._rank, disks)) for disks in board.domains.zones]
@@ -176,7 +180,8 @@ class _Search:
     """
 
     def __init__(self, board: _Board, sources: Sequence[int], sinks: Collection[int]) -> None:
-        self._board, self._sinks = board, sinks
+        self._board = board
+        self._sinks = sinks
         self._cost: dict[int, int] = {}
         self._queue: list[tuple[int, int, bool, _Path]] = []
         self._order = itertools.count()
@@ -212,7 +217,8 @@ class _Search:
         cost = path.cost + (not moved)
         tried = set()
         for partition in board.held[path.disk]:
-            origin, group = board.origin[partition], board.groups[partition]
+            origin = board.origin[partition]
+            group = board.groups[partition]
             if (path.disk not in origin) != moved or (origin, group) in tried:
                 continue
             if partition not in path.groups:

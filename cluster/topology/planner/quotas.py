@@ -47,7 +47,8 @@ class PositionQuotas:
     """
 
     def __init__(self, domains: Domains, demands: Sequence[Demand]) -> None:
-        self.domains, self.demands = domains, demands
+        self.domains = domains
+        self.demands = demands
         self.counts: list[Counter[int]] = [Counter() for _ in domains.disks]  # by disk and space
         self.load = [0] * len(domains.disks)
         self.fed: set[int] = set()  # the disks that were starved
@@ -175,9 +176,12 @@ class PositionQuotas:
 
     def _admits(self, space: int, disk: int, donor: int | None = None) -> bool:
         """Returns whether the rule lets a disk have another position, which may come from a donor."""
-        rule, partitions = self.demands[space].rule, self.demands[space].partitions
-        machine, zone = self.domains.machine_of[disk], self.domains.zone_of[disk]
-        on_machine, in_zone = self._on_machine[space][machine], self._in_zone[space][zone]
+        rule = self.demands[space].rule
+        partitions = self.demands[space].partitions
+        machine = self.domains.machine_of[disk]
+        zone = self.domains.zone_of[disk]
+        on_machine = self._on_machine[space][machine]
+        in_zone = self._in_zone[space][zone]
         if donor is not None:
             on_machine -= self.domains.machine_of[donor] == machine
             in_zone -= self.domains.zone_of[donor] == zone
@@ -249,7 +253,8 @@ def _level_out(domains: Domains, demands: Sequence[Demand], level: float) -> Pos
     for _ in range(ROUNDS if len(demands) > 1 else 1):
         quotas.drain(level)
         quotas.refill(level)
-        before, overflow = overflow, quotas.overflow(level)
+        before = overflow
+        overflow = quotas.overflow(level)
         if not 0 < overflow < before * PROGRESS:
             break
     return quotas

@@ -23,7 +23,8 @@ def keep_spread(
 
     The present `groups` of disks obey these limits, so no data moves for their sake.
     """
-    needed, widest = usable_bound(domains, spaces) / MIN_GAIN, max(space.n for space in spaces)
+    needed = usable_bound(domains, spaces) / MIN_GAIN
+    widest = max(space.n for space in spaces)
 
     def is_free(limits: Rule) -> bool:
         strict = Domains(domains.disks, limits)

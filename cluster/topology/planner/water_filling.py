@@ -64,10 +64,13 @@ def _level(vessels: list[tuple[int, float, float]], volume: float) -> float:
     """Returns the level at which vessels of (width, volume below, most to add) have taken `volume`, or are all full."""
     events = [(base / width, width) for width, base, _ in vessels]
     events += [((base + most) / width, -width) for width, base, most in vessels]
-    level, surface = 0.0, 0
+    level = 0.0
+    surface = 0
     for height, change in sorted(events):
         step = (height - level) * surface
         if surface and step >= volume:
             return level + volume / surface
-        level, surface, volume = height, surface + change, volume - step
+        level = height
+        surface = surface + change
+        volume = volume - step
     return level

@@ -31,8 +31,11 @@ class DedicatedStream(CallStream):
         self, tcp: trio.SocketStream, tls: TlsStream, on_end: "Callable[[DedicatedStream], None]"
     ) -> None:
         """`tls` must wrap `tcp`. `on_end` is called when the stream of an RPC is closed."""
-        self._socket, self._on_end = tcp.socket, on_end
-        self._tls, self._incoming, self._outgoing = tls.session, tls.incoming, tls.outgoing
+        self._socket = tcp.socket
+        self._on_end = on_end
+        self._tls = tls.session
+        self._incoming = tls.incoming
+        self._outgoing = tls.outgoing
         self._has_input = tls.has_input
         self._is_kept = self._is_receiving = False
         self._progress = Progress()
@@ -44,7 +47,8 @@ class DedicatedStream(CallStream):
 
     def begin(self) -> None:
         """Starts the stream of the next RPC."""
-        self.is_in_use, self._is_kept = True, False
+        self.is_in_use = True
+        self._is_kept = False
 
     def poll_progress(self, now: float) -> float:
         """See Progress.poll."""
@@ -126,7 +130,8 @@ class DedicatedStream(CallStream):
     async def fill(self, buffers: list[memoryview], on_bytes: OnBytes) -> Blob:
         """See CallStream."""
         self._check_open()
-        read, left = self._tls.read, sum(map(len, buffers))
+        read = self._tls.read
+        left = sum(map(len, buffers))
         held = 0  # bytes of an incomplete record that OpenSSL has taken
         while buffers:
             buffer = buffers.pop()
@@ -140,7 +145,9 @@ class DedicatedStream(CallStream):
                 except ssl.SSLError as error:
                     raise self._lost(error) from error
                 if count > 0:
-                    buffer, left, held = buffer[count:], left - count, 0
+                    buffer = buffer[count:]
+                    left = left - count
+                    held = 0
                 elif count < 0:
                     await self._receive_records(wait=False, expected=left - held)
                     on_bytes(self._incoming.pending)
@@ -198,7 +205,8 @@ class DedicatedStream(CallStream):
     def _end(self) -> None:
         if not self.is_in_use:
             return
-        self.is_in_use, self.idle_since = False, trio.current_time()
+        self.is_in_use = False
+        self.idle_since = trio.current_time()
         if not self._is_kept:
             self.disconnect("the RPC was aborted")
         elif self._is_receiving and not self.broken:

@@ -81,9 +81,11 @@ class _Numbering:
     def take(self, open_streams: Iterable[int]) -> int:
         """Returns the number for a new stream."""
         while True:
-            number, self.next = self.next, (self.next + 2) % _NUMBERS
+            number = self.next
+            self.next = (self.next + 2) % _NUMBERS
             if number % _HALF < 2:
-                self._skipped, self._lingering = self._lingering, frozenset(open_streams)
+                self._skipped = self._lingering
+                self._lingering = frozenset(open_streams)
             if number != _LINK and number not in self._skipped:
                 return number
 
@@ -105,7 +107,8 @@ class Mux:
         self._ours = self._theirs = 0  # open streams, by the side that opened them
         self._partial = b""  # an incomplete header or control frame
         # the remaining length and the stream of a partial DATA frame
-        self._data_left, self._data_stream = 0, 0
+        self._data_left = 0
+        self._data_stream = 0
 
     # -- sending
 
@@ -208,11 +211,15 @@ class Mux:
 
         The payload of a DATA frame is not buffered: each fragment is yielded as a frame of its own.
         """
-        data, at = self._partial + data_untrusted, 0
-        view, size = memoryview(data), len(data)
+        data = self._partial + data_untrusted
+        at = 0
+        view = memoryview(data)
+        size = len(data)
         while at < size:
             if self._data_left:
-                kind, stream, end = Kind.DATA, self._data_stream, min(size, at + self._data_left)
+                kind = Kind.DATA
+                stream = self._data_stream
+                end = min(size, at + self._data_left)
                 self._data_left -= end - at
             elif size - at < MUX_HEADER_BYTES:
                 break
@@ -221,7 +228,8 @@ class Mux:
                 kind, length = _check_header(word, stream)
                 at += MUX_HEADER_BYTES
                 if kind is Kind.DATA:
-                    self._data_left, self._data_stream = length, stream
+                    self._data_left = length
+                    self._data_stream = stream
                     continue
                 end = at + length
                 if end > size:
@@ -288,7 +296,8 @@ class Mux:
 
 def _check_header(word: int, stream: int) -> tuple[Kind, int]:
     """Validates a frame header, and returns the kind and the payload length."""
-    kind, length = _KINDS.get(word >> 24), word & 0xFFFFFF
+    kind = _KINDS.get(word >> 24)
+    length = word & 0xFFFFFF
     if kind is None:
         raise MuxError(f"an unknown frame of kind {word >> 24}")
     if kind is Kind.DATA:

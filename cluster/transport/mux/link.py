@@ -33,7 +33,8 @@ class MuxLink:
         self, pipe: Pipe, on_stream: OnStream, *, dialled: bool, max_streams: int = MAX_STREAMS
     ) -> None:
         """`on_stream` is called with each stream that the peer opens."""
-        self._pipe, self._on_stream = pipe, on_stream
+        self._pipe = pipe
+        self._on_stream = on_stream
         self._mux = Mux(dialled=dialled, max_streams=max_streams)
         self._streams: dict[int, PeerStream] = {}
         self._starved: dict[int, PeerStream] = {}  # streams that wait for credit or queue space
@@ -120,7 +121,8 @@ class MuxLink:
             self._is_urgent = False
             self._pipe.write(self._mux.take())
             if self._starved:
-                starved, self._starved = self._starved, {}
+                starved = self._starved
+                self._starved = {}
                 for stream in starved.values():
                     stream.wake_sender()
 

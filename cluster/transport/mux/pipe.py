@@ -48,7 +48,8 @@ class SocketPipe:
 
     def __init__(self, stream: trio.SocketStream, tls: TlsStream | None = None) -> None:
         """`tls`, if given, must wrap `stream` and have completed its handshake."""
-        self._stream, self._tls = stream, tls
+        self._stream = stream
+        self._tls = tls
         self._unsent = memoryview(b"")  # bytes that the socket has not accepted yet
         self._writer = Waiter()  # wakes the task that sends them
         self._reason = ""
@@ -97,7 +98,9 @@ class SocketPipe:
         return self._reason
 
     async def _read(self, receive: Callable[[bytes], int]) -> None:
-        socket, tls, expected = self._stream.socket, self._tls, 0
+        socket = self._stream.socket
+        tls = self._tls
+        expected = 0
         try:
             if tls is not None:
                 receive(tls.decrypt(b""))  # records that arrived together with the greeting

@@ -55,7 +55,8 @@ class Waiter:
 
     def wake(self) -> None:
         """Wakes the task, if there is one."""
-        task, self._task = self._task, None
+        task = self._task
+        self._task = None
         if task is not None:
             trio.lowlevel.reschedule(task)
 
@@ -85,7 +86,8 @@ class PeerStream(CallStream, HalfCloseableStream):
         self.peer_stopped_reading = False  # the peer has stopped reading
         self.is_closed = False
         self._is_sending = self._is_receiving = False
-        self._sender, self._receiver = Waiter(), Waiter()
+        self._sender = Waiter()
+        self._receiver = Waiter()
 
     # -- called by the carrier
 
@@ -97,7 +99,8 @@ class PeerStream(CallStream, HalfCloseableStream):
             self._carrier.consumed(self, len(data))
             try:
                 if self._callback(data):
-                    self._callback, self._callback_done = None, True
+                    self._callback = None
+                    self._callback_done = True
                     self._receiver.wake()
             except Exception as error:  # noqa: BLE001 - re-raised by `deliver` in its own task
                 self._failure = error
@@ -229,13 +232,15 @@ class PeerStream(CallStream, HalfCloseableStream):
                 self._carrier.consumed(self, len(data))
                 if take(data):
                     return
-            self._callback, self._callback_done = take, False
+            self._callback = take
+            self._callback_done = False
             while not (self.is_closed or self.broken or self.peer_has_ended or self._failure):
                 await self._receiver.sleep()
                 if self._callback_done:
                     return
         finally:
-            self._callback, self._is_receiving = None, False
+            self._callback = None
+            self._is_receiving = False
         if self._failure is not None:
             raise self._failure
         if self.is_closed:
@@ -260,7 +265,8 @@ class PeerStream(CallStream, HalfCloseableStream):
             data = bytes(data)
         if size > limit:
             received.appendleft(data[limit:])
-            data, size = data[:limit], limit
+            data = data[:limit]
+            size = limit
         self._unread -= size
         self._carrier.consumed(self, size)
         return data
@@ -283,7 +289,8 @@ class PeerStream(CallStream, HalfCloseableStream):
     def _mark_closed(self) -> None:
         self.is_closed = True
         self._received.clear()
-        unread, self._unread = self._unread, 0
+        unread = self._unread
+        self._unread = 0
         self._sender.wake()
         self._receiver.wake()
         self._carrier.consumed(self, unread)

@@ -23,7 +23,8 @@ class _SingleRouter:
     """The Router of a client socket, which has only one connection."""
 
     def __init__(self, link: QuicLink, scope: trio.CancelScope) -> None:
-        self._link, self._scope = link, scope
+        self._link = link
+        self._scope = scope
 
     def find(self, data_untrusted: bytes, address: Address) -> QuicLink | None:
         """See Router."""

@@ -34,7 +34,8 @@ class QuicLink(Stream):
         self, core: MutualTlsConnection, address: Address, flush: Callable[["QuicLink"], None]
     ) -> None:
         """`flush` sends what `take_datagrams` returns."""
-        self.core, self.address = core, address
+        self.core = core
+        self.address = address
         self.timer: float | None = None  # when `handle_timer` is to be called
         self.is_established = False  # the handshake is complete
         self.reason = ""  # why the connection has ended; empty while it is open
@@ -83,7 +84,8 @@ class QuicLink(Stream):
             self._note_change()
 
     def _note_change(self) -> None:
-        changed, self._changed = self._changed, trio.Event()
+        changed = self._changed
+        self._changed = trio.Event()
         changed.set()
 
     # -- see trio.abc.Stream: for the greeting
@@ -150,7 +152,8 @@ class QuicLink(Stream):
 
     async def run(self, receive: Callable[[bytes], int], on_ready: Callable[[], None]) -> str:
         """See Pipe."""
-        self._receive, self._on_ready = receive, on_ready
+        self._receive = receive
+        self._on_ready = on_ready
         if self._greeting:
             receive(bytes(self._greeting))
         while not self.reason and not self._has_ended:

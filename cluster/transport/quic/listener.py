@@ -30,7 +30,8 @@ class QuicListener:
         `on_link` is called before each handshake, with the connection and a function to call when the client has been
         accepted. It must close the connections that it does not accept, because they hold a slot until they end.
         """
-        self._keyring, self._on_link = keyring, on_link
+        self._keyring = keyring
+        self._on_link = on_link
         self._pump = Pump(udp)
         self._probes = ProbeResponder(rng)
         self._handshakes = FairSlots[QuicLink](MAX_HANDSHAKES, self._evict)

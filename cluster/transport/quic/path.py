@@ -22,7 +22,9 @@ from cluster.transport.quic.udp import Address, UdpSocket
 
 SIZES: Final = (16000, 8900, 4000, 1452, 1200)  # above 16383 bytes aioquic writes invalid frames
 MIN_DATAGRAM: Final = 1200  # RFC 9000, section 14
-_PROBE, _PROOF, _ECHO = b"\x01size", b"\x02size", b"\x03size"
+_PROBE = b"\x01size"
+_PROOF = b"\x02size"
+_ECHO = b"\x03size"
 _COOKIE = slice(5, 13)
 _PROOF_BYTES = 15
 _ATTEMPT_SECONDS = (0.15, 0.3, 0.6)  # short, because TCP is tried next and QUIC again later
@@ -76,7 +78,8 @@ async def probe_path(udp: UdpSocket, peer: Address) -> ProbedPath | None:
     """
     limit = udp.path_limit
     sizes = [size for size in SIZES if size <= limit] or [MIN_DATAGRAM]
-    best, cookie = 0, b""
+    best = 0
+    cookie = b""
     for seconds in _ATTEMPT_SECONDS:
         for size in sizes:
             udp.send(_PROBE.ljust(size, b"\0"), peer)
@@ -85,7 +88,8 @@ async def probe_path(udp: UdpSocket, peer: Address) -> ProbedPath | None:
                 await udp.wait_readable()
                 data, _ = udp.receive() or (b"", peer)
                 if data.startswith(_ECHO) and len(data) in sizes and len(data) > best:
-                    best, cookie = len(data), data[_COOKIE]
+                    best = len(data)
+                    cookie = data[_COOKIE]
         if best or udp.is_refused:
             break
     return ProbedPath(udp, peer, best, cookie) if best else None

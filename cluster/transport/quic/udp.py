@@ -15,10 +15,13 @@ BUFFER_BYTES: Final = 8 << 20  # the default of 208 KiB drops datagrams under lo
 _MAX_QUEUED = 1024  # datagrams queued while the socket buffer is full; further ones are dropped
 _MAX_REPLIES = 4096
 # Linux constants that Python's socket module lacks.
-_SO_SNDBUFFORCE, _SO_RCVBUFFORCE = 32, 33
-_IP_MTU_DISCOVER, _IPV6_MTU_DISCOVER = 10, 23
+_SO_SNDBUFFORCE = 32
+_SO_RCVBUFFORCE = 33
+_IP_MTU_DISCOVER = 10
+_IPV6_MTU_DISCOVER = 23
 _PMTUDISC_PROBE = 3  # do not fragment, and ignore the MTU that ICMP has reported
-_IP_MTU, _IPV6_MTU = 14, 24
+_IP_MTU = 14
+_IPV6_MTU = 24
 
 
 class _PacketInfo(msgspec.Struct, frozen=True):

@@ -119,7 +119,8 @@ class PeerCredentials:
 
     def needs_renewal(self, now_ms: int) -> bool:
         """Returns whether two thirds of the certificate's lifetime have passed, or the signer's clock was ahead."""
-        leaf, now = _load_certificate(self.certificate), _EPOCH + dt.timedelta(milliseconds=now_ms)
+        leaf = _load_certificate(self.certificate)
+        now = _EPOCH + dt.timedelta(milliseconds=now_ms)
         signed = leaf.not_valid_after_utc - dt.timedelta(days=NODE_DAYS)
         return not signed - SLACK / 2 <= now < signed + dt.timedelta(days=NODE_DAYS) * 2 / 3
 
@@ -159,7 +160,8 @@ def issue_certificate(
 ) -> bytes:
     """Signs a certificate (PEM) for the key in a request (DER), ignoring its other fields. Raises IdentityError."""
     key = _read_request(request_untrusted)
-    issuer, issuer_key = _load_certificate(authority.certificate), _load_key(authority.key)
+    issuer = _load_certificate(authority.certificate)
+    issuer_key = _load_key(authority.key)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"node {name.node}")])
     purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     alternative = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(name.uri)])
@@ -180,7 +182,8 @@ def verify_certificate(
 ) -> PeerName:
     """Verifies a certificate (DER) against the CAs, and returns the node that it names. Raises IdentityError."""
     leaf = _parse_certificate(certificate_untrusted)
-    begin, end = leaf.not_valid_before_utc, leaf.not_valid_after_utc
+    begin = leaf.not_valid_before_utc
+    end = leaf.not_valid_after_utc
     _find_issuer(leaf, anchors)
     now = _EPOCH + dt.timedelta(milliseconds=now_ms)
     name = _read_name(leaf)
@@ -251,7 +254,8 @@ def _read_request(request_untrusted: bytes) -> ec.EllipticCurvePublicKey:
         raise IdentityError("the signing request is too long")
     try:
         request = x509.load_der_x509_csr(request_untrusted)
-        key, is_signed = request.public_key(), request.is_signature_valid
+        key = request.public_key()
+        is_signed = request.is_signature_valid
     except Exception as error:
         # cryptography raises ValueError, UnsupportedAlgorithm and others for malformed input.
         raise IdentityError("this is not a valid signing request") from error

@@ -26,7 +26,8 @@ class Keyring:
     def __init__(
         self, credentials: PeerCredentials, wall_ms: Callable[[], int], peers: PeerDirectory
     ) -> None:
-        self.wall_ms, self._peers = wall_ms, peers
+        self.wall_ms = wall_ms
+        self._peers = peers
         self.replace(credentials)
 
     def replace(self, credentials: PeerCredentials) -> None:

@@ -28,7 +28,8 @@ class TlsStream(Stream):
         server_name: str | None = None,
     ) -> None:
         self._transport = transport
-        self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.incoming = ssl.MemoryBIO()
+        self.outgoing = ssl.MemoryBIO()
         self.session = context.wrap_bio(
             self.incoming, self.outgoing, server_side=server_side, server_hostname=server_name
         )
@@ -47,7 +48,8 @@ class TlsStream(Stream):
     async def do_handshake(self) -> None:
         """Performs the handshake. Raises trio.BrokenResourceError or ssl.SSLError."""
         while True:
-            failure, is_done = None, False
+            failure = None
+            is_done = False
             try:
                 self.session.do_handshake()
                 is_done = True
@@ -105,7 +107,8 @@ class TlsStream(Stream):
 
     def _read(self, limit: int) -> bytes:
         """Decrypts the complete records that have arrived."""
-        pieces, size = [], 0
+        pieces = []
+        size = 0
         try:
             while size < limit and not self._has_ended and self.has_input():
                 pieces.append(self.session.read(min(RECORD_BYTES, limit - size)))

@@ -92,7 +92,8 @@ class LdapClient:
             raise DirectoryDownError(
                 "its password cannot be decrypted: run `storectl ldap set` again"
             )
-        urls, problems = access.settings.urls, []
+        urls = access.settings.urls
+        problems = []
         for url in sorted(urls, key=lambda one: one != self._last_good):
             connect = partial(_connect, url, access.settings)
             try:

@@ -22,7 +22,8 @@ from ext.identity.ldap.errors import (
     TooManyEntriesError,
 )
 
-_SOCKET_SECONDS, _SEARCH_SECONDS = 5, 20
+_SOCKET_SECONDS = 5
+_SEARCH_SECONDS = 20
 # The results with which servers refuse the password or the account of a bind.
 _REFUSALS = frozenset({
     results.RESULT_INVALID_CREDENTIALS, results.RESULT_INAPPROPRIATE_AUTHENTICATION, results.RESULT_NO_SUCH_OBJECT,
@@ -54,7 +55,8 @@ class LdapConnection:
     """A connection to the server at `url`. It follows no referral and no alias. The methods raise DirectoryError."""
 
     def __init__(self, url: str, settings: LdapSettings) -> None:
-        self.url, parts = url, urlsplit(url)
+        self.url = url
+        parts = urlsplit(url)
         is_ldaps = parts.scheme == "ldaps"
         with self._translate_errors():
             server = ldap3.Server(
@@ -92,7 +94,8 @@ class LdapConnection:
         if not dn or not password or "\0" in password:
             return False
         connection = self._connection
-        connection.authentication, connection.user = ldap3.SIMPLE, dn
+        connection.authentication = ldap3.SIMPLE
+        connection.user = dn
         connection.password = password.encode()  # ldap3 would rewrite a text by SASLprep
         with self._translate_errors():
             connection.bind(read_server_info=False)

@@ -71,7 +71,8 @@ class LdapHandlers:
         ]
 
     async def _set(self, context: AdminContext, request: api.SetLdap) -> api.LdapCheck:
-        core, account = context.node.core, request.settings.account or DEFAULT_ACCOUNT
+        core = context.node.core
+        account = request.settings.account or DEFAULT_ACCOUNT
         require_level(core.layout.feature_level, SECOND_LEVEL, "an LDAP directory")
         settings = replace(request.settings, account=account)
         _check_settings(settings, request.bind_password)
@@ -112,7 +113,8 @@ class LdapHandlers:
 
     async def _set_group(self, context: AdminContext, request: api.SetLdapGroup) -> None:
         """Taking all policies away does not need the directory."""
-        directory, dn = context.node.directory, normalize_dn(request.group)
+        directory = context.node.directory
+        dn = normalize_dn(request.group)
         policies = sorted_names(request.policies, "policies per user or group", MAX_POLICIES)
         for policy in policies:
             await directory.require_policy(policy)
@@ -137,7 +139,8 @@ class LdapHandlers:
     async def _find_person(
         self, context: AdminContext, request: api.FindLdapPerson
     ) -> api.LdapPersonInfo:
-        person, users = await self._require_person(context, request.person), LdapUsers(context.node)
+        person = await self._require_person(context, request.person)
+        users = LdapUsers(context.node)
         user = await users.find(person)
         return api.LdapPersonInfo(
             dn=person.dn,
@@ -149,7 +152,8 @@ class LdapHandlers:
         )
 
     async def _add_user(self, context: AdminContext, request: api.AddLdapUser) -> api.LdapUserInfo:
-        person, users = await self._require_person(context, request.person), LdapUsers(context.node)
+        person = await self._require_person(context, request.person)
+        users = LdapUsers(context.node)
         if person.state == "unresolved":
             raise ConfigError(f"{person.dn} {UNRESOLVED}")
         return _describe_user(await users.admit(person), await users.grants())
@@ -203,7 +207,8 @@ async def _compare(context: AdminContext, request: api.CompareLdapSecret) -> boo
 
 async def _remove(context: AdminContext, request: api.RemoveLdap) -> None:
     """Ends all access first, and removes the settings last, so that it can be repeated after an interruption."""
-    core, users = context.node.core, LdapUsers(context.node)
+    core = context.node.core
+    users = LdapUsers(context.node)
     await core.registries.of(DIRECTORIES).find(ENTRY_NAME)
     if not request.force and (count := len(await users.all())):
         raise NotEmptyError(

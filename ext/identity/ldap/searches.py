@@ -144,7 +144,9 @@ class DirectorySearch:
 
     def _search_people(self, search_filter: str, attributes: Sequence[str]) -> list[LdapEntry]:
         """A base that was deleted has no people. If all are missing, the settings or the permissions are wrong."""
-        found, bases, missing = {}, self._settings.user_bases, 0
+        found = {}
+        bases = self._settings.user_bases
+        missing = 0
         for base in bases:
             try:
                 for entry in self._connection.search(
@@ -172,9 +174,11 @@ class DirectorySearch:
     def _groups_of(self, dn: str, name: str) -> tuple[LdapGroup, ...]:
         """Searches breadth-first, and visits each group once, so that a cycle ends. Raises TooManyEntriesError."""
         groups: dict[str, LdapGroup] = {}
-        members, attributes = [dn], entries.id_attributes(self._settings)
+        members = [dn]
+        attributes = entries.id_attributes(self._settings)
         while members:
-            batch, members = members[:_MEMBERS_PER_SEARCH], members[_MEMBERS_PER_SEARCH:]
+            batch = members[:_MEMBERS_PER_SEARCH]
+            members = members[_MEMBERS_PER_SEARCH:]
             each = (filters.fill(self._settings.group_filter, name=name, dn=one) for one in batch)
             for entry in self._search_groups(filters.any_of(each), attributes):
                 if (group := self._as_group(entry)).entry_id not in groups:
@@ -205,7 +209,8 @@ class DirectorySearch:
 
     def _owns_normalized_dn(self, entry: LdapEntry) -> bool:
         """Returns whether the name by which policies and declarations know an entry cannot mean another one."""
-        exact, normalized = exact_dn(entry.dn), normalize_dn(entry.dn)
+        exact = exact_dn(entry.dn)
+        normalized = normalize_dn(entry.dn)
         is_only_lowered = exact.lower() == normalized
         if exact == normalized or (
             is_only_lowered and exact.isascii() and _USUAL_NAME.fullmatch(exact)

@@ -37,13 +37,16 @@ class PasswordCheck:
     """Handles AuthenticateLdapUser."""
 
     def __init__(self, client: LdapClient) -> None:
-        self._client, self._turns = client, trio.CapacityLimiter(_CONCURRENT)
+        self._client = client
+        self._turns = trio.CapacityLimiter(_CONCURRENT)
         # A person may have several names, and a directory takes many spellings for one.
-        self._by_name, self._by_entry = SignInAttempts(), SignInAttempts()
+        self._by_name = SignInAttempts()
+        self._by_entry = SignInAttempts()
 
     async def handle(self, context: AdminContext, request: AuthenticateLdapUser) -> LdapSignIn:
         """Raises AdminError: 401 for a wrong password, 403 without access, 429 after many failures, and 503."""
-        users, emit = LdapUsers(context.node), context.node.core.runtime.emit
+        users = LdapUsers(context.node)
+        emit = context.node.core.runtime.emit
         try:
             person = await self._verify_in_turn(context, request)
         except DirectoryError as error:
@@ -53,7 +56,8 @@ class PasswordCheck:
             reason = f"{person.dn} {UNRESOLVED}"
             emit(LdapSignInFailed(request.username, reason))
             raise AdminError(403, "the directory's answer is ambiguous: ask an administrator")
-        has_policy, user = (await users.grants()).policies_of(person), await users.find(person)
+        has_policy = (await users.grants()).policies_of(person)
+        user = await users.find(person)
         if has_policy or user is not None:
             user = await users.admit(person)
         if user is None or not (has_policy or user.policies or user.inline_policies or user.groups):
@@ -73,7 +77,8 @@ class PasswordCheck:
         raise OverloadedError("too many sign-ins are under way: try again")
 
     async def _verify(self, context: AdminContext, name: str, password: str) -> LdapPerson:
-        core, address = context.node.core, context.caller.remote
+        core = context.node.core
+        address = context.caller.remote
         access = await require_access(core)
         counted: dict[SignInAttempts, str] = {}
 

@@ -27,8 +27,10 @@ from ext.identity.ldap.errors import DirectoryDownError, DirectoryError
 from ext.identity.ldap.searches import DirectorySearch
 from ext.identity.ldap.users import LdapUsers
 
-_POLL_SECONDS, _RETRY_SECONDS = 10, 30
-_BATCH, _BATCH_SECONDS = 50, 120
+_POLL_SECONDS = 10
+_RETRY_SECONDS = 30
+_BATCH = 50
+_BATCH_SECONDS = 120
 
 _SYNCS = CounterMeter(
     "ldap_syncs_total", "Lookups of all known people in the LDAP directory by this node.", "result"
@@ -76,7 +78,8 @@ class Synchronizer:
     """Runs the lookups of one node."""
 
     def __init__(self, client: LdapClient) -> None:
-        self._client, self._woken = client, trio.Event()
+        self._client = client
+        self._woken = trio.Event()
 
     def wake(self) -> None:
         """Makes `run` read the settings and the status now."""
@@ -88,7 +91,8 @@ class Synchronizer:
         while True:
             with trio.move_on_after(pause):
                 await self._woken.wait()
-            self._woken, pause = trio.Event(), _POLL_SECONDS
+            self._woken = trio.Event()
+            pause = _POLL_SECONDS
             if node.layout.feature_level >= SECOND_LEVEL:
                 with suppress(
                     UnavailableError, ConfigError, NotFoundError
@@ -101,7 +105,8 @@ class Synchronizer:
             _FAILING.series.clear()
             _SYNCED.series.clear()
             return _POLL_SECONDS
-        interval, now = access.settings.sync_seconds, node.core.runtime.wall_ms()
+        interval = access.settings.sync_seconds
+        now = node.core.runtime.wall_ms()
 
         def claim(old: LdapSyncStatus | None) -> LdapSyncStatus:
             status = old or LdapSyncStatus()
@@ -121,7 +126,8 @@ class Synchronizer:
 
     async def sync(self, node: Node, access: LdapAccess) -> LdapSyncResult:
         """Looks up everybody, and records the outcome. Raises DirectoryError after storing what it has learned."""
-        runtime, registry = node.core.runtime, node.core.registries.of(SYNC_STATUS)
+        runtime = node.core.runtime
+        registry = node.core.registries.of(SYNC_STATUS)
 
         def record(problem: str, old: LdapSyncStatus | None) -> LdapSyncStatus:
             status = replace(old or LdapSyncStatus(), problem=problem[:1024])
@@ -140,9 +146,12 @@ class Synchronizer:
 
     async def _sync_all(self, node: Node, access: LdapAccess) -> LdapSyncResult:
         """An error that concerns one person keeps neither the others nor the groups from being looked up."""
-        users, changed, problems = await LdapUsers(node).all(), 0, []
+        users = await LdapUsers(node).all()
+        changed = 0
+        problems = []
         for start in range(0, len(users), _BATCH):
-            batch, now = users[start : start + _BATCH], node.core.runtime.wall_ms()
+            batch = users[start : start + _BATCH]
+            now = node.core.runtime.wall_ms()
             work = partial(_refresh_people, batch)
             answers = await self._client.run(access, work, now_ms=now, seconds=_BATCH_SECONDS)
             for user, answer in zip(batch, answers, strict=True):
@@ -162,7 +171,8 @@ class Synchronizer:
         return LdapSyncResult(len(users), changed)
 
     async def _sync_groups(self, node: Node, access: LdapAccess) -> None:
-        known, runtime = (await LdapUsers(node).grants()).grants, node.core.runtime
+        known = (await LdapUsers(node).grants()).grants
+        runtime = node.core.runtime
         found, problems = await self._client.run(
             access,
             partial(_refresh_groups, [one.group for one in known]),
@@ -194,7 +204,8 @@ def _refresh_groups(
     groups: Sequence[LdapGroup], search: DirectorySearch
 ) -> tuple[dict[LdapGroup, LdapGroup | None], list[str]]:
     """Returns what has become of the groups that can be looked up, and why the others cannot. It blocks."""
-    found, problems = dict[LdapGroup, LdapGroup | None](), list[str]()
+    found = dict[LdapGroup, LdapGroup | None]()
+    problems = list[str]()
     for group in groups:
         try:
             found[group] = search.refresh_group(group)

@@ -79,7 +79,8 @@ class LdapUsers:
 
         Nothing is stored if the person was updated after `user` was read, because that update may be the newer one.
         """
-        known, runtime = user.ldap, self._node.core.runtime
+        known = user.ldap
+        runtime = self._node.core.runtime
         assert known is not None
         person = replace(
             person,
@@ -111,8 +112,10 @@ class LdapUsers:
 
     async def _create(self, person: LdapPerson) -> User:
         """Creates the user and then its link. A repetition, or a concurrent call, finds that user under its name."""
-        editor, runtime = self._node.directory.editor, self._node.core.runtime
-        account, account_id = (await self.grants()).account, b""
+        editor = self._node.directory.editor
+        runtime = self._node.core.runtime
+        account = (await self.grants()).account
+        account_id = b""
         if account != DEFAULT_ACCOUNT:
             account_id = (await editor.read(account_name(account), Account))[0].account_id
         for name in _names_for(person):
@@ -135,7 +138,8 @@ class LdapUsers:
 
     def _report(self, name: str, old: LdapPerson, new: LdapPerson) -> None:
         before, after = ({group.dn for group in one.groups} for one in (old, new))
-        joined, left = tuple(sorted(after - before)), tuple(sorted(before - after))
+        joined = tuple(sorted(after - before))
+        left = tuple(sorted(before - after))
         change = UpdateLdapUser(name, new.dn, new.state, joined, left)
         with supervise_operation(change, _DIRECTORY_CALLER, self._node.core.runtime.emit):
             _CHANGES.add(1, (new.state,))

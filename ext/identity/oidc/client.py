@@ -51,7 +51,8 @@ class ProviderClient:
 
     def __init__(self, provider: Provider, runtime: Runtime) -> None:
         """Blocks while it loads certificates. Raises ConfigError if those or the given keys are invalid."""
-        self.provider, self._runtime = provider, runtime
+        self.provider = provider
+        self._runtime = runtime
         self._discovery: Discovery | None = None
         self._keys: Sequence[SigningKey] = ()
         self._fetched_at = self._began_at = self._tried_at = -math.inf
@@ -104,7 +105,8 @@ class ProviderClient:
 
     async def redeem(self, code: str, *, redirect_uri: str, verifier: str, secret: str) -> str:
         """Exchanges an authorization code for an ID token (RFC 6749, section 4.1.3, and RFC 7636)."""
-        discovery, client_id = await self.discover(), self.provider.client_id
+        discovery = await self.discover()
+        client_id = self.provider.client_id
         form = {
             "grant_type": "authorization_code",
             "code": code,
@@ -131,7 +133,8 @@ class ProviderClient:
             self._began_at = trio.current_time()
             try:
                 await self._fetch_keys()
-                self._problem, self._fetched_at = "", trio.current_time()
+                self._problem = ""
+                self._fetched_at = trio.current_time()
             except ProviderError as error:
                 if not self._problem:
                     self._runtime.emit(ProviderUnreachable(self.provider.name, str(error)))
@@ -165,7 +168,8 @@ class ProviderClient:
         self, url: str, form: Mapping[str, str] | None = None, basic: tuple[str, str] | None = None
     ) -> Mapping[str, Any]:
         """Returns the JSON object with which a URL answers a GET, or the POST of a form."""
-        method, body = "GET" if form is None else "POST", bytearray()
+        method = "GET" if form is None else "POST"
+        body = bytearray()
         headers = {"accept": "application/json", "accept-encoding": "identity"}
         try:
             async with fail_after_waiting(_REQUEST_SECONDS):

@@ -88,7 +88,8 @@ def verify_id_token(
 def _verify_signature(token: str, keys: Sequence[SigningKey]) -> dict[str, Any]:
     try:
         header = jws.extract_compact(token.encode(), registry=_REGISTRY).protected
-        algorithm, key_id = header["alg"], header.get("kid")
+        algorithm = header["alg"]
+        key_id = header.get("kid")
     except _MALFORMED:
         raise IdTokenError("the token is not a signed JWT") from None
     if algorithm not in ALGORITHMS:

@@ -39,9 +39,11 @@ async def _list(context: AdminContext, _: api.ListProviders) -> list[api.Provide
 
 
 async def _set(context: AdminContext, request: api.SetProvider) -> api.ProviderCheck:
-    core, editor = context.node.core, context.node.directory.editor
+    core = context.node.core
+    editor = context.node.directory.editor
     new = await _build_provider(context, request)
-    problem, is_changed = None, True
+    problem = None
+    is_changed = True
     try:
         await (await WebIdentities(core).client_of(new)).require_keys()
     except ProviderError as error:
@@ -77,7 +79,9 @@ async def _remove(context: AdminContext, request: api.RemoveProvider) -> None:
 
 async def _build_provider(context: AdminContext, request: api.SetProvider) -> Provider:
     """Validates the settings of a provider, and returns its record. Raises ConfigError or NotFoundError."""
-    settings, directory, core = request.settings, context.node.directory, context.node.core
+    settings = request.settings
+    directory = context.node.directory
+    core = context.node.core
     _check_settings(settings)
     if not settings.grants and not settings.policy_claim:
         feature = "a provider without a grant or a policy claim, which only roles can use,"
@@ -86,7 +90,8 @@ async def _build_provider(context: AdminContext, request: api.SetProvider) -> Pr
         raise ConfigError("a client secret needs a client id")
     for grant in settings.grants:
         await directory.require_policy(grant.policy)
-    account, account_id = settings.account or DEFAULT_ACCOUNT, b""
+    account = settings.account or DEFAULT_ACCOUNT
+    account_id = b""
     if account != DEFAULT_ACCOUNT:
         account_id = (await directory.editor.read(account_name(account), Account))[0].account_id
     secret = KeyPair(access_key=_PURPOSE, secret_key=request.client_secret)

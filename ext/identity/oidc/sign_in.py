@@ -75,7 +75,8 @@ class ProviderSignIn:
 
     def __init__(self, site: AdminSite, redirect_uris: Mapping[str, str]) -> None:
         self._redirect_uris = redirect_uris
-        self._site, self._core = site, site.node.core
+        self._site = site
+        self._core = site.node.core
         self._web = WebIdentities(self._core)
         self._authenticator = Authenticator(
             self._core, outage_actions=outage_actions(site.service.operations)
@@ -146,7 +147,8 @@ class ProviderSignIn:
 
     async def _sign_in(self, request: Request) -> NodeCredential:
         """Returns the session for a callback. Raises AdminError or ClusterError."""
-        provider, query = await self._find_provider(request), request.query_params
+        provider = await self._find_provider(request)
+        query = request.query_params
         flow = _Flow.of_cookie(request)
         state = flow.derive(f"state {provider.name}")
         if not flow.seed or not hmac.compare_digest(
@@ -173,7 +175,8 @@ class ProviderSignIn:
         return credential
 
     async def _redeem(self, request: Request, provider: Provider, flow: _Flow) -> WebOrigin:
-        client, sealed = await self._web.client_of(provider), provider.client_secret
+        client = await self._web.client_of(provider)
+        sealed = provider.client_secret
         token = await client.redeem(
             request.query_params["code"],
             redirect_uri=self._redirect_uri(request, provider, flow),

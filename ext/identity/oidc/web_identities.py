@@ -82,7 +82,8 @@ async def find_web_origin(
     core: Coordinator, provider: Provider, claims: Mapping[str, Any]
 ) -> WebOrigin:
     """Returns the origin for verified claims, which may have no policy. Raises IdTokenError or UnavailableError."""
-    policies, claimed = granted_policies(provider, claims), claimed_policies(provider, claims)
+    policies = granted_policies(provider, claims)
+    claimed = claimed_policies(provider, claims)
     if len(claimed) > MAX_CLAIMED_POLICIES:
         raise IdTokenError(f"the token names more than {MAX_CLAIMED_POLICIES} policies")
     for name in claimed:

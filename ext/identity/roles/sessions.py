@@ -68,7 +68,8 @@ class RoleSessions:
         self, caller: NodeCredential, request: RoleRequest, *, seconds: int, policy: str
     ) -> NodeCredential | None:
         """Returns a session of a role for the holder of an access key."""
-        role, identity = await self._find(request), caller.identity
+        role = await self._find(request)
+        identity = caller.identity
         if role is None and not self.meant_account(request):
             return None
         name = f"user/{identity.user}" if identity.user else "root"
@@ -85,7 +86,8 @@ class RoleSessions:
         role = await self._find(request)
         if role is None and not self.meant_account(request):
             return None
-        carried, name = carried_claims(provider, claims), f"oidc:{provider.name}:{claims['sub']}"
+        carried = carried_claims(provider, claims)
+        name = f"oidc:{provider.name}:{claims['sub']}"
         audiences = tuple(
             one for one in claim_values(claims, "aud") if one in audiences_of(provider)
         )
@@ -145,7 +147,8 @@ class RoleSessions:
         self, action: str, caller: AdminCaller, request: RoleRequest
     ) -> Iterator[dict[str, str]]:
         """Records who has assumed a role, or has tried to. The block can add fields to the record."""
-        record, status = {"role": request.arn[:256], "session_name": request.session_name[:64]}, 503
+        record = {"role": request.arn[:256], "session_name": request.session_name[:64]}
+        status = 503
         try:
             yield record
             status = 200

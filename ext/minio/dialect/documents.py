@@ -22,7 +22,8 @@ def repair_minio_document(body: bytes) -> bytes:
 
 
 def _format(node: Element, parent: str) -> str:
-    name, value = _NAMES.get(node.name, node.name), node.text.strip()
+    name = _NAMES.get(node.name, node.name)
+    value = node.text.strip()
     is_empty = not (value or node.children)
     if parent == "Part" and (is_empty or name in _OF_LISTED_PART):
         return ""

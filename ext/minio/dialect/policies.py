@@ -99,7 +99,8 @@ def _normalize(text: str, bucket: str) -> _Json | None:
 
 
 def _within_bucket(statement: _Json, bucket: str) -> _Json:
-    given, own = statement.get("Resource"), ARN + bucket
+    given = statement.get("Resource")
+    own = ARN + bucket
     resources = given if isinstance(given, list) else [given]
     others = [one for one in resources if one not in (f"{ARN}*", f"{own}*")]
     if len(others) == len(resources):

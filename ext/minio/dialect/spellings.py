@@ -15,7 +15,8 @@ from s3.protocol.router import QueryString, Route
 from s3.protocol.unsupported import BODY_CHECKSUMS, ETAG_CONDITIONS, GRANTS
 from s3.request import EXPECTED_OWNER, EXPECTED_SOURCE_OWNER
 
-_ACL, _TYPE = b"x-amz-acl", b"content-type"
+_ACL = b"x-amz-acl"
+_TYPE = b"content-type"
 # Clients send these without a value for an option that is not set.
 _OPTIONAL_HEADERS = frozenset({
     *map(str.encode, BODY_CHECKSUMS | ETAG_CONDITIONS | GRANTS), BUCKET_KEY, EXPECTED_OWNER, EXPECTED_SOURCE_OWNER,

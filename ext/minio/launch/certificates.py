@@ -10,7 +10,9 @@ from cluster.base.errors import ConfigError
 from cluster.base.memory_files import create_memory_file
 from ext.minio.launch.variables import MinioSettingUnused
 
-_CERTIFICATE, _KEY, _AUTHORITIES = "public.crt", "private.key", "CAs"
+_CERTIFICATE = "public.crt"
+_KEY = "private.key"
+_AUTHORITIES = "CAs"
 
 
 @attrs.frozen(kw_only=True)
@@ -27,8 +29,10 @@ def read_certs_dir(directory: Path, *, is_named: bool) -> Certificates:
     if not is_named and not os.access(directory, os.F_OK):
         return Certificates(settings={}, authorities=b"", unused=[])
     try:
-        certificate, key = directory / _CERTIFICATE, directory / _KEY
-        has_certificate, has_key = certificate.exists(), key.exists()
+        certificate = directory / _CERTIFICATE
+        key = directory / _KEY
+        has_certificate = certificate.exists()
+        has_key = key.exists()
         files = [one for one in sorted(directory.glob(f"{_AUTHORITIES}/*")) if one.is_file()]
         authorities = b"\n".join(one.read_bytes() for one in files)
         # Kubernetes keeps a mounted secret in hidden directories.

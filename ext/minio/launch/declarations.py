@@ -19,11 +19,9 @@ from s3.errors import S3Error
 from s3.protocol.names import check_bucket_name
 
 _Json = dict[str, Any]
-_BUCKETS, _WEBHOOK, _OPENID = (
-    "MINIO_DEFAULT_BUCKETS",
-    "MINIO_NOTIFY_WEBHOOK",
-    "MINIO_IDENTITY_OPENID",
-)
+_BUCKETS = "MINIO_DEFAULT_BUCKETS"
+_WEBHOOK = "MINIO_NOTIFY_WEBHOOK"
+_OPENID = "MINIO_IDENTITY_OPENID"
 _DISCOVERY_SECONDS = 5.0
 
 
@@ -92,7 +90,8 @@ def _provide_webhook(variable: str, name: str, url: str, token: str) -> Provisio
     if found := re.fullmatch(r"(\w+://)([^/?]*)@(.*)", url):  # a target's URL holds no credentials
         user, _, password = found[2].partition(":")
         basic = base64.b64encode(f"{unquote(user)}:{unquote(password)}".encode()).decode()
-        url, token = found[1] + found[3], token or f"Basic {basic}"
+        url = found[1] + found[3]
+        token = token or f"Basic {basic}"
     target: _Json = {"settings": {"kind": "webhook", "url": url}}
     target |= {"token": {"env": "token"}} if token else {}
     return Provision(
@@ -113,7 +112,9 @@ def _provide_provider(variables: Variables, suffix: str) -> Provision:
     def take(key: str) -> str:
         return variables.take(f"{_OPENID}_{key}{suffix}")
 
-    url, secret, roles = take("CONFIG_URL"), take("CLIENT_SECRET"), _split(take("ROLE_POLICY"))
+    url = take("CONFIG_URL")
+    secret = take("CLIENT_SECRET")
+    roles = _split(take("ROLE_POLICY"))
     settings: _Json = {
         "client_id": take("CLIENT_ID"),
         "label": take("DISPLAY_NAME"),

@@ -123,7 +123,8 @@ def _find_volumes(line: CommandLine, variables: Variables) -> Sequence[str]:
 
 
 def _translate_settings(line: CommandLine, variables: Variables, config: Config) -> dict[str, Any]:
-    listen, console = find_s3_address(line, variables), find_console_address(line, variables)
+    listen = find_s3_address(line, variables)
+    console = find_console_address(line, variables)
     host, _, port = listen.rpartition(":")
     if not console:
         console_port = config.admin_listen.rpartition(":")[2] or str(_CONSOLE_PORT)

@@ -130,7 +130,8 @@ def inspect_bucket_directories(
     entries: Sequence[Path],
 ) -> tuple[list[str], list[MinioFilesNotServed]]:
     """Like `find_bucket_directories`, for some entries of a volume."""
-    names, events = [], []
+    names = []
+    events = []
     for entry in entries:
         if entry.name in SYSTEM_ENTRIES or entry.name.startswith(_OWN_PREFIX):
             continue

@@ -51,7 +51,9 @@ class TargetAccess:
     """The settings of a target with its decrypted secrets. See AddTarget."""
 
     def __init__(self, settings: TargetSettings, token: str, signing_secret: str) -> None:
-        self.settings, self.token, self.signing_secret = settings, token, signing_secret
+        self.settings = settings
+        self.token = token
+        self.signing_secret = signing_secret
 
     @property
     def scheme(self) -> str:

@@ -26,8 +26,10 @@ class KafkaSender:
     """A Sender whose records have the subject as their key, so that the events of an object share a partition."""
 
     def __init__(self, access: TargetAccess) -> None:
-        settings, is_tls = access.settings, access.scheme == "kafkas"
-        self._topic, self._threads = settings.topic, SenderThreads()
+        settings = access.settings
+        is_tls = access.scheme == "kafkas"
+        self._topic = settings.topic
+        self._threads = SenderThreads()
         self._last_error = ""  # of a connection; the error of a message only says "timed out"
         self._polling = threading.Lock()
         protocol = "ssl" if is_tls else "plaintext"

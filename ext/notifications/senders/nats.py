@@ -30,11 +30,13 @@ class NatsSender:
     """
 
     def __init__(self, access: TargetAccess) -> None:
-        self._access, self._threads = access, SenderThreads()
+        self._access = access
+        self._threads = SenderThreads()
         self._tls = access.tls_context() if access.scheme == "tls" else None
         self._client: Client | None = None
         self._last_error: Exception | None = None  # that the library has reported on its own
-        self._connecting, self._loop = asyncio.Lock(), asyncio.new_event_loop()
+        self._connecting = asyncio.Lock()
+        self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._run_loop, name="nats", daemon=True).start()
 
     async def send(self, message: Notification, now: float) -> None:
@@ -67,7 +69,8 @@ class NatsSender:
             self._loop.run_forever()
 
     async def _publish(self, message: Notification) -> None:
-        client, settings = await self._connect(), self._access.settings
+        client = await self._connect()
+        settings = self._access.settings
         headers = {"Nats-Msg-Id": message.id}
         try:
             if settings.jetstream:
@@ -91,8 +94,10 @@ class NatsSender:
         async with self._connecting:
             if self._client is None or not self._client.is_connected:
                 await self._disconnect()
-                access, user = self._access, self._access.settings.user
-                self._client, self._last_error = Client(), None
+                access = self._access
+                user = self._access.settings.user
+                self._client = Client()
+                self._last_error = None
                 await self._client.connect(
                     [f"{access.scheme}://{host}" for host in access.hosts],
                     name="storectl",
@@ -110,7 +115,8 @@ class NatsSender:
             return self._client
 
     async def _disconnect(self) -> None:
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             await client.close()
 

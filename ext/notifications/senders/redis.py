@@ -20,7 +20,8 @@ class RedisSender:
 
     def __init__(self, access: TargetAccess) -> None:
         settings = access.settings
-        self._stream, self._threads = settings.topic, SenderThreads()
+        self._stream = settings.topic
+        self._threads = SenderThreads()
         tls = {"ssl_ca_data": settings.ca_certificates or None, "ssl_check_hostname": True}
         self._client = redis.Redis.from_url(
             settings.url,

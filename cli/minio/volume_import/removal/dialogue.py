@@ -19,7 +19,8 @@ from cli.output.text import format_size, plural
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
 
-_POLL_SECONDS, _POLLS_PER_LINE = 0.25, 40
+_POLL_SECONDS = 0.25
+_POLLS_PER_LINE = 40
 
 
 def remove_minio_files(

@@ -41,7 +41,8 @@ def pair_versions(history: Sequence[ListedVersion], stored: Sequence[Version]) -
             by_second[version.mtime_ms // 1000].append(version)
     # A gap would fit any copy from its second, so the versions that can be read choose first.
     for at in sorted(range(len(pairs)), key=lambda at: isinstance(history[at], UnreadableVersion)):
-        original, candidates = history[at], by_second[history[at].second]
+        original = history[at]
+        candidates = by_second[history[at].second]
         if pairs[at].stored is None:
             copy = next((version for version in candidates if _is_copy(original, version)), None)
             if copy is not None:

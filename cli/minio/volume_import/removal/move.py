@@ -111,7 +111,8 @@ class _Mover:
 
     async def move_stranded(self) -> None:
         """Moves the keys that `move_key` has put off, unless more versions are stranded than the operator accepted."""
-        run, report = self._run, MigrationReport()
+        run = self._run
+        report = MigrationReport()
         if not self._stranded:
             return
         count = await count_external(run, report, only_stranded=True)
@@ -146,7 +147,8 @@ class _Mover:
 
     async def _move_versions(self, found: VolumeKey, *, may_be_stranded: bool) -> str:
         """Returns why the key's files must stay, or an empty string."""
-        originals, key = self._run.originals, await StoredKey.read(self._run, found)
+        originals = self._run.originals
+        key = await StoredKey.read(self._run, found)
         if key.is_stranded and not may_be_stranded:
             return STRANDED  # a drive may be missing, which would complete what is left
         if not await key.has_all_versions():

@@ -61,12 +61,14 @@ class StoredKey:
     @classmethod
     async def read(cls, run: ImportRun, found: VolumeKey) -> "StoredKey":
         """Looks the key up in the store."""
-        bucket, key = await run.find_bucket(found.bucket), found.key.encode()
+        bucket = await run.find_bucket(found.bucket)
+        key = found.key.encode()
         stored: list[Version] = []
         while bucket is not None and len(key) <= MAX_OBJECT_KEY:
             behind = stored[-1].order if stored else None
             # Through the store, this would count as a waiting client, and the move would yield to itself.
-            context, unfenced = run.node.store.context, replace(bucket, epoch=ANY_EPOCH)
+            context = run.node.store.context
+            unfenced = replace(bucket, epoch=ANY_EPOCH)
             page = await list_key_versions(context, unfenced, key, behind, _PAGE_VERSIONS)
             stored += page
             if len(page) < _PAGE_VERSIONS:
@@ -138,10 +140,14 @@ class StoredKey:
     async def _copy_from(self, reader: Reader, version: Version) -> None:
         assert self._bucket is not None
         assert version.external is not None
-        context, watch = self._run.node.store.context, CommitWatch()
-        own, begun = context.key_ref(self._bucket, self._key), context.layout()
-        ref, first_id = healing_ref(own.row, own.set_id), context.draw_data_id()
-        members, parts = context.registers.members_for(ref), list[Part]()
+        context = self._run.node.store.context
+        watch = CommitWatch()
+        own = context.key_ref(self._bucket, self._key)
+        begun = context.layout()
+        ref = healing_ref(own.row, own.set_id)
+        first_id = context.draw_data_id()
+        members = context.registers.members_for(ref)
+        parts = list[Part]()
         members.require_free_space()
         # The bodies of a register must fit into one message, and it may have thousands of versions.
         is_inline = version.size <= INLINE_LIMIT and len(self.pairs) <= MOST_VERSIONS
@@ -150,7 +156,8 @@ class StoredKey:
                 if is_inline and members.takes_bodies and version.upload_id is None:
                     data = await read_body(reader, version.size)
                     body = BodyRef(BodyId(first_id), len(data), xxhash.xxh3_128_digest(data))
-                    local, bodies = LocalData(body), {body.id: data}
+                    local = LocalData(body)
+                    bodies = {body.id: data}
                 else:
                     for size in version.external.part_sizes or [version.size]:
                         await self._add_part(
@@ -179,7 +186,8 @@ class StoredKey:
     async def _add_part(self, ref: RegisterRef, source: "_PartSource", parts: list[Part]) -> None:
         """Stores the next part durably, and reads it back."""
         context = self._run.node.store.context
-        md5, written = hashlib.md5(usedforsecurity=False), xxhash.xxh3_128()
+        md5 = hashlib.md5(usedforsecurity=False)
+        written = xxhash.xxh3_128()
         request = PutRequest(
             source=source,
             digests=[md5, written],

@@ -34,9 +34,12 @@ async def survey_removal(
 
     `activity` is from before its start.
     """
-    state, report, originals = run.state, MigrationReport(), run.originals
+    state = run.state
+    report = MigrationReport()
+    originals = run.originals
     if state.phase is not ImportPhase.MOVING:
-        survey.accepted_gaps, survey.is_changed = state.accepted_gaps, state.has_ignored_changes
+        survey.accepted_gaps = state.accepted_gaps
+        survey.is_changed = state.has_ignored_changes
         if not (survey.is_changed or activity <= state.activity):
             survey.is_changed = await find_changes(run) is not None
     statuses = await run.node.core.drive_statuses()
@@ -92,7 +95,8 @@ async def _survey_key(
         if stored is None and isinstance(original, UnreadableVersion):
             found.report(original.reason, original.version_id)
     gaps = sum(finding.is_loss for finding in found.findings)
-    survey.gaps, survey.missing = survey.gaps + gaps, survey.missing + gaps
+    survey.gaps = survey.gaps + gaps
+    survey.missing = survey.missing + gaps
     for original, stored in key.pairs:
         if stored is None:
             if not isinstance(original, UnreadableVersion):

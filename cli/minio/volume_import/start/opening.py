@@ -33,7 +33,8 @@ async def open_import(run: ImportRun, preparation: Preparation, ignored_changes:
 
 
 async def _load_state(run: ImportRun, activity: frozenset[int]) -> None:
-    node, layout = run.node, run.node.layout
+    node = run.node
+    layout = run.node.layout
     record = await trio.to_thread.run_sync(
         read_import_record, run.originals.paths, lineage_of(layout)
     )
@@ -83,7 +84,8 @@ async def _check_for_changes(run: ImportRun, activity: frozenset[int], ignored: 
 
 
 def _describe_changes(run: ImportRun, consent: str) -> str:
-    paths, state = run.originals.paths, run.state
+    paths = run.originals.paths
+    state = run.state
     what = "has changed since it was imported" if state.fingerprint else "may not be in this store"
     loss = (
         ""

@@ -45,7 +45,8 @@ from s3.delegation import DelegatedS3
 from s3.http.server import HttpServer, ServerSettings
 
 _SOCKET_DIRECTORY = "import"  # in the state directory
-_PAGE_VERSIONS, _DELETIONS_AT_ONCE = 1000, 64
+_PAGE_VERSIONS = 1000
+_DELETIONS_AT_ONCE = 64
 
 
 @attrs.frozen(kw_only=True)
@@ -60,9 +61,13 @@ class Preparation:
 
     async def carry_out(self, run: ImportRun, activity: frozenset[int]) -> None:
         """Enters the phase SWEEPING. `activity` is from before anything was read. Raises ClusterError and OSError."""
-        node, originals, lines = run.node, run.originals, io.StringIO()
-        report, sampled = MigrationReport(lines), io.StringIO()
-        sample, (room, _) = MigrationReport(sampled), await run.measure_space()
+        node = run.node
+        originals = run.originals
+        lines = io.StringIO()
+        report = MigrationReport(lines)
+        sampled = io.StringIO()
+        sample = MigrationReport(sampled)
+        (room, _) = await run.measure_space()
         checked_ms = max(node.core.runtime.wall_ms(), max(activity, default=0) // 10**6)
         try:
             await originals.run(partial(sample_keys, originals, sample, room))
@@ -84,7 +89,8 @@ class Preparation:
         )
         await originals.run(partial(require_unused, originals.paths, activity))
         gaps = _count_gaps(report) + _count_gaps(sample)
-        is_refused, first = gaps > self.accepted_gaps, originals.paths[0]
+        is_refused = gaps > self.accepted_gaps
+        first = originals.paths[0]
         # Otherwise the sweep reports the gaps of the sample.
         text = lines.getvalue() + (sampled.getvalue() if is_refused else "")
         await originals.run(partial(append_to_report, first, text.encode(), begins=True))

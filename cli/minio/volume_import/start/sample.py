@@ -20,7 +20,8 @@ from cli.output.text import format_size
 from cluster.base.clock import MAX_HLC, Ballot
 from cluster.base.errors import ConfigError
 
-_SAMPLE_KEYS, _SAMPLE_SECONDS = 2000, 2.0
+_SAMPLE_KEYS = 2000
+_SAMPLE_SECONDS = 2.0
 _TURN_KEYS = 20
 _ROW_BYTES = 100  # of a row of the index, besides its key and its versions
 # From the bytes of rows to those in the index, for which up to 1.25 was measured. A journal gives way to data.
@@ -34,7 +35,8 @@ def sample_keys(originals: Originals, report: MigrationReport, room: int) -> Non
 
     All keys are read only if the number of files on the file system leaves that in doubt.
     """
-    names, sizes = originals.volume.bucket_names(), list[int]()
+    names = originals.volume.bucket_names()
+    sizes = list[int]()
     walks = [originals.walk(name, KeyRange(names_at_once=_SAMPLE_KEYS)) for name in names]
     deadline = time.monotonic() + _SAMPLE_SECONDS  # noqa: TID251 - no event loop runs in this thread
     while walks and len(sizes) < _SAMPLE_KEYS and time.monotonic() < deadline:  # noqa: TID251
@@ -64,7 +66,8 @@ def _estimate_record(found: VolumeKey) -> int:
 
 def _bound_keys(volume: Volume) -> int:
     """Returns how many keys the volume would have if its file systems held nothing else."""
-    inodes_per_key, keys = 1 if isinstance(volume, FileVolume) else 2, 0
+    inodes_per_key = 1 if isinstance(volume, FileVolume) else 2
+    keys = 0
     for erasure_set in volume.sets:
         usage = os.statvfs(next(iter(erasure_set.drives)))
         by_size = (usage.f_blocks - usage.f_bfree) * usage.f_frsize // _FILE_BYTES

@@ -41,5 +41,6 @@ class SocketS3(RemoteS3):
     def _error(self, status: int, body: bytes) -> RemoteError:
         error = super()._error(status, body)
         if status == 507 or error.is_transient:
-            error.status, error.was_retried = 0, status == 507
+            error.status = 0
+            error.was_retried = status == 507
         return error

@@ -13,8 +13,12 @@ from cluster.engine.index.sqlite import PAGE_BYTES, RESERVED_BYTES
 USABLE_BYTES = PAGE_BYTES - RESERVED_BYTES
 OVERFLOW_BYTES = USABLE_BYTES - 4  # of payload, after the number of the next overflow page
 MIN_LOCAL_BYTES = (USABLE_BYTES - 12) * 32 // 255 - 23  # of a payload that overflows
-INDEX_INNER, TABLE_INNER, INDEX_LEAF, TABLE_LEAF = 2, 5, 10, 13
-_MAX_TABLE_BYTES, _MAX_INDEX_BYTES = USABLE_BYTES - 35, (USABLE_BYTES - 12) * 64 // 255 - 23
+INDEX_INNER = 2
+TABLE_INNER = 5
+INDEX_LEAF = 10
+TABLE_LEAF = 13
+_MAX_TABLE_BYTES = USABLE_BYTES - 35
+_MAX_INDEX_BYTES = (USABLE_BYTES - 12) * 64 // 255 - 23
 _HEADER = struct.Struct(">BxxHHx")  # the kind, the number of cells, and the offset of their content
 _NUMBER = struct.Struct(">I")  # of a page
 _MIN_CELL_BYTES = 4
@@ -55,7 +59,9 @@ class TreePage(NamedTuple):
 
     def pack(self) -> bytes:
         """Returns the page, without its checksum."""
-        page, end, offsets = bytearray(PAGE_BYTES), USABLE_BYTES, []
+        page = bytearray(PAGE_BYTES)
+        end = USABLE_BYTES
+        offsets = []
         for cell in self.cells:
             end -= max(len(cell.stored), _MIN_CELL_BYTES)
             page[end : end + len(cell.stored)] = cell.stored
@@ -85,9 +91,13 @@ def parse_node(page: bytes, start: int = 0) -> TreePage:
 
 
 def _parse_cell(page: bytes, kind: int, start: int) -> Cell:
-    at, child, size, rowid = start, 0, 0, None
+    at = start
+    child = 0
+    size = 0
+    rowid = None
     if kind in {INDEX_INNER, TABLE_INNER}:
-        child, at = read_number(page, at), at + _NUMBER.size
+        child = read_number(page, at)
+        at = at + _NUMBER.size
     if kind != TABLE_INNER:
         size, at = _read_varint(page, at)
     if kind in {TABLE_INNER, TABLE_LEAF}:
@@ -111,7 +121,8 @@ def decode_columns(payload: bytes) -> Iterator[Column]:
     end = header_end
     while at < header_end:
         serial_type, at = _read_varint(payload, at)
-        start, end = end, end + _INTEGER_BYTES.get(serial_type, max(0, serial_type - 12) // 2)
+        start = end
+        end = end + _INTEGER_BYTES.get(serial_type, max(0, serial_type - 12) // 2)
         if end > len(payload):
             return
         if serial_type in _CONSTANTS:

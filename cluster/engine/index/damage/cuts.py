@@ -30,7 +30,8 @@ class BadPageError(DamagedIndexError):
     def __init__(self, page: int, error: OSError | None = None) -> None:
         what = f"cannot be read from the disk ({error.strerror})" if error else "fails its checksum"
         super().__init__(f"page {page} of meta.db {what}")
-        self.page, self.error = page, error
+        self.page = page
+        self.error = error
 
 
 class Fragment(msgspec.Struct, frozen=True, array_like=True):
@@ -100,7 +101,9 @@ def plan_cut(read: ReadPage, path: Sequence[Step]) -> Cut | None:
     if not path:
         return None
     page, node, at = path[-1]
-    left, detached, size = node.without(at), [], 0
+    left = node.without(at)
+    detached = []
+    size = 0
     if left.last_child and not left.cells:
         try:
             left = _read_node(read, left.last_child)  # the tree loses a level
@@ -141,7 +144,8 @@ def _bound_loss(
     lost = [at for at in range(len(before), len(known)) if known[at].row is None]
     if not lost:  # the page has become readable again
         return FIRST_ROW, FIRST_ROW
-    first, last = known[lost[0]].key, known[lost[-1]].key
+    first = known[lost[0]].key
+    last = known[lost[-1]].key
     smaller = [one.key + b"\0" for one in known[: lost[0]] if one.key]
     following = [*known[lost[-1] + 1 :], *(_read_row(read, cell) for cell in behind)]
     _, node, at = path[-1]
@@ -176,7 +180,8 @@ def _list_subtree(read: ReadPage, page: int) -> Iterator[_Detached]:
 
 
 def _read_row(read: ReadPage, cell: Cell) -> _Detached:
-    payload, unread = cell.local, None
+    payload = cell.local
+    unread = None
     try:
         payload = _read_payload(read, cell)
     except BadPageError as damage:
@@ -196,7 +201,8 @@ def _read_node(read: ReadPage, page: int) -> TreePage:
 
 
 def _read_payload(read: ReadPage, cell: Cell) -> bytes:
-    payload, page = bytearray(cell.local), cell.overflow
+    payload = bytearray(cell.local)
+    page = cell.overflow
     while len(payload) < cell.size:
         content = read(page)
         payload += content[4 : btree.USABLE_BYTES]

@@ -87,7 +87,9 @@ def list_restorable(detachments: Sequence[Detachment], losses: Losses) -> Iterat
 def recover_rows(read: ReadPage, detachment: Detachment) -> Recovered:
     """Reads some pages of a detachment again. It goes depth first, which keeps the list of fragments short."""
     rows: list[Sequence[Column]] = []
-    waiting, damaged, count = list(detachment.fragments), [], 0
+    waiting = list(detachment.fragments)
+    damaged = []
+    count = 0
     while waiting and count < _PAGES_AT_A_TIME:
         fragment = waiting.pop()
         try:
@@ -96,7 +98,9 @@ def recover_rows(read: ReadPage, detachment: Detachment) -> Recovered:
             damaged.append(fragment)
             continue
         if all(_belongs(row, detachment) for row in found):
-            rows, waiting, count = rows + found, waiting + below, count + 1
+            rows = rows + found
+            waiting = waiting + below
+            count = count + 1
         else:
             damaged.append(fragment)
     return Recovered(rows, replace(detachment, fragments=(*reversed(damaged), *waiting)))

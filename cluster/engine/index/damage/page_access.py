@@ -24,7 +24,8 @@ FRAME_HEADER_BYTES = 24  # before each page in the log; it begins with the numbe
 
 class _Overlay(apsw.VFS):
     def __init__(self, base: str) -> None:
-        self.name, self.base = f"overlay-{id(self)}", base
+        self.name = f"overlay-{id(self)}"
+        self.base = base
         self.shown: dict[int, bytes] = {}
         self.read: set[int] = set()
         super().__init__(self.name, base)
@@ -39,7 +40,8 @@ class _OverlaidFile(apsw.VFSFile):
     def __init__(
         self, vfs: _Overlay, name: str | apsw.URIFilename | None, flags: list[int]
     ) -> None:
-        self._vfs, self._is_log = vfs, bool(flags[0] & apsw.SQLITE_OPEN_WAL)
+        self._vfs = vfs
+        self._is_log = bool(flags[0] & apsw.SQLITE_OPEN_WAL)
         super().__init__(vfs.base, name, flags)
 
     def xRead(self, amount: int, offset: int) -> bytes:  # noqa: N802
@@ -99,7 +101,8 @@ class PageAccess(IndexCheck):
     @contextmanager
     def _showing(self, pages: dict[int, bytes]) -> Iterator[None]:
         self.drop_cache()
-        self._overlay.shown, earlier = pages, set(self.pages_read)
+        self._overlay.shown = pages
+        earlier = set(self.pages_read)
         self.pages_read.clear()
         try:
             yield
@@ -113,7 +116,8 @@ class PageAccess(IndexCheck):
 
 def _make_carrier(page: int) -> bytes:
     """Returns a leaf whose row 1 is a BLOB that overflows into exactly this page."""
-    size, header_bytes = btree.MIN_LOCAL_BYTES + btree.OVERFLOW_BYTES, 3
+    size = btree.MIN_LOCAL_BYTES + btree.OVERFLOW_BYTES
+    header_bytes = 3
     header = bytes([header_bytes]) + _pack_varint(2 * (size - header_bytes) + 12)
     local = header.ljust(btree.MIN_LOCAL_BYTES, b"\0")
     cell = _pack_varint(size) + b"\1" + local + struct.pack(">I", page)

@@ -24,7 +24,9 @@ class ExternalIndex:
     """
 
     def __init__(self, root: Path, place: Path, drive: DriveId, files: FileOps) -> None:
-        self._root, self._place, self._noted = root, place, dict[str, bytes]()
+        self._root = root
+        self._place = place
+        self._noted = dict[str, bytes]()
         self.acknowledged = int(read_note(root, COMMIT_NOTE) or 0)
         mark_opened(root, drive)
         files.sync_directory(root)  # the process may have died before the link was durable
@@ -35,7 +37,8 @@ class ExternalIndex:
                 self.release = DriveLock(place).release
                 on_error.callback(self.release)
                 attach_index(root, place, files)
-                self._identity, self.disk = self._identify(), files.disk_id(place)
+                self._identity = self._identify()
+                self.disk = files.disk_id(place)
             except OSError as error:
                 if is_shortage(error):
                     raise

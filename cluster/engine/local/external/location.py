@@ -52,7 +52,8 @@ def find_index(root: Path, directories: Sequence[Path] = ()) -> Path:
     """
     if not is_external(root):
         return root
-    linked, problem = (root / (root / INDEX_FILE).readlink()).parent, ""
+    linked = (root / (root / INDEX_FILE).readlink()).parent
+    problem = ""
     named = sorted((one / linked.name for one in directories), key=lambda one: one != linked)
     for place in (*named, linked):
         try:
@@ -82,7 +83,8 @@ def check_owner(root: Path, place: Path) -> None:
 
 def is_owner(root: Path, place: Path) -> bool:
     """Returns whether `place` was last used with this very drive, and not with a copy. Raises OSError."""
-    then, now = _read_owner(place), observe_drive(root.resolve(), ())
+    then = _read_owner(place)
+    now = observe_drive(root.resolve(), ())
     return then is not None and (then.drive.path, then.drive.inode) == (now.path, now.inode)
 
 

@@ -105,7 +105,9 @@ def _remove(place: Path) -> None:
 
 
 def _copy(source: Path, target: Path, files: FileOps, on_progress: Callable[[], None]) -> None:
-    fd, written, read_back = files.create(target), 0, 0
+    fd = files.create(target)
+    written = 0
+    read_back = 0
     try:
         os.ftruncate(fd, source.stat().st_size)
         for piece in _read(source, files):

@@ -94,7 +94,8 @@ class JournalEvidence:
 
     def explain_rebuild(self) -> str:
         """Returns why the index is to be replaced, or "" if it stays."""
-        index, last = self.index, self.end.entry
+        index = self.index
+        last = self.end.entry
         if index.exists and self.is_outdated:
             return ""
         if index.exists and self.is_live_copy:

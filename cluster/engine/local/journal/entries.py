@@ -93,7 +93,8 @@ def wall_ms() -> int:
 
 def pack_frame(salt: bytes, offset: int, entry: bytes) -> bytes:
     """Returns the frame of an encoded entry. It is valid only at this offset of the file with this salt."""
-    length, crc = len(entry), crc32c.crc32c(entry, offset & 0xFFFF_FFFF, gil_release_mode=0)
+    length = len(entry)
+    crc = crc32c.crc32c(entry, offset & 0xFFFF_FFFF, gil_release_mode=0)
     return _HEAD.pack(salt, length, crc) + entry + _FOOT.pack(length)
 
 
@@ -102,7 +103,9 @@ class JournalReader:
 
     def __init__(self, fd: int, files: FileOps, read_ahead: int = 0) -> None:
         """Reading `read_ahead` bytes at a time saves system calls, but a bad sector then hides that many before it."""
-        self._fd, self._files, self.size = fd, files, os.fstat(fd).st_size
+        self._fd = fd
+        self._files = files
+        self.size = os.fstat(fd).st_size
         self._read_ahead = read_ahead
         self._buffer = bytearray()
         self._buffer_offset = 0

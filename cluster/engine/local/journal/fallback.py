@@ -79,9 +79,11 @@ class VersionFallback:
         """
         found = list(self._find_formers(as_of_ms))
         for start in range(0, len(found), _KEYS_AT_A_TIME):
-            batch, fallbacks = Batch(), []
+            batch = Batch()
+            fallbacks = []
             for head, former in found[start : start + _KEYS_AT_A_TIME]:
-                lost, version = decode_state(head.state).versions[0], former.version
+                lost = decode_state(head.state).versions[0]
+                version = former.version
                 if self._is_held(head, version) or self._put_back(head, former, batch):
                     fallbacks.append(
                         Fallback(head.row, version.mtime_ms, version.etag, lost.mtime_ms)
@@ -99,12 +101,14 @@ class VersionFallback:
         # During a pause no data is collected, so the versions that the copy lacks were written after it began.
         since_ms = 0 if self._was_paused() else as_of_ms - self._grace_ms
         for time_ms, former in self._read_formers():
-            row, version = RowKey(former.row), former.version
+            row = RowKey(former.row)
+            version = former.version
             if row not in best and not self._read_if_lacking(row):
                 continue
             # A file in the copy shows that its version is recent. The index has no such evidence.
             is_recent = has_files(version) or time_ms > since_ms
-            known, ballot = best[row], version.version_ballot.pack()
+            known = best[row]
+            ballot = version.version_ballot.pack()
             if is_recent and not any(map(self._shards.lacks, former.parts)):
                 known[former.successor] = former
             elif ballot in known:
@@ -159,7 +163,8 @@ class VersionFallback:
 
     def _put_back(self, head: HeadRow, former: FormerVersion, batch: Batch) -> bool:
         """Adds the former version to the row in `batch`, unless a null version with data is in its way."""
-        state, version = decode_state(head.state), former.version
+        state = decode_state(head.state)
+        version = former.version
         if has_moved(version, state):  # the record may not hold its id any more
             version = replace(version, version_id=None, null_order=version.order)
         replaced = [held for held in state.versions if held.version_id == version.version_id]
@@ -181,7 +186,8 @@ class VersionFallback:
         return True
 
     def _write_row(self, head: HeadRow, state: KeyState, new_body: bytes, batch: Batch) -> None:
-        rowids, needed = unpack_bodies(head.bodies), state.body_ids()
+        rowids = unpack_bodies(head.bodies)
+        needed = state.body_ids()
         batch.drop_bodies.update(rowids.pop(body) for body in rowids.keys() - needed)
         for body in needed - rowids.keys():
             self.last_body += 1

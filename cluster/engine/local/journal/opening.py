@@ -227,7 +227,8 @@ class IndexOpening:
                 raise DamagedIndexError(_TORN_COPY.format(_describe(error))) from error
 
     def _inspect(self, *, is_copied: bool, was_open: bool) -> FoundIndex:
-        path, damage = self._place / INDEX_FILE, ""
+        path = self._place / INDEX_FILE
+        damage = ""
         if not path.exists() or not (status := path.stat()).st_size:
             return FoundIndex(exists=False, is_copied=is_copied, damage="it is missing or empty")
         names = COMMIT_SEQ, JOURNALED, "clean", "layout"
@@ -251,7 +252,9 @@ class IndexOpening:
 
     def _rebuild(self, found: JournalEvidence, reason: str, *, has_failed: bool) -> PreparedIndex:
         """Replaces an existing index only by one that has all commits of the journal."""
-        new, files, index = self._place / NEXT_INDEX, self._files, found.index
+        new = self._place / NEXT_INDEX
+        files = self._files
+        index = found.index
         try:
             files.unlink(new)
             files.unlink(self._place / BALLAST_FILE)  # the opening creates it again

@@ -56,7 +56,8 @@ def build_index(root: Path, target: Path, files: FileOps, vfs: str = CHECKSUM_VF
 
 def _replay(journal: JournalReader, db: apsw.Connection) -> str:
     changes: list[Change] = []
-    has_snapshot, loss = False, ""
+    has_snapshot = False
+    loss = ""
     try:
         for entry, _ in journal.read_entries():
             if isinstance(entry, JournalCommit):

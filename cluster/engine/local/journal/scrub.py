@@ -29,7 +29,8 @@ class JournalScrub:
         """
         if not self._offset:
             self._salt, self._stop = self._journal.extent
-        start, self._offset = self._offset, 0
+        start = self._offset
+        self._offset = 0
         if start >= self._stop:
             return 0, None
         found = self._verify(start)
@@ -42,7 +43,8 @@ class JournalScrub:
         return found - start, None
 
     def _verify(self, start: int) -> int | Damage:
-        fd, offset = self._files.open_read(self._root / JOURNAL_FILE), start
+        fd = self._files.open_read(self._root / JOURNAL_FILE)
+        offset = start
         try:
             self._files.drop_cache(fd)
             reader = JournalReader(fd, self._files)

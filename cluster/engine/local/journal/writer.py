@@ -58,9 +58,14 @@ class _JournalFile:
     """A journal that is open for appending. One thread may sync it while another appends."""
 
     def __init__(self, fd: int, salt: bytes, size: int, files: FileOps) -> None:
-        self.fd, self.salt, self.size, self._files = fd, salt, size, files
-        self.synced_bytes, self._lock = 0, threading.Lock()
-        self.inode, self._error = os.fstat(fd).st_ino, list[OSError]()
+        self.fd = fd
+        self.salt = salt
+        self.size = size
+        self._files = files
+        self.synced_bytes = 0
+        self._lock = threading.Lock()
+        self.inode = os.fstat(fd).st_ino
+        self._error = list[OSError]()
 
     def append(self, entry: bytes) -> None:
         frame = pack_frame(self.salt, self.size, entry)
@@ -69,7 +74,8 @@ class _JournalFile:
     def truncate(self, size: int) -> None:
         with self._lock:
             os.ftruncate(self.fd, size)
-            self.size, self.synced_bytes = size, 0
+            self.size = size
+            self.synced_bytes = 0
 
     def sync(self) -> None:
         """Makes the entries durable. A failure is final (I14)."""
@@ -86,7 +92,8 @@ class _JournalFile:
 
     def close(self) -> None:
         with self._lock, suppress(OSError):
-            fd, self.fd = self.fd, -1
+            fd = self.fd
+            self.fd = -1
             self._files.close(fd)
 
 
@@ -110,8 +117,11 @@ class Journal:
         make_space: Callable[[], None],
     ) -> None:
         """`committing` must be held during each `commit`. `make_space` is called if the file system is full."""
-        self._root, self._drive, self._files = root, drive, files
-        self._committing, self._make_space = committing, make_space
+        self._root = root
+        self._drive = drive
+        self._files = files
+        self._committing = committing
+        self._make_space = make_space
         self._file: _JournalFile | None = None
         self._rewrite: Generator[bool, None, None] | None = None
         self._backlog: deque[tuple[int, bytes]] | None = None  # the commits that a rewrite lacks
@@ -181,7 +191,9 @@ class Journal:
         """Appends a batch, and then has it applied to the index. Raises what `apply` raises, or OSError."""
         if "layout" in batch.ctl:
             self._follow_layout(batch.ctl["layout"])
-        before, file, size = self._commit, self._file, self._file.size if self._file else 0
+        before = self._commit
+        file = self._file
+        size = self._file.size if self._file else 0
         number = int(batch.ctl.get(COMMIT_SEQ, before))
         if file is not None or self._backlog is not None:
             self._append(batch, number)
@@ -273,7 +285,8 @@ class Journal:
 
     def sync(self) -> None:
         """Makes the commits so far durable, and notices if the file was deleted or replaced. Raises OSError."""
-        commit, file = self._commit, self._file
+        commit = self._commit
+        file = self._file
         if file is None:
             return
         try:
@@ -301,24 +314,24 @@ class Journal:
         The notes of the versions that were replaced within the last `keep_ms` are taken over.
         Raises OSError, apsw.Error or RewriteInterruptedError, after which the next call begins again.
         """
-        steps, self._rewrite = (
-            self._rewrite or self._write_anew(open_index, is_whole, keep_ms),
-            None,
-        )
+        steps = self._rewrite or self._write_anew(open_index, is_whole, keep_ms)
+        self._rewrite = None
         if next(steps, False):
             self._rewrite = steps
         return self._rewrite is not None
 
     def cancel_rewrite(self) -> None:
         """Removes an unfinished rewrite. No thread may be in `rewrite_some`."""
-        steps, self._rewrite = self._rewrite, None
+        steps = self._rewrite
+        self._rewrite = None
         if steps is not None:
             steps.close()
 
     def _write_anew(
         self, open_index: Callable[[], Index], is_whole: Callable[[], bool], keep_ms: int
     ) -> Generator[bool, None, None]:
-        path, backlog = self._root / NEXT_JOURNAL, deque[tuple[int, bytes]]()
+        path = self._root / NEXT_JOURNAL
+        backlog = deque[tuple[int, bytes]]()
 
         def catch_up(commit: int) -> None:
             if self._backlog is not backlog or not self.is_wanted:
@@ -351,7 +364,9 @@ class Journal:
                 on_error.pop_all()
                 if self._file is not None:  # freeing its blocks takes too long for this lock
                     stack.callback(self._file.close)
-                self._file, self._synced, self.is_suspect = new, self._commit, False
+                self._file = new
+                self._synced = self._commit
+                self.is_suspect = False
                 self._backlog = None
                 self._due_ms = self._next_due_ms
                 self._sync_name()
@@ -405,7 +420,8 @@ class Journal:
             raise
 
     def _end_rewrite(self) -> None:
-        self._backlog, self.rewritten_bytes = None, 0
+        self._backlog = None
+        self.rewritten_bytes = 0
         with suppress(OSError):
             self._files.unlink(self._root / NEXT_JOURNAL)
 
@@ -424,6 +440,7 @@ class Journal:
         self._close_file()
 
     def _close_file(self) -> None:
-        file, self._file = self._file, None
+        file = self._file
+        self._file = None
         if file is not None:
             file.close()

@@ -11,7 +11,8 @@ class DeferredStage:
     def __init__(
         self, prepare: Callable[[], Awaitable[None]], open_stage: Callable[[], Stage]
     ) -> None:
-        self._prepare, self._open_stage = prepare, open_stage
+        self._prepare = prepare
+        self._open_stage = open_stage
         self._stage: Stage | None = None
         self._is_aborted = False
 

@@ -83,9 +83,14 @@ class IndexedDrive(ABC):
     cost = 0.0
 
     def __init__(self, storage: DriveStorage, opening: DriveOpening, threads: FileThreads) -> None:
-        runtime, settings = opening.runtime, opening.settings
-        self.storage, self.root, self.drive_id = storage, storage.root, opening.drive
-        self._runtime, self._settings, self._threads = runtime, settings, threads
+        runtime = opening.runtime
+        settings = opening.settings
+        self.storage = storage
+        self.root = storage.root
+        self.drive_id = opening.drive
+        self._runtime = runtime
+        self._settings = settings
+        self._threads = threads
         threads.running.drive = opening.drive.hex()[:8]
         errors = opening.errors or ErrorCounter(opening.drive, runtime)
         self.health = DriveHealth(opening.drive, storage.root, runtime.emit, errors)
@@ -98,7 +103,8 @@ class IndexedDrive(ABC):
             storage.apply, threads.running, self._report_bug, on_idle=storage.drop_cache
         )
         start_reader = partial(ReaderThread, storage.open_reader, threads.running, self._report_bug)
-        self._reader, self._scanner = start_reader(), start_reader()
+        self._reader = start_reader()
+        self._scanner = start_reader()
         self._prefetcher = PrefetchThreads(start_reader)
         self._commits = GroupCommit(
             lambda batch, on_committed: self._writer.begin(
@@ -460,7 +466,8 @@ class IndexedDrive(ABC):
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        repair, backlog = None, Backlog()
+        repair = None
+        backlog = Backlog()
         if self.state in ANSWERING:
             with suppress(DriveError):  # the state then says what is wrong
                 await self.check_location()
@@ -529,7 +536,8 @@ class IndexedDrive(ABC):
     async def wait_closed(self) -> None:
         """Waits, after `aclose`, until all disk I/O has returned and the drive is unlocked."""
         if self._closed is None:
-            loop, closed = loop_calls(), trio.Event()
+            loop = loop_calls()
+            closed = trio.Event()
             close = partial(self._join_threads, checkpoint=not self._commits.failed)
             await start_thread(close, lambda _: loop.soon(closed.set))
             self._closed = closed

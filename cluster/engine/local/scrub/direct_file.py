@@ -59,7 +59,8 @@ class DirectFile:
         data = self._try_read(start, length)
         if not isinstance(data, OSError):
             return FilePiece(start, data, {})
-        pages, unreadable = [], {}
+        pages = []
+        unreadable = {}
         for offset in range(start, min(start + length, os.fstat(self._direct).st_size), PAGE_BYTES):
             page = self._try_read(offset, PAGE_BYTES)
             if isinstance(page, OSError):

@@ -36,7 +36,9 @@ class SmallFiles:
     """
 
     def __init__(self, root: Path, drive: DriveId, files: FileOps) -> None:
-        self._root, self._drive, self._files = root, drive, files
+        self._root = root
+        self._drive = drive
+        self._files = files
         self._known: dict[str, tuple[_Version, bytes | None]] = {}
         self.found_at_opening: dict[str, Damage] = {}
 

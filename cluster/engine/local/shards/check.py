@@ -88,7 +88,9 @@ class _Pieces:
     """A sequential reader that fetches a file in large, page-aligned pieces."""
 
     def __init__(self, fd: int, size: int, files: FileOps, buffer: memoryview) -> None:
-        self._fd, self.size, self._files = fd, size, files
+        self._fd = fd
+        self.size = size
+        self._files = files
         self._buffer = buffer[: (size // _PAGE_BYTES + 1) * _PAGE_BYTES]
         self._start = self._stop = 0
         self.bytes_read = 0

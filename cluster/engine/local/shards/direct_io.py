@@ -22,7 +22,8 @@ class WholePages:
     """An appender that holds back a partial last page until `finish`. It is not thread-safe."""
 
     def __init__(self, fd: int, files: FileOps) -> None:
-        self._fd, self._files = fd, files
+        self._fd = fd
+        self._files = files
         self._is_direct = files.bypass_cache(fd, on=True)
         self._offset = 0
         self._rest = b""
@@ -40,7 +41,8 @@ class WholePages:
             while left:
                 piece = left[: DIRECT_WRITE_BYTES - filled]
                 aligned[filled : filled + len(piece)] = piece
-                filled, left = filled + len(piece), left[len(piece) :]
+                filled = filled + len(piece)
+                left = left[len(piece) :]
                 if filled == DIRECT_WRITE_BYTES:
                     self._write(aligned)
                     filled = 0

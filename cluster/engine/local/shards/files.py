@@ -57,9 +57,11 @@ def find_missing_directories(root: Path) -> list[Path]:
     """Returns the shard directories that a drive lacks, parents first. Raises OSError."""
     shards = root / "shards"
     try:
-        present, missing = {entry.name for entry in shards.iterdir()}, []
+        present = {entry.name for entry in shards.iterdir()}
+        missing = []
     except FileNotFoundError:
-        present, missing = set(), [shards]
+        present = set()
+        missing = [shards]
     return missing + [shards / name for name in _DIRECTORY_NAMES if name not in present]
 
 
@@ -103,9 +105,12 @@ class ShardWriter:
         in_group: bool = False,
     ) -> None:
         """See GroupSync.is_slow, and GroupSync.is_wanted for `in_group`."""
-        self._root, self._files = root, files
-        self._is_slow, self._in_group = is_slow, in_group
-        self._cluster, self._header = cluster, header
+        self._root = root
+        self._files = files
+        self._is_slow = is_slow
+        self._in_group = in_group
+        self._cluster = cluster
+        self._header = header
         self._final_path = shard_path(root, header.data_id, header.position)
         self._path = self._final_path  # of the file that is being written
         self._fd = -1
@@ -163,7 +168,8 @@ class ShardWriter:
 
     def _frame(self, blocks: Sequence[Blob]) -> list[Blob]:
         """Returns the blocks interleaved with their CRCs, preceded by the header at the start of the file."""
-        data_id, position = self._header.data_id, self._header.position
+        data_id = self._header.data_id
+        position = self._header.position
         buffers: list[Blob] = [] if self._offset else [pack_header(self._header, self._cluster)]
         for block in blocks:
             buffers.append(block)
@@ -180,7 +186,8 @@ class ShardWriter:
 
     def finish(self, digests: bytes, last: Sequence[Blob]) -> None:
         """Writes the last blocks and the footer, and makes the file and its name durable, unless it `needs_group`."""
-        is_large, buffers = self._offset > 0, self._frame(last)
+        is_large = self._offset > 0
+        buffers = self._frame(last)
         footer = pack_footer(self._header, self.payload_bytes, digests)
         self._append([*buffers, pack_owner(self._header), footer])
         if self._pages is not None:
@@ -194,7 +201,8 @@ class ShardWriter:
         self.sync_seconds = self.sync()
         if self._path != self._final_path:
             self._files.replace(self._path, self._final_path)
-            self._path, self.has_replaced = self._final_path, True
+            self._path = self._final_path
+            self.has_replaced = True
         self._files.sync_directory(self.directory)
 
     def write_back(self, *, wait: bool) -> None:
@@ -210,7 +218,8 @@ class ShardWriter:
     def close(self) -> None:
         """Closes the file. Calling it again has no effect."""
         if self._fd >= 0:
-            fd, self._fd = self._fd, -1
+            fd = self._fd
+            self._fd = -1
             self._files.close(fd)
 
     def discard(self) -> None:
@@ -295,7 +304,8 @@ def read_direct(
         got = files.read(fd, [buffer], page * DISK_PAGE)
     finally:
         files.close(fd)
-    buffers, at = list[memoryview](), before
+    buffers = list[memoryview]()
+    at = before
     for length in lengths:
         buffers += (buffer[at : at + length], buffer[at + length : at + length + CRC_BYTES])
         at += length + CRC_BYTES

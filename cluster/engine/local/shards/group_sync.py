@@ -28,7 +28,9 @@ _MAX_FILES = 32  # in one group; this bounds its duration and its threads
 _MANY_SHARDS = 2 * THREADS + 1  # fewer are faster in two turns of the threads (measured)
 # A slow sync adds one to a drive's score, and a fast one subtracts three. The drive therefore counts as slow if more
 # than three quarters of its syncs are, which a busy CPU alone rarely causes.
-_FAST_PENALTY, _SLOW_SCORE, _MAX_SCORE = 3, 6, 24
+_FAST_PENALTY = 3
+_SLOW_SCORE = 6
+_MAX_SCORE = 24
 _CLOSED = "the drive is closed"
 
 _GROUPS = CounterMeter(
@@ -74,9 +76,12 @@ class GroupSync:
     ) -> None:
         """`report` gets every error, even if its writer has gone. `writing` holds the shards being written."""
         self._writing = writing
-        self._threads, self._files, self._report = threads, files, report
+        self._threads = threads
+        self._files = files
+        self._report = report
         self._loop = loop_calls()
-        self._slow_seconds, self._score = slow_seconds, 0 if slow_seconds else _MAX_SCORE
+        self._slow_seconds = slow_seconds
+        self._score = 0 if slow_seconds else _MAX_SCORE
         self._waiting: deque[_Member] = deque()
         self._arrived = trio.lowlevel.ParkingLot()
         self._is_running = False
@@ -113,7 +118,8 @@ class GroupSync:
 
     async def run(self) -> None:
         """Syncs the groups, until it is cancelled."""
-        waiting, group = self._waiting, list[_Member]()
+        waiting = self._waiting
+        group = list[_Member]()
         self._is_running = True
         try:
             while True:

@@ -66,7 +66,8 @@ class ShardLease:
 
     def commit(self, payload_bytes: int) -> None:
         """Records a file that is durable. Raises DriveError if the drive has left service since the lease began."""
-        header, is_held = self._header, self._key in self._leased
+        header = self._header
+        is_held = self._key in self._leased
         self._end()
         if not is_held:
             raise DriveError("the drive was closed")

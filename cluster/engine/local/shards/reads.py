@@ -38,9 +38,13 @@ class ShardReads:
         bad_shards_allowed: int,
         health: DriveHealth,
     ) -> None:
-        self._root, self._cluster, self._files = root, cluster, files
-        self._threads, self._rows = threads, rows
-        self._bad_shards_allowed, self._health = bad_shards_allowed, health
+        self._root = root
+        self._cluster = cluster
+        self._files = files
+        self._threads = threads
+        self._rows = rows
+        self._bad_shards_allowed = bad_shards_allowed
+        self._health = health
         self._bad_shards: set[tuple[DataId, int]] = set()
         self.cached = CachedFileOps()
         self.reads = 0  # counts reads by clients and repairs, including cache hits

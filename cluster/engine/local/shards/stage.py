@@ -54,14 +54,22 @@ class LocalStage:
         `awaits_record` says that this drive will soon commit the shard's record, so the row of a file can wait for
         that. `reserve_log` is asked before a shard goes into the index (see FreeSpace).
         """
-        self._root, self._cluster, self._header = root, cluster, header
-        self._health, self._rows, self._threads, self._files = health, rows, threads, files
+        self._root = root
+        self._cluster = cluster
+        self._header = header
+        self._health = health
+        self._rows = rows
+        self._threads = threads
+        self._files = files
         # The drive states in which this stage may continue. Once admitted, a shard may use half of the reserve.
         self._states = {*states, DriveState.READONLY}
-        self._discard_later, self._awaits_record = discard_later, awaits_record
-        self._reserve_log, self._syncs = reserve_log, syncs
+        self._discard_later = discard_later
+        self._awaits_record = awaits_record
+        self._reserve_log = reserve_log
+        self._syncs = syncs
         self._buffered: list[bytes] = []
-        self._bytes, self._row_bytes = 0, row_bytes
+        self._bytes = 0
+        self._row_bytes = row_bytes
         self._writer: ShardWriter | None = None
         self._has_file = False  # true as soon as file I/O is requested
         self._is_over = False
@@ -85,7 +93,8 @@ class LocalStage:
         if self._bytes <= self._row_bytes and (is_last or self._bytes < self._header.block):
             self._buffered += [bytes(block) for block in blocks]
             return ()
-        blocks, self._buffered = [*self._buffered, *blocks], []
+        blocks = [*self._buffered, *blocks]
+        self._buffered = []
         return blocks
 
     def _open_writer(self) -> ShardWriter:
@@ -172,7 +181,8 @@ class LocalStage:
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
         """See Stage. Outside a group, a shard of one piece is written and synced in a single thread call."""
-        header, left = self._header, self._buffer(last, is_last=True)
+        header = self._header
+        left = self._buffer(last, is_last=True)
         if not self._has_file and not left:
             body = b"".join(self._buffered)
             if self._reserve_log is not None and not self._reserve_log(len(body)):

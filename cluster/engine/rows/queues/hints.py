@@ -33,7 +33,8 @@ class HintedHandoff:
     """The hints of one drive. Each row has at most one, which is a bitmap of the drives that missed the row."""
 
     def __init__(self, commits: GroupCommit, reads: GroupRead) -> None:
-        self._commits, self._reads = commits, reads
+        self._commits = commits
+        self._reads = reads
         self._dropping = 0  # reads in flight for `drop`
         self._put_meanwhile: set[RowKey] = set()  # rows for which those reads are stale
         self._last_put = 0  # the batch with the newest hint of this process
@@ -42,7 +43,8 @@ class HintedHandoff:
     def put(self, row: RowKey, missed: int) -> None:
         """Replaces the hint of a row in the open batch. A bitmap of 0 deletes it."""
         self._commits.batch.hints[row] = missed
-        self._last_put, self.is_empty = self._commits.seq, False
+        self._last_put = self._commits.seq
+        self.is_empty = False
         self._commits.schedule()
         if self._dropping:
             self._put_meanwhile.add(row)
@@ -94,12 +96,14 @@ class HintedHandoff:
             if found is None:
                 reply(Failed(error))
                 return
-            batch, all_positions = self._commits.batch, (1 << request.places) - 1
+            batch = self._commits.batch
+            all_positions = (1 << request.places) - 1
             for row, missed in found.items():
                 if row not in batch.hints and row not in outdated:
                     batch.hints[row] = missed & all_positions & ~(1 << request.position)
                     self._commits.schedule()
-                    self._last_put, self.is_empty = self._commits.seq, False
+                    self._last_put = self._commits.seq
+                    self.is_empty = False
             reply(Done())  # a hint that comes back after a crash is dropped again
 
         self._reads.submit(lambda index: index.hints_of(stored), on_read)
@@ -107,7 +111,8 @@ class HintedHandoff:
 
 def find_hinted_drives(index: IndexReads, holdings: Holdings) -> dict[DriveId, int]:
     """Returns Backlog.behind. Blocking."""
-    hints, layout = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS)), holdings.layout
+    hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
+    layout = holdings.layout
     missed: dict[DriveId, list[RowKey]] = {}
     for row, flags in index.flags_of(list(hints)).items():
         holding = holdings.find(holdings.set_of(flags), row)
@@ -125,11 +130,13 @@ def find_hinted_drives(index: IndexReads, holdings: Holdings) -> dict[DriveId, i
 
 def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _FoundHints:
     hints = dict(index.hints_after(request.after, request.stop, request.limit))
-    flags, layout = index.flags_of(list(hints)), holdings.layout
+    flags = index.flags_of(list(hints))
+    layout = holdings.layout
     system_drives = -1 if layout is None else (1 << len(voters_of(layout, SYSTEM).refs)) - 1
 
     def was_missed(row: RowKey) -> bool:
-        set_id, position = holdings.set_of(flags[row]), request.position
+        set_id = holdings.set_of(flags[row])
+        position = request.position
         if row < AFTER_SYSTEM and not hints[row] & system_drives:
             # The hint names only drives that have left the system set, so any drive may drop it.
             return True

@@ -22,7 +22,9 @@ class Outbox:
     def __init__(
         self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead, *, is_empty: bool
     ) -> None:
-        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
         self._last_write: int | None = None if is_empty else 0  # the last batch with changes
         self.on_chosen: Callable[[PartitionId, RowKey, Register], None] | None = None
 

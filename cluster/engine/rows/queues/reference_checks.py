@@ -76,8 +76,11 @@ class ReferenceChecks:
         clock: DriveClock,
         grace_ms: int,
     ) -> None:
-        self._acceptor, self._commits, self._reads = acceptor, commits, reads
-        self._clock, self._grace_ms = clock, grace_ms
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
+        self._clock = clock
+        self._grace_ms = grace_ms
         self._no_checks = {kind: KnownEmpty(commits) for kind in CheckKind}
         self._unnamed: set[DataId] = set()  # bodies whose last verdict was UNNAMED
         self._homeless: dict[
@@ -88,7 +91,8 @@ class ReferenceChecks:
 
     def on_write(self, row: RowKey, held: Register | None, write: WriteRow) -> None:
         """Adds the outgoing checks that are needed when a new state replaces `held`."""
-        home, new = write.holding.set_id, write.register
+        home = write.holding.set_id
+        new = write.register
         checks = checks_on_change(row, home, held or BOTTOM, new.state, new.ballot)
         for check in checks + checks_on_lists(row, home, new, write.message.bodies):
             self._put(CheckKind.OUTGOING, check, _CHOICE_MS)
@@ -124,7 +128,8 @@ class ReferenceChecks:
 
     def _put(self, kind: CheckKind, check: ReferenceCheck, delay_ms: int) -> None:
         kind = CheckKind.SHARED if check.shared else kind
-        batch, key = self._commits.batch, (int(kind), DataId(check.data_id))
+        batch = self._commits.batch
+        key = (int(kind), DataId(check.data_id))
         known = batch.checks.get(key)
         self._unnamed.discard(key[1])
         if known is None or check.rank >= known.rank:
@@ -208,7 +213,8 @@ class ReferenceChecks:
     async def add_checks(self, checks: Sequence[ReferenceCheck]) -> None:
         """Durably stores those of the given checks that concern this drive. Raises DriveError."""
         assert len(checks) <= CHECKS_AT_A_TIME
-        holdings, commits = self._acceptor.holdings, self._commits
+        holdings = self._acceptor.holdings
+        commits = self._commits
         if commits.failed:
             raise DriveError(commits.failed)
         for check in checks:
@@ -225,7 +231,8 @@ class ReferenceChecks:
         """Returns a page of the checks that are due, oldest first. Raises DriveError."""
         if self._no_checks[kind].is_known:
             return []
-        now, end_read = self._clock.now_ms(), self._no_checks[kind].begin_read()
+        now = self._clock.now_ms()
+        end_read = self._no_checks[kind].begin_read()
         rows, first = await self._reads.run_scan(
             lambda index: (
                 index.due_checks(int(kind), now, CHECKS_AT_A_TIME),
@@ -237,7 +244,8 @@ class ReferenceChecks:
 
     async def has_undecided(self) -> bool:
         """Returns whether a pending check may still reveal that a referenced shard is missing. Raises DriveError."""
-        limit, until_ms = len(self._unnamed) + 1, self._clock.now_ms() + _UNDECIDED_MS
+        limit = len(self._unnamed) + 1
+        until_ms = self._clock.now_ms() + _UNDECIDED_MS
         found = await self._reads.run_scan(lambda index: index.due_without_shard(until_ms, limit))
         return len(found) == limit or not self._unnamed.issuperset(found)
 
@@ -269,7 +277,8 @@ class ReferenceChecks:
         The next check is due after `again_ms`, except that KEEP rechecks after RECHECK_MS and COLLECT never does. KEEP
         ends a check from `add_unreferenced`, because the record of its body is on this drive.
         """
-        batch, check = self._commits.batch, due.check
+        batch = self._commits.batch
+        check = due.check
         data_id = DataId(check.data_id)
         self._unnamed.discard(data_id)
         holdings = self._acceptor.holdings

@@ -58,7 +58,9 @@ class RepairQueue:
         reads: GroupRead,
         reply_when_durable: Callable[[int, ReplyTo, Reply], None],
     ) -> None:
-        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self._acceptor = acceptor
+        self._commits = commits
+        self._reads = reads
         self._reply_when_durable = reply_when_durable
         self._nothing_missing = KnownEmpty(commits)
 
@@ -83,7 +85,8 @@ class RepairQueue:
 
     def _list(self, request: ListMissingShards, reply: ReplyTo) -> None:
         """Replies with the entries of a set. Those of positions that have left the drive are dropped on the way."""
-        holdings, is_first = self._acceptor.holdings, not any(request.after)
+        holdings = self._acceptor.holdings
+        is_first = not any(request.after)
         if self._nothing_missing.is_known:
             reply(MissingShardPage([], None))
             return
@@ -149,7 +152,9 @@ def read_queue_page(holdings: Holdings, after: DataId, limit: int, index: IndexR
 
 def _read_stored(holdings: Holdings, request: ListShards, index: IndexReads) -> MissingShardPage:
     """Reads a page of the shards of some partitions. One whose set is unknown counts for each set that may have it."""
-    wanted, listed, after = set(request.partitions), list[MissingShard](), request.after
+    wanted = set(request.partitions)
+    listed = list[MissingShard]()
+    after = request.after
     asked = {set_of(PartitionId(one)) for one in wanted}
     for _ in range(_PAGES_PASSED):
         shards = index.shards_after(after, request.limit)
