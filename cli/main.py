@@ -64,11 +64,19 @@ _SECTIONS = {
     "Drives and health": ("drive", "layout", "heal", "scrub", "object", "salvage", "chaos"),
     "Access": ("account", "group", "role", "policy", "token", "oidc", "ldap", "encryption-key"),
     "Buckets and their data": (
-        "share", "uploads", "website", "access-log", "target", "remote", "replication", "tier", "migrate",
+        "share",
+        "uploads",
+        "website",
+        "access-log",
+        "target",
+        "remote",
+        "replication",
+        "tier",
+        "migrate",
     ),
     "Monitoring": ("doctor", "top", "trace", "watch"),
     "Configuration": ("config", "apply", "export", "profile", "whoami", "completion", "server"),
-}  # fmt: skip
+}
 _NODE_COMMANDS = {
     "accept-clock": ("cli.commands.nodes", "node_accept_clock"),
     "list": ("cli.commands.nodes", "node_list"),

@@ -31,8 +31,12 @@ _FOUND = "storectl.found"  # the key of a state directory that the user has not 
 _NOT_FOUND = "storectl.not_found"  # the key of the reason why there is none
 # Any of these shows that a certain node is meant, even if a script has left it empty by mistake.
 _SIGNS_OF_A_TARGET = (
-    "STORECTL_STATE", "STORECTL_ENDPOINT", "STORECTL_PROFILE", "STORECTL_TOKEN", "STORECTL_ACCESS_KEY",
-)  # fmt: skip
+    "STORECTL_STATE",
+    "STORECTL_ENDPOINT",
+    "STORECTL_PROFILE",
+    "STORECTL_TOKEN",
+    "STORECTL_ACCESS_KEY",
+)
 _VARIABLES = {name: f"STORECTL_{name.upper()}" for name in ("endpoint", "profile", "ca_file")}
 
 

@@ -24,10 +24,25 @@ REQUESTS_IN_FLIGHT = GaugeMeter(
 )
 
 # Any other parameter that has a value may be a signature or a token.
-_HARMLESS_PARAMETERS = frozenset({
-    "delimiter", "encoding-type", "key-marker", "list-type", "marker", "max-keys", "partNumber", "prefix",
-    "start-after", "uploadId", "versionId", "x-id", "X-Amz-Algorithm", "X-Amz-Date", "X-Amz-Expires",
-})  # fmt: skip
+_HARMLESS_PARAMETERS = frozenset(
+    {
+        "delimiter",
+        "encoding-type",
+        "key-marker",
+        "list-type",
+        "marker",
+        "max-keys",
+        "partNumber",
+        "prefix",
+        "start-after",
+        "uploadId",
+        "versionId",
+        "x-id",
+        "X-Amz-Algorithm",
+        "X-Amz-Date",
+        "X-Amz-Expires",
+    }
+)
 
 
 class RequestDetails(msgspec.Struct, frozen=True, kw_only=True):

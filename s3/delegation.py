@@ -30,9 +30,15 @@ ACT_AS_ACCOUNT = "admin:ActAsAccount"  # the IAM action that the parameter `acco
 BUCKET_OWNER = "*"  # as `account`, the account that owns the bucket
 _ADDRESS = ("bucket", "key", "account")
 # These headers belong to the admin interface. Without Origin, a bucket's CORS rules cannot open that interface.
-_NOT_PASSED_ON = frozenset({
-    b"authorization", b"cookie", b"origin", b"x-amz-date", b"x-amz-security-token",
-})  # fmt: skip
+_NOT_PASSED_ON = frozenset(
+    {
+        b"authorization",
+        b"cookie",
+        b"origin",
+        b"x-amz-date",
+        b"x-amz-security-token",
+    }
+)
 _COPIED_BYTES = 256 * 1024
 _CLOSE_SECONDS = 5.0
 

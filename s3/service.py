@@ -267,9 +267,12 @@ class S3Service:
             raise S3Error("NotImplemented", "Only the S3 port serves forms and preflight requests.")
         # The scope makes policies that require Signature Version 4 accept the request.
         verified = Verified(
-            access_key=identity.access_key, presigned=False, signature="", scope=DELEGATED_SCOPE,
+            access_key=identity.access_key,
+            presigned=False,
+            signature="",
+            scope=DELEGATED_SCOPE,
             payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
-        )  # fmt: skip
+        )
         return await self._run(head, route, body, verified, identity, identify, trace)
 
     def _find_front_page(self, head: RequestHead) -> Response | None:
@@ -293,17 +296,28 @@ class S3Service:
             trace.route = own_route
 
     def _run_signed(
-        self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, credential: Credential | None,
+        self,
+        head: RequestHead,
+        route: Route,
+        body: RequestBody,
+        verified: Verified,
+        credential: Credential | None,
         trace: RequestTrace,
-    ) -> Awaitable[Response]:  # fmt: skip
+    ) -> Awaitable[Response]:
         identity = ANONYMOUS if credential is None else credential.identity
         identify = partial(identify_again, self._credentials, credential)
         return self._run(head, route, body, verified, identity, identify, trace)
 
     async def _run(
-        self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, identity: Identity,
-        identify: Identify, trace: RequestTrace,
-    ) -> Response:  # fmt: skip
+        self,
+        head: RequestHead,
+        route: Route,
+        body: RequestBody,
+        verified: Verified,
+        identity: Identity,
+        identify: Identify,
+        trace: RequestTrace,
+    ) -> Response:
         """Authorizes an authenticated request, and runs its operation."""
         context = self._context
         limits = self._settings.limits
@@ -324,18 +338,30 @@ class S3Service:
 
         def new_access(cached: Bucket | None) -> RequestAccess:
             facts = RequestFacts(
-                identity=identity, verified=verified, head=head, region=context.region, received=now, now=context.now()
-            )  # fmt: skip
+                identity=identity,
+                verified=verified,
+                head=head,
+                region=context.region,
+                received=now,
+                now=context.now(),
+            )
             return RequestAccess(context, self._bucket_lookup, facts, target, cached)
 
         async def run(access: RequestAccess, body: RequestBody) -> Response:
             if body.length != 0:
                 body = ReauthorizedBody(body, access, identify)
             request = S3Request(
-                head=head, route=route, raw_body=body, verified=verified, identity=identity,
-                request_id=trace.request_id, target=target, access=access, start_early=start_early,
+                head=head,
+                route=route,
+                raw_body=body,
+                verified=verified,
+                identity=identity,
+                request_id=trace.request_id,
+                target=target,
+                access=access,
+                start_early=start_early,
                 memory=trace.memory,
-            )  # fmt: skip
+            )
             try:
                 handler = await operation.authorize(context, request, access)
                 # Only authorized requests count. Otherwise anyone could exhaust the rate limit of a private bucket.
@@ -383,9 +409,14 @@ class S3Service:
         return self._operations[route.operation]
 
     async def _start_early(
-        self, head: RequestHead, body: RequestBody, bucket: str | None, request_id: str,
-        after_seconds: float, headers: list[tuple[bytes, bytes]],
-    ) -> None:  # fmt: skip
+        self,
+        head: RequestHead,
+        body: RequestBody,
+        bucket: str | None,
+        request_id: str,
+        after_seconds: float,
+        headers: list[tuple[bytes, bytes]],
+    ) -> None:
         """See S3Request.keep_client_waiting."""
         if isinstance(body, CanStartEarly):
             known = [XML_TYPE, *headers, *await self._cors.headers_for(head, bucket)]
@@ -403,10 +434,15 @@ class S3Service:
         """Handles POST Object, the upload of an HTML form, by running it as a PutObject."""
         settings = self._settings
         form = await read_form_upload(
-            head, body, trace.route, self._credentials,
-            region=settings.region, signature_v2=settings.signature_v2, now=self._context.now(),
+            head,
+            body,
+            trace.route,
+            self._credentials,
+            region=settings.region,
+            signature_v2=settings.signature_v2,
+            now=self._context.now(),
             keeps_raw_metadata=self._context.keeps_raw_metadata,
-        )  # fmt: skip
+        )
         stored = await self._run_signed(
             form.head, form.route, form.body, form.verified, form.credential, trace
         )

@@ -93,8 +93,12 @@ def running_store(
     with log.open("wb") as output:
         process = subprocess.Popen(  # noqa: S603
             [*STORECTL_COMMAND, "node", "temporary", str(directory), listen],
-            stdin=subprocess.PIPE, stdout=output, stderr=output, env=_environment(), start_new_session=True,
-        )  # fmt: skip
+            stdin=subprocess.PIPE,
+            stdout=output,
+            stderr=output,
+            env=_environment(),
+            start_new_session=True,
+        )
     try:
         yield _wait_until_it_serves(process, directory)
     finally:

@@ -47,13 +47,20 @@ class ClientConnection:
         method, path, query, body, headers = request
         headers = {"host": self.host, **headers}
         head = RequestHead(
-            method=method, path=quote(path).encode(), query=query.encode(),
-            headers=Headers((name.encode(), value.encode()) for name, value in headers.items()), remote="",
-        )  # fmt: skip
+            method=method,
+            path=quote(path).encode(),
+            query=query.encode(),
+            headers=Headers((name.encode(), value.encode()) for name, value in headers.items()),
+            remote="",
+        )
         signed = sign_request(
-            head, access_key=self._keys.access_key, secret=self._keys.secret_key, region="us-east-1",
-            amz_date=datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ"), payload=UNSIGNED_PAYLOAD,
-        )  # fmt: skip
+            head,
+            access_key=self._keys.access_key,
+            secret=self._keys.secret_key,
+            region="us-east-1",
+            amz_date=datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ"),
+            payload=UNSIGNED_PAYLOAD,
+        )
         headers |= {name.decode(): value.decode() for name, value in signed}
         try:
             target = quote(path) + (f"?{query}" if query else "")

@@ -25,9 +25,12 @@ NODES = 3
 RECOVERY_SECONDS = 180  # the run fails if the store takes longer to recover, or to let a node stop
 _PORTS = range(10_000, 12_000)  # below those that the kernel gives to outgoing connections
 _SETTINGS = {
-    "STORECTL_DRIVE_MIN_FREE_MIB": "16", "STORECTL_DRIVE_MIN_FREE_RATIO": "0", "STORECTL_MEMORY_BUFFER_MIB": "64",
-    "STORECTL_DRIVE_TIMEOUT_SECONDS": "12", "STORECTL_NODE_WORKERS": "2",
-}  # fmt: skip
+    "STORECTL_DRIVE_MIN_FREE_MIB": "16",
+    "STORECTL_DRIVE_MIN_FREE_RATIO": "0",
+    "STORECTL_MEMORY_BUFFER_MIB": "64",
+    "STORECTL_DRIVE_TIMEOUT_SECONDS": "12",
+    "STORECTL_NODE_WORKERS": "2",
+}
 
 
 @attrs.frozen
@@ -48,10 +51,14 @@ class ChaosCluster:
         ports = reserve_ports(2 * NODES)
         self.nodes = [
             LocalNode(
-                root, number + 1, f"127.0.0.1:{ports[2 * number]}", f"127.0.0.1:{ports[2 * number + 1]}", _SETTINGS
+                root,
+                number + 1,
+                f"127.0.0.1:{ports[2 * number]}",
+                f"127.0.0.1:{ports[2 * number + 1]}",
+                _SETTINGS,
             )
             for number in range(NODES)
-        ]  # fmt: skip
+        ]
         self.wrong: list[Wrong] = []  # violations found by the scenarios' own checks
         self.drained: set[str] = set()  # S3 addresses to which a load balancer would send nothing
         self._baseline: FaultTolerance | None = None  # the fault tolerance of the healthy store

@@ -23,8 +23,10 @@ from cluster.admin.api.faults import DriveFaultKind
 from cluster.admin.api.status import GetClusterStatus
 
 _OWN_STORE = click.option(
-    "--i-may-lose-data", is_flag=True, help="Inject the fault even if `storectl chaos` did not create the store."
-)  # fmt: skip
+    "--i-may-lose-data",
+    is_flag=True,
+    help="Inject the fault even if `storectl chaos` did not create the store.",
+)
 _ONLY_LOCAL = "faults are injected only on the node's own machine"
 
 
@@ -117,7 +119,7 @@ def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
         fail(
             f"the store of {state} was not made by `storectl chaos`: add --i-may-lose-data if you want to break it",
             exits.CONFIG,
-        )  # fmt: skip
+        )
     return state
 
 
@@ -175,16 +177,24 @@ def _inject(fault: DriveFaultKind) -> Callable[[_Drive], None]:
 
 
 for _name, _help, _work in (
-    ("kill", "Move the drive's directory away; `return` puts it back.", _on_directory(faults.kill_drive)),
+    (
+        "kill",
+        "Move the drive's directory away; `return` puts it back.",
+        _on_directory(faults.kill_drive),
+    ),
     ("return", "Put a killed drive's directory back.", _on_directory(faults.return_drive)),
     ("wipe", "Replace the drive's directory with an empty one.", _on_directory(faults.wipe_drive)),
     ("corrupt", "Overwrite some bytes of every shard file.", _corrupt),
     ("hang", "Make all I/O to the disk hang, until `heal`.", _inject("hang")),
-    ("errors", "Make every commit to the disk fail with an I/O error, until `heal`.", _inject("errors")),
+    (
+        "errors",
+        "Make every commit to the disk fail with an I/O error, until `heal`.",
+        _inject("errors"),
+    ),
     ("slow", "Delay each I/O operation by 0.2 seconds, until `heal`.", _inject("slow")),
     ("fill", "Make the disk appear full, until `heal`.", _inject("full")),
     ("heal", "Clear `hang`, `errors`, `slow` and `fill`.", _inject("none")),
-):  # fmt: skip
+):
     _drive_command(_name, _help, _work)
 
 

@@ -24,7 +24,9 @@ def describe(verdict: Verdict) -> dict[str, Any]:
                 "fault": fault.what,
                 "target": fault.target,
                 "seconds": round(fault.seconds, 1),
-                "whole_after_seconds": None if fault.whole_seconds is None else round(fault.whole_seconds, 1),
+                "whole_after_seconds": None
+                if fault.whole_seconds is None
+                else round(fault.whole_seconds, 1),
                 "operations": fault.stats.operations.total(),
                 "errors": fault.stats.errors.total(),
                 "failed_first_attempts": fault.stats.failed_first,
@@ -32,7 +34,7 @@ def describe(verdict: Verdict) -> dict[str, Any]:
             }
             for fault in verdict.faults
         ],
-    }  # fmt: skip
+    }
 
 
 def show_verdict(verdict: Verdict) -> None:

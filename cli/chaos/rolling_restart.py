@@ -16,10 +16,20 @@ def restart_all_nodes(cluster: ChaosCluster, _: ChaosDrive) -> None:
     """Restarts the nodes one at a time, relying only on `node maintenance on` to decide when that is safe."""
     for node in cluster.nodes:
         gate = subprocess.run(  # noqa: S603
-            [*STORECTL_COMMAND, "node", "maintenance", "on", "--timeout", str(RECOVERY_SECONDS),
-             "--state", str(node.state)],
-            check=False, capture_output=True, text=True,
-        )  # fmt: skip
+            [
+                *STORECTL_COMMAND,
+                "node",
+                "maintenance",
+                "on",
+                "--timeout",
+                str(RECOVERY_SECONDS),
+                "--state",
+                str(node.state),
+            ],
+            check=False,
+            capture_output=True,
+            text=True,
+        )
         if gate.returncode:
             cluster.wrong.append(Wrong(f"node {node.number}", gate.stderr.strip().splitlines()[-1]))
             return

@@ -47,10 +47,20 @@ def _wipe_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     faults.wipe_drive(drive.directory)
     cluster.wait(lambda status: _state_of(status, drive) != "active")
     subprocess.run(  # noqa: S603
-        [*STORECTL_COMMAND, "drive", "replace", drive.name, "--yes", "--force", "--no-wait",
-         "--state", str(drive.node.state)],
-        check=False, stdout=subprocess.DEVNULL,
-    )  # fmt: skip
+        [
+            *STORECTL_COMMAND,
+            "drive",
+            "replace",
+            drive.name,
+            "--yes",
+            "--force",
+            "--no-wait",
+            "--state",
+            str(drive.node.state),
+        ],
+        check=False,
+        stdout=subprocess.DEVNULL,
+    )
 
 
 def _corrupt_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:

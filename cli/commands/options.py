@@ -132,8 +132,13 @@ def quota_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for option in (
         click.option("--none", "unlimited", is_flag=True, help="Remove the quota."),
         click.option("--objects", type=click.IntRange(1), help="The maximum number of objects."),
-        click.option("--bytes", "size", callback=parse_size_option, help="The maximum size, such as 10G or 1.5T."),
-    ):  # fmt: skip
+        click.option(
+            "--bytes",
+            "size",
+            callback=parse_size_option,
+            help="The maximum size, such as 10G or 1.5T.",
+        ),
+    ):
         command = option(command)
     return command
 

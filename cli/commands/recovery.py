@@ -124,11 +124,13 @@ def _show_plan(plan: api.RecoveryPlan, undecodable: Iterator[api.UndecodableVers
     rows = [
         (
             "configuration" if one.set == "system" else "objects",
-            f"{one.surviving} of {one.drives}", one.intact_voters,
-            one.read_quorum, _MAY_UNDO[one.may_undo],
+            f"{one.surviving} of {one.drives}",
+            one.intact_voters,
+            one.read_quorum,
+            _MAY_UNDO[one.may_undo],
         )
         for one in plan.sets
-    ]  # fmt: skip
+    ]
     table(("data", "drives left", "intact voters", "read quorum", "may be undone"), rows)
     click.echo()
     count = 0

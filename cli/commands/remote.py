@@ -91,9 +91,14 @@ def whoami(*, state: Path | None, as_json: bool) -> None:
         caller = call_node(None, GetCaller())
     else:  # any user who can open the admin socket may do everything
         caller = CallerInfo(
-            name="local", user="", account="", kind="socket", expires_ms=None, actions=["admin:*"],
+            name="local",
+            user="",
+            account="",
+            kind="socket",
+            expires_ms=None,
+            actions=["admin:*"],
             has_quorum=call_node(state, GetClusterStatus()).ready,
-        )  # fmt: skip
+        )
     show(caller, _print_caller, as_json=as_json)
 
 

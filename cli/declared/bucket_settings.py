@@ -21,10 +21,18 @@ from s3.objects.tags import MAX_BUCKET_TAGS, parse_tagging, tagging_xml
 from s3.protocol.documents import SCHEMAS, ElementSchema, parse_document
 from s3.protocol.xml import Element, document, element
 
-_NUMBERS = frozenset({
-    "Days", "DaysAfterInitiation", "MaxAgeSeconds", "NewerNoncurrentVersions", "NoncurrentDays",
-    "ObjectSizeGreaterThan", "ObjectSizeLessThan", "Priority",
-})  # fmt: skip
+_NUMBERS = frozenset(
+    {
+        "Days",
+        "DaysAfterInitiation",
+        "MaxAgeSeconds",
+        "NewerNoncurrentVersions",
+        "NoncurrentDays",
+        "ObjectSizeGreaterThan",
+        "ObjectSizeLessThan",
+        "Priority",
+    }
+)
 _WEBSITE = "WebsiteConfiguration"
 _REPLICATION = "ReplicationConfiguration"
 _LOGGING = "BucketLoggingStatus"

@@ -91,16 +91,21 @@ def read_admin_url(state: Path) -> str:
 def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
     """Writes a shell script that points S3 clients and storectl to the node."""
     keys = json.loads((state / CREDENTIALS_FILE).read_text())
-    path, values = directory / "env", {
-        "AWS_ENDPOINT_URL": endpoint,
-        "AWS_DEFAULT_REGION": "us-east-1",
-        "AWS_ACCESS_KEY_ID": keys["access_key"],
-        "AWS_SECRET_ACCESS_KEY": keys["secret_key"],
-        "MC_HOST_storectl": endpoint.replace("//", f"//{keys['access_key']}:{keys['secret_key']}@", 1),
-        "STORECTL_STATE": str(state.absolute()),
-        "STORECTL_ACCESS_KEY": keys["access_key"],  # for `migrate`
-        "STORECTL_SECRET_KEY": keys["secret_key"],
-    }  # fmt: skip
+    path, values = (
+        directory / "env",
+        {
+            "AWS_ENDPOINT_URL": endpoint,
+            "AWS_DEFAULT_REGION": "us-east-1",
+            "AWS_ACCESS_KEY_ID": keys["access_key"],
+            "AWS_SECRET_ACCESS_KEY": keys["secret_key"],
+            "MC_HOST_storectl": endpoint.replace(
+                "//", f"//{keys['access_key']}:{keys['secret_key']}@", 1
+            ),
+            "STORECTL_STATE": str(state.absolute()),
+            "STORECTL_ACCESS_KEY": keys["access_key"],  # for `migrate`
+            "STORECTL_SECRET_KEY": keys["secret_key"],
+        },
+    )
     lines = [f"export {name}={shlex.quote(value)}\n" for name, value in values.items()]
     lines.append(f'export PATH="$PATH":{shlex.quote(sysconfig.get_path("scripts"))}\n')
     lines.append("unset STORECTL_ENDPOINT STORECTL_PROFILE STORECTL_TOKEN AWS_SESSION_TOKEN\n")

@@ -183,9 +183,12 @@ def _associate(alias: McClient, policies: Sequence[str], user: str, group: str) 
     verb = command_name()
     holder = {"user": user, "group": group}
     alias.admin(
-        f"POST idp/builtin/policy/{verb}", {"policies": policies, **holder}, encrypts=True, decrypts=True,
+        f"POST idp/builtin/policy/{verb}",
+        {"policies": policies, **holder},
+        encrypts=True,
+        decrypts=True,
         accept="XMinioAdminPolicyChangeAlreadyApplied",
-    )  # fmt: skip
+    )
     whom = f"{'To' if verb == 'attach' else 'From'} {'User' if user else 'Group'}: {user or group}"
     say(f"{verb.title()}ed Policies: [{' '.join(policies)}]\n{whom}", **holder)
 

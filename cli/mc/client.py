@@ -69,9 +69,15 @@ class McClient:
                     self._wait_ready()
 
     def admin(
-        self, route: str, body: object = b"", *, encrypts: bool = False, decrypts: bool = False,
-        accept: str = "", **query: str,
-    ) -> Any:  # fmt: skip
+        self,
+        route: str,
+        body: object = b"",
+        *,
+        encrypts: bool = False,
+        decrypts: bool = False,
+        accept: str = "",
+        **query: str,
+    ) -> Any:
         """Calls MinIO's admin API, as in "PUT add-user", with bytes or JSON.
 
         Returns the JSON of the answer, or None.

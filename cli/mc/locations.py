@@ -21,9 +21,14 @@ from s3.remote import completion_document
 
 _PIECE_BYTES = 16 << 20  # with 10,000 parts, an object has at most 156 GiB
 _COPIED_HEADERS = (
-    "cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires",
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
     "x-amz-meta-",
-)  # fmt: skip
+)
 
 
 class McEntry(NamedTuple):
@@ -144,10 +149,14 @@ class ServerLocation:
         if not self.key or not (found := self.send("HEAD", accept="HTTP 404").headers):
             return None
         return McEntry(
-            self.key.rpartition("/")[2], parsedate_to_datetime(found["last-modified"]),
-            int(found["content-length"]), found["etag"].strip('"'),
-            headers={name: text for name, text in found.items() if name.startswith(_COPIED_HEADERS)},
-        )  # fmt: skip
+            self.key.rpartition("/")[2],
+            parsedate_to_datetime(found["last-modified"]),
+            int(found["content-length"]),
+            found["etag"].strip('"'),
+            headers={
+                name: text for name, text in found.items() if name.startswith(_COPIED_HEADERS)
+            },
+        )
 
     def entries(self, *, is_recursive: bool) -> Iterator[McEntry]:
         """Yields the buckets, or what begins with this prefix, with names from its last slash on."""
@@ -202,9 +211,10 @@ class ServerLocation:
                 yield McEntry(
                     unquote_plus(one.findtext("Key", ""))[start:],
                     datetime.fromisoformat(one.findtext("LastModified", "")),
-                    int(one.findtext("Size", "")), one.findtext("ETag", "").strip('"'),
+                    int(one.findtext("Size", "")),
+                    one.findtext("ETag", "").strip('"'),
                     one.findtext("StorageClass", ""),
-                )  # fmt: skip
+                )
             for one in page.iterfind("CommonPrefixes/Prefix"):
                 yield McEntry(unquote_plus(one.text or "")[start:], datetime.now(UTC))
             if not (token := page.findtext("NextContinuationToken")):

@@ -44,7 +44,19 @@ _EQUIVALENTS = {
     **dict.fromkeys(("ready", "ping"), "`storectl cluster status`"),
     **{
         word: f"`storectl {word}`"
-        for word in ("user", "group", "policy", "share", "watch", "tier", "heal", "trace", "top", "config", "ldap")
+        for word in (
+            "user",
+            "group",
+            "policy",
+            "share",
+            "watch",
+            "tier",
+            "heal",
+            "trace",
+            "top",
+            "config",
+            "ldap",
+        )
     },
     "admin": "the commands of `storectl --help`",
     "alias": "`storectl profile`",
@@ -57,7 +69,7 @@ _EQUIVALENTS = {
     "prometheus": "`storectl token` and /metrics on the console's port",
     "replicate": "`storectl replication`",
     "support": "`storectl doctor`",
-}  # fmt: skip
+}
 
 
 def run_mc(arguments: Sequence[str]) -> int:
@@ -75,9 +87,12 @@ def run_mc(arguments: Sequence[str]) -> int:
         words = _respell(words)
         command, names = _find_command(words)
         command.main(
-            words[len(names) :], " ".join(["mc", *names]), standalone_mode=False, obj=options,
+            words[len(names) :],
+            " ".join(["mc", *names]),
+            standalone_mode=False,
+            obj=options,
             help_option_names=["-h", "--help"],
-        )  # fmt: skip
+        )
     except click.NoSuchOption as error:
         say_error(_describe_missing([*names, error.option_name]), options)
     except click.ClickException as error:

@@ -16,9 +16,18 @@ from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
 # The sub-resources that are copied. The policy comes last, because it may deny the other changes.
 _SETTINGS = (
-    "object-lock", "encryption", "tagging", "cors", "lifecycle", "notification", "replication", "website", "logging",
-    "publicAccessBlock", "policy",
-)  # fmt: skip
+    "object-lock",
+    "encryption",
+    "tagging",
+    "cors",
+    "lifecycle",
+    "notification",
+    "replication",
+    "website",
+    "logging",
+    "publicAccessBlock",
+    "policy",
+)
 # These name targets or roles of the source, which mean nothing here.
 _NOT_PORTABLE = frozenset({"notification", "replication", "logging"})
 _DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "website", "policy"})

@@ -69,8 +69,14 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
         else:
             launch = _add_ended_import(launch, volumes)
     start_node(
-        None, {}, bootstrap=None, seeds=server.seeds, token_file=None, secret_file=None, launch=launch
-    )  # fmt: skip
+        None,
+        {},
+        bootstrap=None,
+        seeds=server.seeds,
+        token_file=None,
+        secret_file=None,
+        launch=launch,
+    )
 
 
 def _add_import(launch: Launch, server: MinioServer, volumes: Sequence[Path]) -> Launch:

@@ -23,8 +23,11 @@ def print_buckets(rows: list[BucketInfo]) -> None:
     """Prints the output of `bucket list`."""
     table(
         ("bucket", "account", "by", "created", "bytes", "objects"),
-        [(row.bucket, row.account, row.created_by or "", _date(row.created_ms), *_usage(row)) for row in rows],
-    )  # fmt: skip
+        [
+            (row.bucket, row.account, row.created_by or "", _date(row.created_ms), *_usage(row))
+            for row in rows
+        ],
+    )
 
 
 def print_usage(rows: list[BucketUsage]) -> None:
@@ -66,11 +69,18 @@ def print_users(rows: list[iam.UserInfo]) -> None:
     table(
         ("user", "account", "state", "created", "policies", "groups", "bytes", "objects"),
         [
-            (row.user, row.account, _state(row), _date(row.created_ms), _policies(row), ", ".join(row.groups),
-             *_usage(row))
+            (
+                row.user,
+                row.account,
+                _state(row),
+                _date(row.created_ms),
+                _policies(row),
+                ", ".join(row.groups),
+                *_usage(row),
+            )
             for row in rows
         ],
-    )  # fmt: skip
+    )
 
 
 def print_keys(rows: list[iam.AccessKeyInfo]) -> None:

@@ -20,11 +20,29 @@ _T = TypeVar("_T")
 
 _STATE_COLOURS = {
     "green": ("active", "up"),
-    "yellow": ("readonly", "out_of_space", "rebuilding", "coming", "leaving", "maintenance", "unknown"),
-    "red": (
-        "hung", "faulty", "missing", "exhausted", "wrong", "lost", "disabled", "DOWN", "NO", "NEVER", "OUT OF SPACE",
+    "yellow": (
+        "readonly",
+        "out_of_space",
+        "rebuilding",
+        "coming",
+        "leaving",
+        "maintenance",
+        "unknown",
     ),
-}  # fmt: skip
+    "red": (
+        "hung",
+        "faulty",
+        "missing",
+        "exhausted",
+        "wrong",
+        "lost",
+        "disabled",
+        "DOWN",
+        "NO",
+        "NEVER",
+        "OUT OF SPACE",
+    ),
+}
 _COLOURS = {word: colour for colour, words in _STATE_COLOURS.items() for word in words}
 _POLL_SECONDS = 1.0
 _LINE_SECONDS = 30.0  # between two lines of progress in a pipe

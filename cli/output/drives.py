@@ -61,9 +61,12 @@ def print_drive(drive: api.DriveInfo) -> None:
         ("free", format_size(drive.free_bytes)),
         ("shards to repair", format_count(drive.missing_shards)),
         ("scrub progress", "unknown" if scrub.progress is None else f"{scrub.progress:.0%}"),
-        ("verified since", "-" if scrub.checked_ms is None else f"{format_time(scrub.checked_ms)} UTC"),
+        (
+            "verified since",
+            "-" if scrub.checked_ms is None else f"{format_time(scrub.checked_ms)} UTC",
+        ),
         ("corruptions found", format_count(scrub.corruptions)),
-    ]  # fmt: skip
+    ]
     if errors := drive.disk_errors:
         counts = f"{errors.read:,} read, {errors.write:,} write, {errors.checksum:,} checksum"
         rows.append(("disk errors", counts + "; growing, so replace the disk" * errors.is_growing))

@@ -61,9 +61,15 @@ def _print_unreadable(report: RepairReport) -> None:
             "`storectl heal give-up BUCKET KEY OPTIONS`, which also works under object lock."
         )
         lost = [
-            (f"{row.shards} of {row.needed}", row.bucket, row.key, ", ".join(row.holds_up) or "-", row.options)
+            (
+                f"{row.shards} of {row.needed}",
+                row.bucket,
+                row.key,
+                ", ".join(row.holds_up) or "-",
+                row.options,
+            )
             for row in report.lost
-        ]  # fmt: skip
+        ]
         table(("shards", "bucket", "key", "holds up", "options"), lost)
     if not report.are_all_lost_shown:
         paragraph("There may be more unreadable objects, because the search was cut short.")
@@ -137,12 +143,14 @@ def print_scrubs(report: ScrubReport) -> None:
             row.node_name,
             "unknown" if row.progress is None else f"{row.progress:.0%}",
             "-" if row.end_ms is None else format_duration((row.end_ms - report.now_ms) / 1000),
-            "-" if row.checked_ms is None else format_duration((report.now_ms - row.checked_ms) / 1000),
+            "-"
+            if row.checked_ms is None
+            else format_duration((report.now_ms - row.checked_ms) / 1000),
             format_count(row.corruptions),
             row.path,
         )
         for row in report.drives
-    ]  # fmt: skip
+    ]
     table(("drive", "node", "done", "ends in", "oldest", "corrupt", "path"), cells)
     if report.scrub_window:
         print_scrub_window(report.scrub_window)

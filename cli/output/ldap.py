@@ -69,10 +69,16 @@ def print_ldap_users(rows: list[api.LdapUserInfo]) -> None:
     table(
         ("user", "state", "since", "policies", "DN"),
         [
-            (row.user, row.state, format_time(row.since_ms, "minutes"), ", ".join(row.policies), row.dn)
+            (
+                row.user,
+                row.state,
+                format_time(row.since_ms, "minutes"),
+                ", ".join(row.policies),
+                row.dn,
+            )
             for row in rows
         ],
-    )  # fmt: skip
+    )
 
 
 def print_sync(result: api.LdapSyncResult) -> None:

@@ -272,7 +272,12 @@ def print_object(found: ObjectPlacement) -> None:
             + (", shared" if part.shared else "")
         )
         shards = [
-            (one.position, short_id(one.drive), "written" if one.staged_at_commit else "missing", one.state)
+            (
+                one.position,
+                short_id(one.drive),
+                "written" if one.staged_at_commit else "missing",
+                one.state,
+            )
             for one in part.shards
-        ]  # fmt: skip
+        ]
         table(("pos", "drive", "at upload", "now"), shards)

@@ -37,9 +37,16 @@ class OutputDirectory:
         self._manifest = manifest
 
     def write(
-        self, bucket: str, key: bytes, version_id: str, chunks: Iterable[bytes | memoryview], *,
-        is_latest: bool, mtime_ms: int, is_listed: bool = True,
-    ) -> str:  # fmt: skip
+        self,
+        bucket: str,
+        key: bytes,
+        version_id: str,
+        chunks: Iterable[bytes | memoryview],
+        *,
+        is_latest: bool,
+        mtime_ms: int,
+        is_listed: bool = True,
+    ) -> str:
         """Writes a version, and returns its relative path. Nothing is left behind if `chunks` raises an error.
 
         An empty object whose key ends with a slash stands for a directory in S3, and becomes one.

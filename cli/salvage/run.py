@@ -101,9 +101,13 @@ def _salvage_object(
     if not found.version.delete_marker:
         try:
             entry["path"] = output.write(
-                found.bucket, found.key, entry["version_id"], read_plaintext(found, secrets),
-                is_latest=found.is_latest, mtime_ms=found.version.mtime_ms,
-            )  # fmt: skip
+                found.bucket,
+                found.key,
+                entry["version_id"],
+                read_plaintext(found, secrets),
+                is_latest=found.is_latest,
+                mtime_ms=found.version.mtime_ms,
+            )
         except (CorruptError, SealedError) as error:
             entry["error"] = str(error)
             summary.failed += 1
@@ -116,9 +120,14 @@ def _salvage_unlisted(found: UnlistedData, output: OutputDirectory, summary: Sum
     entry = describe_unlisted(found)
     try:
         entry["path"] = output.write(
-            found.bucket, found.key, entry["version_id"], found.chunks, is_latest=found.is_alone,
-            mtime_ms=data_id_hlc(found.data_id), is_listed=False,
-        )  # fmt: skip
+            found.bucket,
+            found.key,
+            entry["version_id"],
+            found.chunks,
+            is_latest=found.is_alone,
+            mtime_ms=data_id_hlc(found.data_id),
+            is_listed=False,
+        )
     except CorruptError as error:
         entry["error"] = str(error)
         summary.failed += 1

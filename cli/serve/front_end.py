@@ -124,9 +124,12 @@ class FrontEnd:
             front_pages=[one.s3_front_page for one in extensions if one.s3_front_page is not None],
         )
         self._server = HttpServer(
-            self.service, self.server_settings(config), emit=runtime.emit, certificate=certificate,
+            self.service,
+            self.server_settings(config),
+            emit=runtime.emit,
+            certificate=certificate,
             counts=shared.connections.for_process(number),
-        )  # fmt: skip
+        )
         self.serve = self._server.serve
         self.stop = self._server.stop
         self.delegated: DelegatedS3 = DelegatedS3(self.service, context)

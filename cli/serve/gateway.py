@@ -146,14 +146,21 @@ class _Gateway:
             nursery = await stack.enter_async_context(trio.open_nursery())
             stack.callback(nursery.cancel_scope.cancel)
             self._files = ShardFiles(
-                decode_layout(state.layout).origin, partial(self._channel.ask, replies=_FILE_REPLIES),
-                Background(nursery, self._emit), FileOps(), config.drive_timeout_seconds,
-            )  # fmt: skip
+                decode_layout(state.layout).origin,
+                partial(self._channel.ask, replies=_FILE_REPLIES),
+                Background(nursery, self._emit),
+                FileOps(),
+                config.drive_timeout_seconds,
+            )
             core = self._core = GatewayCore(
-                state, transport=transport, runtime=self._runtime, nursery=nursery,
+                state,
+                transport=transport,
+                runtime=self._runtime,
+                nursery=nursery,
                 settings=core_settings(shared.for_process(config), shared.write_locks),
-                writes=WriteCounts(state.node, shared.write_counters), files=self._files,
-            )  # fmt: skip
+                writes=WriteCounts(state.node, shared.write_counters),
+                files=self._files,
+            )
             self._recorder.answer_queries(core)
             connect_queries(core, self._extensions.values())
             if process.credentials is not None:
@@ -187,13 +194,18 @@ class _Gateway:
                 )
             nursery.start_soon(keep_all_running, services, self._emit)
             self._front_end = FrontEnd(
-                config, core, health=_ForwardedHealth(self._ask, core),
+                config,
+                core,
+                health=_ForwardedHealth(self._ask, core),
                 refusal=lambda: self._update.process.refusal,
                 certificate=load_certificate(config, self._runtime, process.s3_certificate),
-                runtime=self._runtime, log=self._log,
-                shared=shared, extensions=self._extensions.values(), number=self._number,
+                runtime=self._runtime,
+                log=self._log,
+                shared=shared,
+                extensions=self._extensions.values(),
+                number=self._number,
                 execute=partial(execute_in_storage, self._ask),
-            )  # fmt: skip
+            )
             tune_garbage_collector()
             await core.wait_for_peers(_PEERS_SECONDS)
             nursery.start_soon(self._stop_at, signals)

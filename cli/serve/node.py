@@ -215,10 +215,17 @@ class _Running:
             options, bootstrap_admin=self._open_bootstrap_admin, key_server=next(servers, None)
         )
         with self._starting:
-            async with open_node(
-                shared.for_process(config), runtime, os.environ, options,
-                write_counters=shared.write_counters, write_locks=shared.write_locks,
-            ) as node, trio.open_nursery() as background:  # fmt: skip
+            async with (
+                open_node(
+                    shared.for_process(config),
+                    runtime,
+                    os.environ,
+                    options,
+                    write_counters=shared.write_counters,
+                    write_locks=shared.write_locks,
+                ) as node,
+                trio.open_nursery() as background,
+            ):
                 self._connect_import(node)
                 self._recorder.answer_queries(node.core)
                 connect_queries(node.core, self._extensions.values())
@@ -405,10 +412,17 @@ class _Running:
     def _make_front_end(self, node: Node, service: AdminService) -> FrontEnd:
         """Returns this process's S3 front end, which serves admin callers even if gateways serve the S3 port."""
         return FrontEnd(
-            self._config, node.core, health=NodeHealth(node), refusal=node.describe_refusal,
-            certificate=self._certificate, runtime=self._runtime, log=self._log, shared=self._shared,
-            extensions=self._extensions.values(), execute=service.execute,
-        )  # fmt: skip
+            self._config,
+            node.core,
+            health=NodeHealth(node),
+            refusal=node.describe_refusal,
+            certificate=self._certificate,
+            runtime=self._runtime,
+            log=self._log,
+            shared=self._shared,
+            extensions=self._extensions.values(),
+            execute=service.execute,
+        )
 
     def _make_s3_servers(
         self, service: AdminService, front_end: FrontEnd
@@ -451,9 +465,13 @@ class _Running:
     def _announce(self, node: Node, admin_url: str | None) -> None:
         self._stage = "stopping" if self._is_stopping.is_set() else ""
         self._log.line(
-            "listening", endpoint=self._s3_url, code=f"{node.layout.k}+{node.layout.m}", drives=len(node.drives),
-            workers=self._shared.workers, admin=admin_url,
-        )  # fmt: skip
+            "listening",
+            endpoint=self._s3_url,
+            code=f"{node.layout.k}+{node.layout.m}",
+            drives=len(node.drives),
+            workers=self._shared.workers,
+            admin=admin_url,
+        )
 
     @asynccontextmanager
     async def _open_bootstrap_admin(self, join_server: JoinServer) -> AsyncIterator[None]:

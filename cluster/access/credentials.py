@@ -56,9 +56,13 @@ class AccessKeyLookup:
     """
 
     def __init__(
-        self, *, registers: RegisterClient, vault: Vault, nursery: Background,
+        self,
+        *,
+        registers: RegisterClient,
+        vault: Vault,
+        nursery: Background,
         settings: LeaseSettings | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._registers = registers
         self._vault = vault
         self._nursery = nursery

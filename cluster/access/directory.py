@@ -73,9 +73,15 @@ class Directory:
     """
 
     def __init__(
-        self, *, registers: RegisterClient, runtime: Runtime, vault: Vault, credentials: AccessKeyLookup,
-        feature_level: Callable[[], int], notify: Notify = notify_no_peers,
-    ) -> None:  # fmt: skip
+        self,
+        *,
+        registers: RegisterClient,
+        runtime: Runtime,
+        vault: Vault,
+        credentials: AccessKeyLookup,
+        feature_level: Callable[[], int],
+        notify: Notify = notify_no_peers,
+    ) -> None:
         self._registers = registers
         self._runtime = runtime
         self.editor = RecordEditor(registers, runtime, vault, credentials, notify, feature_level)
@@ -180,10 +186,15 @@ class Directory:
         if account != DEFAULT_ACCOUNT:
             account_id = (await self.editor.read(account_name(account), Account))[0].account_id
         user = User(
-            name=check_name("user", name), user_id=self._runtime.rng.randbytes(16), disabled=False,
-            policies=_policies(policies), created_ms=self._runtime.wall_ms(), account=account,
-            account_id=account_id, details=details,
-        )  # fmt: skip
+            name=check_name("user", name),
+            user_id=self._runtime.rng.randbytes(16),
+            disabled=False,
+            policies=_policies(policies),
+            created_ms=self._runtime.wall_ms(),
+            account=account,
+            account_id=account_id,
+            details=details,
+        )
         for policy in user.policies:
             await self.require_policy(policy)
         await self.editor.create(user, f"user {name} exists")

@@ -93,10 +93,15 @@ class ClusterKeys:
 
     def __attrs_post_init__(self) -> None:
         self.master_key = MasterKeyKeeper(
-            self.directory, self._registers, self._vault, self._runtime, self._shares,
+            self.directory,
+            self._registers,
+            self._vault,
+            self._runtime,
+            self._shares,
             self._members_secret,
-            self._ask_peers, self._key_server,
-        )  # fmt: skip
+            self._ask_peers,
+            self._key_server,
+        )
 
     @property
     def is_root_guessable(self) -> bool:

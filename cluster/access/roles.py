@@ -34,8 +34,14 @@ class Roles:
     _editor: RecordEditor
 
     async def create(
-        self, name: str, trust: BoundTrust, *, account: str, max_session_seconds: int, details: Details
-    ) -> None:  # fmt: skip
+        self,
+        name: str,
+        trust: BoundTrust,
+        *,
+        account: str,
+        max_session_seconds: int,
+        details: Details,
+    ) -> None:
         """Creates a role without policies. Role names are unique across all accounts.
 
         Raises:

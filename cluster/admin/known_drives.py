@@ -91,11 +91,14 @@ def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list
                 roles[position.learner.drive] = "coming"
     return [
         KnownDrive(
-            ref=ref, node_name=names[ref.node], status=status, position=positions.get(ref.drive),
+            ref=ref,
+            node_name=names[ref.node],
+            status=status,
+            position=positions.get(ref.drive),
             role="placed" if ref.drive in positions else roles.get(ref.drive, "free"),
         )
         for ref, status in statuses.items()
-    ]  # fmt: skip
+    ]
 
 
 def describe_drives(node: Node, layout: Layout, statuses: Sequence[DriveStatus]) -> list[DriveInfo]:
@@ -174,9 +177,14 @@ def _describe_index(index: IndexStatus) -> ExternalIndexInfo:
 
 def _describe_errors(errors: DiskErrors) -> DiskErrorCounts:
     return DiskErrorCounts(
-        read=errors.read, write=errors.write, checksum=errors.checksum, recent=errors.recent,
-        is_growing=errors.is_growing, last_ms=errors.last_ms or None, last=errors.last,
-    )  # fmt: skip
+        read=errors.read,
+        write=errors.write,
+        checksum=errors.checksum,
+        recent=errors.recent,
+        is_growing=errors.is_growing,
+        last_ms=errors.last_ms or None,
+        last=errors.last,
+    )
 
 
 def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> KnownDrive:

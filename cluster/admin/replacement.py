@@ -133,10 +133,18 @@ async def plan_replacement(
         and _can_wait_for_return(node.layout, failed.ref.drive)
     )
     return Replacement(
-        old=failed, position=at, directory=directory, unused=unused, change=change,
-        renews_index=renews_index, keeps_old=keeps_old, tolerates=meanwhile,
-        tolerates_then=min(tolerates(node.layout, down - {failed.ref.drive}, set_id=one).drives for one in sets),
-    )  # fmt: skip
+        old=failed,
+        position=at,
+        directory=directory,
+        unused=unused,
+        change=change,
+        renews_index=renews_index,
+        keeps_old=keeps_old,
+        tolerates=meanwhile,
+        tolerates_then=min(
+            tolerates(node.layout, down - {failed.ref.drive}, set_id=one).drives for one in sets
+        ),
+    )
 
 
 def is_replaceable(layout: Layout, drive: KnownDrive) -> bool:

@@ -20,9 +20,23 @@ from cluster.admin.service import OperationTable
 
 def built_in_operations(policies: PolicyHandlers) -> OperationTable:
     """Returns the operations that every node has. The caller supplies the policy language, which belongs to S3."""
-    return OperationTable([
-        *STATUS_OPERATIONS, *DRIVE_OPERATIONS, *NODE_OPERATIONS, *LAYOUT_OPERATIONS, *HEALING_OPERATIONS,
-        *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *GROUP_OPERATIONS, *policies.operations(),
-        *DETAIL_OPERATIONS, *UPGRADE_OPERATIONS, *FORK_OPERATIONS, *ROTATION_OPERATIONS,
-        *INDEX_OPERATIONS, VitalsHandler().operation(),
-    ])  # fmt: skip
+    return OperationTable(
+        [
+            *STATUS_OPERATIONS,
+            *DRIVE_OPERATIONS,
+            *NODE_OPERATIONS,
+            *LAYOUT_OPERATIONS,
+            *HEALING_OPERATIONS,
+            *RECOVERY_OPERATIONS,
+            *BUCKET_OPERATIONS,
+            *IAM_OPERATIONS,
+            *GROUP_OPERATIONS,
+            *policies.operations(),
+            *DETAIL_OPERATIONS,
+            *UPGRADE_OPERATIONS,
+            *FORK_OPERATIONS,
+            *ROTATION_OPERATIONS,
+            *INDEX_OPERATIONS,
+            VitalsHandler().operation(),
+        ]
+    )

@@ -115,9 +115,15 @@ def format_added_drive(
         left_out=tuple(found for found in plan.left_out if found.path != path),
     )
     form = Format(
-        cluster=plan.cluster, node=plan.node, drive=drive, code=plan.code, forming=False,
-        members=_members(changed), revision=changed.revision, ancestors=plan.ancestors,
-    )  # fmt: skip
+        cluster=plan.cluster,
+        node=plan.node,
+        drive=drive,
+        code=plan.code,
+        forming=False,
+        members=_members(changed),
+        revision=changed.revision,
+        ancestors=plan.ancestors,
+    )
     try:
         if former is not None:
             _drop_index(path, former, damaged[former], files)

@@ -39,9 +39,15 @@ def recover_and_move(
 ) -> None:
     """Checkpoints a closed drive's index, and moves it to `target`. It blocks, and raises as DriveDirectory does."""
     opened = DriveDirectory(
-        root, drive, files, CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged, knows_last_commit=True,
+        root,
+        drive,
+        files,
+        CHECKSUM_VFS,
+        ballast_bytes=0,
+        acknowledged=acknowledged,
+        knows_last_commit=True,
         index_directories=settings.index_directories,
-    )  # fmt: skip
+    )
     try:
         opened.close()
         if opened.rollback:

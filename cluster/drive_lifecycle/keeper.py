@@ -174,9 +174,13 @@ class SlotKeeper:
             return None
         owner = self._owner
         return UnindexedShards(
-            self._found_at, owner.plan.origin, self.drive_id, owner.files, self._file_threads,
+            self._found_at,
+            owner.plan.origin,
+            self.drive_id,
+            owner.files,
+            self._file_threads,
             owner.settings.hung_seconds,
-        )  # fmt: skip
+        )
 
     @property
     def location(self) -> DriveLocation:
@@ -579,9 +583,15 @@ def describe_absent(slot: Slot, shards: UnindexedShards | None = None) -> Absent
     """Returns the placeholder for the drive of a slot."""
     member = slot.member
     status = DriveStatus(
-        drive=member.drive, path=str(slot.path), set_id=member.set_id, position=member.position,
-        state=slot.state, reason=slot.reason, usage=None, missing_shards=None,
-    )  # fmt: skip
+        drive=member.drive,
+        path=str(slot.path),
+        set_id=member.set_id,
+        position=member.position,
+        state=slot.state,
+        reason=slot.reason,
+        usage=None,
+        missing_shards=None,
+    )
     return AbsentDrive(status, shards)
 
 

@@ -151,9 +151,15 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     def missing(cls, drive: DriveId, reason: str) -> "DriveStatus":
         """Returns the status of a drive about which nothing is known."""
         return cls(
-            drive=drive, path="-", set_id=0, position=0, usage=None, missing_shards=None,
-            state=DriveState.MISSING, reason=reason,
-        )  # fmt: skip
+            drive=drive,
+            path="-",
+            set_id=0,
+            position=0,
+            usage=None,
+            missing_shards=None,
+            state=DriveState.MISSING,
+            reason=reason,
+        )
 
 
 class CommitWatermark(NamedTuple):

@@ -105,9 +105,14 @@ def unpack_header(data: bytes) -> ShardHeader:
         raise ShardFormatError("the shard's header is damaged")
     _, _, k, m, position, length, block, codec, data_id, _, _ = _HEADER.unpack_from(data)
     return ShardHeader(
-        data_id=DataId(data_id), owner=RowKey(b""), position=position, k=k, m=m, block=block,
+        data_id=DataId(data_id),
+        owner=RowKey(b""),
+        position=position,
+        k=k,
+        m=m,
+        block=block,
         codec=codec[:length].decode(errors="replace"),
-    )  # fmt: skip
+    )
 
 
 def seed(data_id: bytes, position: int, block_number: int) -> int:

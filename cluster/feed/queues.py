@@ -86,9 +86,12 @@ class ChangeQueue:
         With `skips_deferred`, the result may be empty before the end.
         """
         span = Span(
-            start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH, owner=self.first_row,
+            start=start,
+            stop=end_of(self.start),
+            bucket_epoch=ANY_EPOCH,
+            owner=self.first_row,
             skips_corrupt=True,
-        )  # fmt: skip
+        )
         found, following = await Scanner(self._registers).scan(
             [self._set_id], span, _SEGMENTS_AT_ONCE
         )

@@ -93,9 +93,13 @@ class Copier(msgspec.Struct, frozen=True):
         """Returns a drive's missing rows and the version that an Install needs, or None if it does not respond."""
         start, stop = span_of(self.set_id)
         request = ListMissing(
-            limit=limit, epoch=self.epoch, start=start, stop=stop, set_id=self.set_id,
+            limit=limit,
+            epoch=self.epoch,
+            start=start,
+            stop=stop,
+            set_id=self.set_id,
             only_corrupt=only_corrupt,
-        )  # fmt: skip
+        )
         reply = await self.ask(drive, request)
         return reply if isinstance(reply, MissingRows) else None
 
@@ -121,9 +125,14 @@ class Copier(msgspec.Struct, frozen=True):
         """Returns what each drive of a row holds of it, or None unless all of them answer."""
         members = self.registers.members_for(healing_ref(row, self.set_id))
         request = Sync(
-            start=row, stop=RowKey(row + b"\0"), limit=1, max_bytes=1, epoch=members.epoch,
-            is_survey=True, set_id=self.set_id,
-        )  # fmt: skip
+            start=row,
+            stop=RowKey(row + b"\0"),
+            limit=1,
+            max_bytes=1,
+            epoch=members.epoch,
+            is_survey=True,
+            set_id=self.set_id,
+        )
         replies = await self.ask_each([(drive, request) for drive in members.drives])
         pages = [one for one in replies if isinstance(one, SyncPage)]
         return pages if len(pages) == len(replies) else None
@@ -297,9 +306,15 @@ def make_install(row: SyncRow, set_id: int, version: int, epoch: int) -> Install
     except msgspec.DecodeError:
         return None
     return Install(
-        row=row.row, ballot=Ballot.unpack(row.ballot), epoch=epoch, version=version, state=state,
-        chosen=bool(row.flags & CHOSEN), bodies=row.bodies, set_id=set_id,
-    )  # fmt: skip
+        row=row.row,
+        ballot=Ballot.unpack(row.ballot),
+        epoch=epoch,
+        version=version,
+        state=state,
+        chosen=bool(row.flags & CHOSEN),
+        bodies=row.bodies,
+        set_id=set_id,
+    )
 
 
 async def for_each(items: Sequence[_T], at_once: int, work: _Work[_T]) -> int:

@@ -234,9 +234,13 @@ class RegisterClient:
             tried = tried + 1
             k = self._count_data_shards(ref) if shards else 0
             request = Query(
-                row=ref.row, epoch=members.epoch, bucket_epoch=ref.bucket_epoch, bodies=bodies,
-                set_id=ref.set_id, with_shards=k > 0,
-            )  # fmt: skip
+                row=ref.row,
+                epoch=members.epoch,
+                bucket_epoch=ref.bucket_epoch,
+                bodies=bodies,
+                set_id=ref.set_id,
+                with_shards=k > 0,
+            )
             # One drive's copy of inline data is enough.
             beside = replace(request, bodies=False) if bodies else None
             query = QuorumQuery(

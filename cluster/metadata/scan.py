@@ -301,9 +301,16 @@ def _scan(
     # Every drive may have a witness of every common prefix.
     rows = limit if span.delimiter else _share_of(limit, fraction)
     return Scan(
-        start=start, stop=span.stop, limit=rows, epoch=epoch, bucket_epoch=span.bucket_epoch,
-        delimiter=span.delimiter, prefix_len=span.prefix_len, skip=skip, set_id=set_id,
-    )  # fmt: skip
+        start=start,
+        stop=span.stop,
+        limit=rows,
+        epoch=epoch,
+        bucket_epoch=span.bucket_epoch,
+        delimiter=span.delimiter,
+        prefix_len=span.prefix_len,
+        skip=skip,
+        set_id=set_id,
+    )
 
 
 def _scan_uploads(
@@ -316,9 +323,13 @@ def _scan_uploads(
     fraction: float,
 ) -> ScanUploads:
     return ScanUploads(
-        bucket=bucket, start=start, limit=_share_of(limit, fraction), epoch=epoch,
-        bucket_epoch=bucket_epoch, set_id=set_id,
-    )  # fmt: skip
+        bucket=bucket,
+        start=start,
+        limit=_share_of(limit, fraction),
+        epoch=epoch,
+        bucket_epoch=bucket_epoch,
+        set_id=set_id,
+    )
 
 
 def _share_of(limit: int, fraction: float) -> int:

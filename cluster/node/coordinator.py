@@ -125,22 +125,32 @@ class Coordinator(abc.ABC):
         # One sequence for each peer, so that RPCs to others do not advance its replay window. It outlives the client.
         self._call_numbers: defaultdict[NodeId, count[int]] = defaultdict(count)
         self._identity = CallerIdentity(
-            cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch,
-            start=runtime.rng.getrandbits(63), on_newer=self.gossip.fetch_layout,
-            on_rumors=self.gossip.receive, is_gateway=own is None,
-            name_of=lambda node: name_of(self.layout, node), on_excluded=self.excluded.set,
-            feature_level=lambda: self.layout.feature_level, is_told=self._is_told,
+            cluster=layout.cluster,
+            node=me,
+            epoch=lambda: self.layout.epoch,
+            start=runtime.rng.getrandbits(63),
+            on_newer=self.gossip.fetch_layout,
+            on_rumors=self.gossip.receive,
+            is_gateway=own is None,
+            name_of=lambda node: name_of(self.layout, node),
+            on_excluded=self.excluded.set,
+            feature_level=lambda: self.layout.feature_level,
+            is_told=self._is_told,
             on_news=self._on_peer_news,
-        )  # fmt: skip
+        )
         self.layout_drives = LayoutDrives(
             host, lambda: self.layout, self._own, self.peers.node, self._make_drive
         )
         round_seconds = (settings.registers or RegisterSettings()).round_seconds
         self.registers = RegisterClient(
-            drives_of=self.layout_drives.members_of, layout=lambda: self.layout, clock=self.clock,
-            runtime=runtime, settings=settings.registers, locks=settings.write_locks,
+            drives_of=self.layout_drives.members_of,
+            layout=lambda: self.layout,
+            clock=self.clock,
+            runtime=runtime,
+            settings=settings.registers,
+            locks=settings.write_locks,
             fetch_layout=lambda epoch: self.agreement.wait_for(epoch, round_seconds),
-        )  # fmt: skip
+        )
         self.store = ObjectStore(
             registers=self.registers,
             drives_of=self.layout_drives.drives_of,
@@ -242,9 +252,14 @@ class Coordinator(abc.ABC):
 
     def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:
         return RemoteNode(
-            self._transport, node, me=self._identity, clock=self.clock, runtime=self.runtime,
-            numbers=self._call_numbers[node], settings=settings or self._settings.peers,
-        )  # fmt: skip
+            self._transport,
+            node,
+            me=self._identity,
+            clock=self.clock,
+            runtime=self.runtime,
+            numbers=self._call_numbers[node],
+            settings=settings or self._settings.peers,
+        )
 
     def _make_drive(
         self, node: RemoteNode, drive_id: DriveId, *, set_id: int, position: int

@@ -118,9 +118,13 @@ class Core(Coordinator):
         own = self._own
         runtime = self.runtime
         self.copies = CopyGuard(
-            me, self.addresses, own, lambda node: self.peers.node(node).watermarks, runtime,
+            me,
+            self.addresses,
+            own,
+            lambda node: self.peers.node(node).watermarks,
+            runtime,
             process=self._identity.start,
-        )  # fmt: skip
+        )
         self.clock_watch = ClockWatch(
             me,
             lambda: self.layout,
@@ -166,9 +170,13 @@ class Core(Coordinator):
         )
         self.repair = ShardRepair(self.store.context, settings, switch)
         self._completion = Completion(
-            self.agreement, self.store.context, self.layout_drives, own, settings,
+            self.agreement,
+            self.store.context,
+            self.layout_drives,
+            own,
+            settings,
             self.repair.count.may_be_lost,
-        )  # fmt: skip
+        )
 
     def _create_data_movers(self) -> None:
         """Creates the components that move data to another code or to other drives."""
@@ -177,10 +185,16 @@ class Core(Coordinator):
         self.recoder = Recoder(self.store.context, self._own, settings, switch)
         notices = self.store.context.stop_notices
         self.rebalancer = Rebalancer(
-            self.me, self.agreement, self.registers, self.layout_drives, self.peers.is_routable,
-            lambda node: notices.is_in_maintenance(node, trio.current_time()), self.runtime,
-            settings, switch,
-        )  # fmt: skip
+            self.me,
+            self.agreement,
+            self.registers,
+            self.layout_drives,
+            self.peers.is_routable,
+            lambda node: notices.is_in_maintenance(node, trio.current_time()),
+            self.runtime,
+            settings,
+            switch,
+        )
 
     def _make_server(self) -> DriveServer:
         """Returns the server that answers the RPCs of peers and gateways."""

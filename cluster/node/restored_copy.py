@@ -130,9 +130,12 @@ async def _delete_without_data(
         with suppress(NotFoundError, PreconditionError):
             if bucket is not None and not is_part(head.row):
                 await core.store.delete(
-                    bucket, object_key(owner_row(head.row)), same,
-                    version_id=version.version_id or b"", cause=Cause("delete"),
-                )  # fmt: skip
+                    bucket,
+                    object_key(owner_row(head.row)),
+                    same,
+                    version_id=version.version_id or b"",
+                    cause=Cause("delete"),
+                )
                 if is_spill(head.row) or decode_state(head.state).spilled is not None:
                     spilled.append(owner_row(head.row))
             elif bucket is not None or is_shared(head.row):
@@ -180,13 +183,15 @@ async def _report(
 
 
 def _name(buckets: Mapping[BucketId, Bucket], head: HeadRow, version: Version) -> bytes:
-    return msgspec.json.encode({
-        "bucket": buckets[bucket_of(head.row)].name,
-        "key": object_key(owner_row(head.row)).decode(errors="replace"),
-        "part": number_of_part(head.row) if is_part(head.row) else None,
-        "modified": _format_time(version.mtime_ms),
-        "etag": version.etag,
-    })  # fmt: skip
+    return msgspec.json.encode(
+        {
+            "bucket": buckets[bucket_of(head.row)].name,
+            "key": object_key(owner_row(head.row)).decode(errors="replace"),
+            "part": number_of_part(head.row) if is_part(head.row) else None,
+            "modified": _format_time(version.mtime_ms),
+            "etag": version.etag,
+        }
+    )
 
 
 def _report_older(root: Path, buckets: Mapping[BucketId, Bucket]) -> int:

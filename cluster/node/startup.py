@@ -151,12 +151,21 @@ async def open_node(
             slots.find_open_directories, slots.count_directories, lambda: core.layout.k, runtime.rng
         )
         keyring = ClusterKeys(
-            state, given, core.registers, core.vault, core.credentials, core.directory, runtime,
+            state,
+            given,
+            core.registers,
+            core.vault,
+            core.credentials,
+            core.directory,
+            runtime,
             shares,
-            state.members_secret, adopts_given=options.adopts_root, allows_well_known=config.allow_well_known_keys,
-            ask_peers=partial(fetch_master_keys, core), key_server=options.key_server,
+            state.members_secret,
+            adopts_given=options.adopts_root,
+            allows_well_known=config.allow_well_known_keys,
+            ask_peers=partial(fetch_master_keys, core),
+            key_server=options.key_server,
             follows_changes=options.secret is not None,
-        )  # fmt: skip
+        )
         await keyring.recall()
         member = await _make_member(port, config, state, core, options)
         node_drives = NodeDrives(slots, state, core.agreement, runtime)

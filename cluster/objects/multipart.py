@@ -188,11 +188,18 @@ def _make_version(
 ) -> tuple[Version, dict[BodyId, bytes]]:
     body, bodies = make_part_list(parts) if len(parts) > PARTS_IN_RECORD else (None, {})
     version = Version(
-        version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0,
-        size=sum(part.size for part in parts), etag=summary.etag,
-        attributes=summary.attributes, mtime_ms=context.runtime.wall_ms(), body=body,
-        parts=() if body is not None else parts, upload_id=upload_id,
-    )  # fmt: skip
+        version_id=None,
+        delete_marker=False,
+        version_ballot=BALLOT_ZERO,
+        op_hlc=0,
+        size=sum(part.size for part in parts),
+        etag=summary.etag,
+        attributes=summary.attributes,
+        mtime_ms=context.runtime.wall_ms(),
+        body=body,
+        parts=() if body is not None else parts,
+        upload_id=upload_id,
+    )
     return imported_as(version, summary.imported), bodies
 
 
@@ -216,8 +223,14 @@ async def list_uploads(
 ) -> tuple[Sequence[UploadInfo], bool]:
     """Returns open uploads by key and creation time, and whether more follow."""
     found, cursor = await Scanner(context.registers, deadline).scan_uploads(
-        bucket.placement_sets, bucket.bucket_id, bucket.epoch, start, limit, prefix=prefix, skips_corrupt=skips_corrupt
-    )  # fmt: skip
+        bucket.placement_sets,
+        bucket.bucket_id,
+        bucket.epoch,
+        start,
+        limit,
+        prefix=prefix,
+        skips_corrupt=skips_corrupt,
+    )
     infos: list[UploadInfo] = []
     for item in found:
         key = object_key(item.row)

@@ -75,11 +75,18 @@ class ObjectStore:
     """The implementation of `Objects`, which documents the operations. `nursery` must outlive all requests."""
 
     def __init__(
-        self, *, registers: RegisterClient, drives_of: Callable[[PartitionId], Sequence[Drive]],
-        layout: Callable[[], Layout], clock: HybridClock, runtime: Runtime, node_id: NodeId,
-        nursery: Background, settings: ObjectSettings | None = None,
+        self,
+        *,
+        registers: RegisterClient,
+        drives_of: Callable[[PartitionId], Sequence[Drive]],
+        layout: Callable[[], Layout],
+        clock: HybridClock,
+        runtime: Runtime,
+        node_id: NodeId,
+        nursery: Background,
+        settings: ObjectSettings | None = None,
         writes: WriteCounts | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         settings = settings if settings is not None else ObjectSettings()
 
         def counters_of(ref: RegisterRef) -> WriteCounters | None:
@@ -89,8 +96,15 @@ class ObjectStore:
         self._buckets = Buckets(registers, runtime, layout, records)
         buffers = BufferPool(settings.buffer_budget, nursery)
         self.context = StoreContext(
-            registers=registers, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
-            node_id=node_id, nursery=nursery, settings=settings, buckets=self._buckets,
+            registers=registers,
+            drives_of=drives_of,
+            layout=layout,
+            clock=clock,
+            runtime=runtime,
+            node_id=node_id,
+            nursery=nursery,
+            settings=settings,
+            buckets=self._buckets,
             buffers=buffers,
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
             uploads=UploadBudgets(buffers),
@@ -100,7 +114,7 @@ class ObjectStore:
             records=records,
             quotas=Quotas(registers, UnfinishedUploads(registers, runtime, nursery)),
             stop_notices=StopNotices(),
-        )  # fmt: skip
+        )
 
     def check_put(self, partition: PartitionId) -> None:
         """Raises StorageFullError or UnavailableError if a PUT to this partition would fail now."""
@@ -404,9 +418,14 @@ class ObjectStore:
 
         def list_page() -> Awaitable[Listing]:
             return self._run_in_bucket(
-                list_objects, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
+                list_objects,
+                bucket,
+                prefix=prefix,
+                delimiter=delimiter,
+                start=start,
+                limit=limit,
                 deadline=deadline,
-            )  # fmt: skip
+            )
 
         if (pending := self.context.imports.keys) is None:
             return await list_page()
@@ -428,9 +447,15 @@ class ObjectStore:
 
         def list_page() -> Awaitable[VersionListing]:
             return self._run_in_bucket(
-                list_versions, bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit,
-                skips_corrupt=skips_corrupt, deadline=deadline,
-            )  # fmt: skip
+                list_versions,
+                bucket,
+                prefix=prefix,
+                delimiter=delimiter,
+                start=start,
+                limit=limit,
+                skips_corrupt=skips_corrupt,
+                deadline=deadline,
+            )
 
         if (pending := self.context.imports.keys) is None:
             return await list_page()
@@ -493,6 +518,11 @@ class ObjectStore:
     ) -> tuple[Sequence[UploadInfo], bool]:
         """See Objects."""
         return await self._run_in_bucket(
-            multipart.list_uploads, bucket, prefix=prefix, start=start, limit=limit,
-            skips_corrupt=skips_corrupt, deadline=deadline,
-        )  # fmt: skip
+            multipart.list_uploads,
+            bucket,
+            prefix=prefix,
+            start=start,
+            limit=limit,
+            skips_corrupt=skips_corrupt,
+            deadline=deadline,
+        )

@@ -59,9 +59,15 @@ from cluster.transport.tls.identity import Authority
 
 # The watermarks of the parent may be newer than the copies of the drives, which would then count as rolled back.
 _FILES_OF_THE_PARENT = (
-    CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE, ENDPOINT_FILE, LAST_BACKUP_FILE, MARKS_FILE,
-    PEER_WATERMARKS_FILE, *ROTATING_AUTHORITY_FILES,
-)  # fmt: skip
+    CERTIFICATE_FILE,
+    CERTIFICATE_KEY_FILE,
+    ADMISSION_FILE,
+    ENDPOINT_FILE,
+    LAST_BACKUP_FILE,
+    MARKS_FILE,
+    PEER_WATERMARKS_FILE,
+    *ROTATING_AUTHORITY_FILES,
+)
 
 
 @attrs.frozen(kw_only=True)

@@ -47,9 +47,20 @@ class OfflineShards:
     def read_unlisted(self, header: ShardHeader, payload_bytes: int) -> Iterator[memoryview]:
         """Like `read_part`, for a body of which only a file tells. The digest of its last stripe reveals its size."""
         part = Part(
-            1, header.k * payload_bytes, "", b"", header.data_id, BALLOT_ZERO, header.codec, NO_SET, header.k,
-            header.m, header.block, 0, b"",
-        )  # fmt: skip
+            1,
+            header.k * payload_bytes,
+            "",
+            b"",
+            header.data_id,
+            BALLOT_ZERO,
+            header.codec,
+            NO_SET,
+            header.k,
+            header.m,
+            header.block,
+            0,
+            b"",
+        )
         whole = _whole(part)
         digests = next(self._list_digests(header.owner, whole), b"")
         for padding in range(header.k):

@@ -224,9 +224,14 @@ class Holdings:
                     stale.add(now)
         sets = {one.set_id for one in roles.values()} - {SYSTEM, old.first_set}
         record = HoldingsRecord(
-            old.first_set, layout.epoch, masks, frozenset(roles), frozenset(stale),
-            old.tagged if old.held or old.stale else masks, old.is_mixed or bool(sets),
-        )  # fmt: skip
+            old.first_set,
+            layout.epoch,
+            masks,
+            frozenset(roles),
+            frozenset(stale),
+            old.tagged if old.held or old.stale else masks,
+            old.is_mixed or bool(sets),
+        )
         return Holdings(drive, roles.values(), layout, record)
 
     @property

@@ -154,9 +154,17 @@ def make_check(
     body = part.shared
     set_id, shared = (part.set_id, b"") if body is None else (body.set_id, body.row)
     return ReferenceCheck(
-        part.data_id, set_id, home, owner_row(row), ballot.pack(), upload or b"", seen, dead,
-        positions or all_positions(part), shared,
-    )  # fmt: skip
+        part.data_id,
+        set_id,
+        home,
+        owner_row(row),
+        ballot.pack(),
+        upload or b"",
+        seen,
+        dead,
+        positions or all_positions(part),
+        shared,
+    )
 
 
 def first_check(

@@ -112,6 +112,18 @@ def make_reference(
 ) -> Part:
     """Returns a part that refers to a shared body, and has no shards of its own."""
     return Part(
-        number, size, etag, attributes, data_id, intro=BALLOT_ZERO, codec="", set_id=NO_SET,
-        k=0, m=0, block=0, staged=0, digest_root=b"", shared=body,
-    )  # fmt: skip
+        number,
+        size,
+        etag,
+        attributes,
+        data_id,
+        intro=BALLOT_ZERO,
+        codec="",
+        set_id=NO_SET,
+        k=0,
+        m=0,
+        block=0,
+        staged=0,
+        digest_root=b"",
+        shared=body,
+    )

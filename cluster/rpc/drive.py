@@ -142,9 +142,15 @@ class RemoteDrive:
             reason = f"node {self._node.name}: {error}"
         set_id, position = self._set_and_position
         return DriveStatus(
-            drive=self._drive_id, path=f"node {self._node.name}", set_id=set_id, position=position,
-            state=DriveState.MISSING, reason=reason, usage=None, missing_shards=None,
-        )  # fmt: skip
+            drive=self._drive_id,
+            path=f"node {self._node.name}",
+            set_id=set_id,
+            position=position,
+            state=DriveState.MISSING,
+            reason=reason,
+            usage=None,
+            missing_shards=None,
+        )
 
     async def _ask(self, request: rpc.NodeRequest, kind: type[_ReplyT]) -> _ReplyT:
         try:

@@ -88,9 +88,15 @@ class ShardName(Wire, frozen=True):
         if self.position >= self.k + self.m:
             raise WireError(f"position {self.position} of {self.k}+{self.m}")
         return ShardHeader(
-            data_id=DataId(self.data_id), owner=RowKey(self.owner), position=self.position,
-            k=self.k, m=self.m, block=self.block, codec=self.codec, home=self.home,
-        )  # fmt: skip
+            data_id=DataId(self.data_id),
+            owner=RowKey(self.owner),
+            position=self.position,
+            k=self.k,
+            m=self.m,
+            block=self.block,
+            codec=self.codec,
+            home=self.home,
+        )
 
 
 def check_block_crcs(header: ShardHeader, first: int, blocks: Sequence[Blob], crcs: bytes) -> None:

@@ -341,9 +341,14 @@ class RemoteNode:
     def _header(self, seconds: float) -> Header:
         me = self._me
         return make_header(
-            cluster=me.cluster, epoch=me.epoch(), source=me.node, now=self._clock.tick(),
-            start=me.start, number=next(self._numbers), timeout_ms=int(seconds * 1000),
-        )  # fmt: skip
+            cluster=me.cluster,
+            epoch=me.epoch(),
+            source=me.node,
+            now=self._clock.tick(),
+            start=me.start,
+            number=next(self._numbers),
+            timeout_ms=int(seconds * 1000),
+        )
 
     def spawn(self, work: Callable[[], object]) -> bool:
         """Runs an async function in the background. Returns False, and does nothing, if `run` is not running."""

@@ -236,9 +236,13 @@ class DriveServer:
 
     def _header(self, request: Header) -> Header:
         return make_header(
-            cluster=self._cluster, epoch=self._epoch(), source=self._node, now=self._clock.tick(),
-            start=request.start, number=request.number,
-        )  # fmt: skip
+            cluster=self._cluster,
+            epoch=self._epoch(),
+            source=self._node,
+            now=self._clock.tick(),
+            start=request.start,
+            number=request.number,
+        )
 
     async def _serve(
         self, peer: NodeId, caller: Caller, request: rpc.SingleRequest, epoch: int

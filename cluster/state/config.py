@@ -27,10 +27,23 @@ BUFFERS_MIB = 64  # per process, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a 4 MiB chunk with as much parity needs 8; a PUT and a GET must both fit
 # Name prefixes of the settings that a running node reloads on SIGHUP.
 _RELOADABLE = (
-    "audit.", "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
-    "s3.signature_v2", "s3.stop_seconds", "s3.tls_", "s3.trusted_proxies", "s3.download_pause_seconds",
-    "s3.upload_pause_seconds", "admin.max_connections", "admin.metrics_public", "s3.public_url",
-)  # fmt: skip
+    "audit.",
+    "log.",
+    "s3.domains",
+    "s3.head_seconds",
+    "s3.idle_seconds",
+    "s3.max_connections",
+    "s3.requests_per_",
+    "s3.signature_v2",
+    "s3.stop_seconds",
+    "s3.tls_",
+    "s3.trusted_proxies",
+    "s3.download_pause_seconds",
+    "s3.upload_pause_seconds",
+    "admin.max_connections",
+    "admin.metrics_public",
+    "s3.public_url",
+)
 
 
 def _setting(name: str, default: Any, text: str, *, least: float = 0, most: float = 1e9) -> Any:

@@ -8,10 +8,17 @@ from itertools import takewhile
 from pathlib import Path
 
 # File systems report metadata that fails its verification as EUCLEAN or EBADMSG.
-_DISK_ERRORS = frozenset({
-    errno.EIO, errno.ENODATA, errno.EBADMSG, errno.EROFS, errno.ENOSPC, errno.EDQUOT,
-    getattr(errno, "EUCLEAN", errno.EIO),  # only Linux has it
-})  # fmt: skip
+_DISK_ERRORS = frozenset(
+    {
+        errno.EIO,
+        errno.ENODATA,
+        errno.EBADMSG,
+        errno.EROFS,
+        errno.ENOSPC,
+        errno.EDQUOT,
+        getattr(errno, "EUCLEAN", errno.EIO),  # only Linux has it
+    }
+)
 _UNSUPPORTED = frozenset({errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOLCK, errno.EINVAL})
 UNSUPPORTED_ADVICE = (
     "The file system or the kernel lacks an operation that a node needs: keep the store on a local file system, such "

@@ -28,11 +28,28 @@ MOVED_FILE = "moved-to"
 _INCOMPLETE_FILE = "moving-from"
 # The entries of docs/formats/state-directory.md. Any others belong to the operator, and stay.
 _OWN_ENTRIES = (
-    "cluster.key*", "key-server", "root-credentials.json*", "node.json", "drive-faults.json", "peer-watermarks",
-    "authority.pem*", "node-key.pem*", "node.pem", "clock-jump.json", "admission", "last-backup", "last-token",
-    "last-root", "past-roots", "cluster-secrets", "minio-variables.json",
-    "written-by-root", "former", "former-[0-9]*", MIRROR,
-)  # fmt: skip
+    "cluster.key*",
+    "key-server",
+    "root-credentials.json*",
+    "node.json",
+    "drive-faults.json",
+    "peer-watermarks",
+    "authority.pem*",
+    "node-key.pem*",
+    "node.pem",
+    "clock-jump.json",
+    "admission",
+    "last-backup",
+    "last-token",
+    "last-root",
+    "past-roots",
+    "cluster-secrets",
+    "minio-variables.json",
+    "written-by-root",
+    "former",
+    "former-[0-9]*",
+    MIRROR,
+)
 
 
 def move_state(old: Path, new: Path) -> None:

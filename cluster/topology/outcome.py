@@ -23,9 +23,14 @@ def plan_final_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> Sequence[
 def expect_layout(layout: Layout, spaces: Sequence[KeySpace]) -> Layout:
     """Returns the layout once the partitions are as in `spaces`, and the system set is on its future drives."""
     expected = replace(
-        layout, partitions=as_planned(layout, spaces), code_change=None, system_set=SYSTEM,
-        system=layout.system_next or layout.system_drives, system_next=(), system_previous=(),
-    )  # fmt: skip
+        layout,
+        partitions=as_planned(layout, spaces),
+        code_change=None,
+        system_set=SYSTEM,
+        system=layout.system_next or layout.system_drives,
+        system_next=(),
+        system_previous=(),
+    )
     size = find_system_size(expected, must_move=is_system_set_leaving(expected))
     if size is None:
         return expected

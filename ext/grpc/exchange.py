@@ -26,10 +26,16 @@ from s3.protocol.messages import (
 
 _PASSED_ON = frozenset({b"user-agent", b"traceparent"})
 # These would change which operation runs, or how its body is framed or its caller is identified.
-_RESERVED = frozenset({
-    b"x-amz-content-sha256", b"x-amz-copy-source", b"x-amz-date", b"x-amz-decoded-content-length",
-    b"x-amz-security-token", b"x-amz-trailer",
-})  # fmt: skip
+_RESERVED = frozenset(
+    {
+        b"x-amz-content-sha256",
+        b"x-amz-copy-source",
+        b"x-amz-date",
+        b"x-amz-decoded-content-length",
+        b"x-amz-security-token",
+        b"x-amz-trailer",
+    }
+)
 _CODE_OF_ERROR = {
     "BucketAlreadyExists": StatusCode.ALREADY_EXISTS,
     "BucketAlreadyOwnedByYou": StatusCode.ALREADY_EXISTS,

@@ -21,8 +21,11 @@ _DEFAULT_PART_BYTES = 1 << 30
 _ABORT_SECONDS = 5.0
 # The headers that every request of a multipart upload needs. The others describe the object.
 _OF_EVERY_REQUEST = (
-    b"user-agent", b"traceparent", b"x-amz-expected-bucket-owner", b"x-amz-server-side-encryption-customer-",
-)  # fmt: skip
+    b"user-agent",
+    b"traceparent",
+    b"x-amz-expected-bucket-owner",
+    b"x-amz-server-side-encryption-customer-",
+)
 
 
 def condition_headers(if_match: str, *, if_absent: bool = False) -> dict[str, str]:

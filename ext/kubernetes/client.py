@@ -52,9 +52,15 @@ class KubernetesClient:
             with trio.fail_after(_REQUEST_SECONDS):
                 token = await trio.Path(_ACCOUNT, "token").read_text()  # the kubelet renews it
                 response = await self._http.request(
-                    method, path, content=body, extensions={"sni_hostname": self._server_name},
-                    headers={"authorization": f"Bearer {token}", "content-type": "application/merge-patch+json"},
-                )  # fmt: skip
+                    method,
+                    path,
+                    content=body,
+                    extensions={"sni_hostname": self._server_name},
+                    headers={
+                        "authorization": f"Bearer {token}",
+                        "content-type": "application/merge-patch+json",
+                    },
+                )
             if response.is_success:
                 return msgspec.json.decode(response.content, type=kind)
             refusal = msgspec.json.decode(response.content, type=_Status)

@@ -30,10 +30,18 @@ _Json = dict[str, Any]
 _VERSION = "2012-10-17"
 _UNSIGNED = {"aws:PrincipalArn": "true"}  # for the operator Null
 # What `mc anonymous set` allows.
-_PLAIN_ACTIONS = frozenset({
-    "s3:AbortMultipartUpload", "s3:DeleteObject", "s3:GetBucketLocation", "s3:GetObject", "s3:ListBucket",
-    "s3:ListBucketMultipartUploads", "s3:ListMultipartUploadParts", "s3:PutObject",
-})  # fmt: skip
+_PLAIN_ACTIONS = frozenset(
+    {
+        "s3:AbortMultipartUpload",
+        "s3:DeleteObject",
+        "s3:GetBucketLocation",
+        "s3:GetObject",
+        "s3:ListBucket",
+        "s3:ListBucketMultipartUploads",
+        "s3:ListMultipartUploadParts",
+        "s3:PutObject",
+    }
+)
 # These condition keys have the same value whether or not a request is signed.
 _PLAIN_KEYS = frozenset({"aws:referer", "aws:securetransport", "aws:sourceip", "s3:prefix"})
 # An unsigned request lacks these keys here, while MinIO may give them a value.
@@ -47,9 +55,15 @@ _NEVER_ASKED = frozenset(ACTIONS_OF_VERSIONS.values()) - {
 }
 # A wildcard covers these actions, but on MinIO it gave strangers no such power.
 _ONLY_HERE = (
-    "s3:PutBucketAcl", "s3:PutBucketLogging", "s3:PutBucketOwnershipControls", "s3:PutBucketPublicAccessBlock",
-    "s3:PutBucketWebsite", "s3:PutObjectAcl", "s3:PutObjectVersionAcl", "s3:Replicate*",
-)  # fmt: skip
+    "s3:PutBucketAcl",
+    "s3:PutBucketLogging",
+    "s3:PutBucketOwnershipControls",
+    "s3:PutBucketPublicAccessBlock",
+    "s3:PutBucketWebsite",
+    "s3:PutObjectAcl",
+    "s3:PutObjectVersionAcl",
+    "s3:Replicate*",
+)
 _REWRITTEN = (
     "The policy was rewritten to decide only unsigned requests, and to cover versions, as on MinIO. A job that sets "
     "the original again can undo this, so give it the rewritten one."

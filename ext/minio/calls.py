@@ -15,8 +15,17 @@ from ext.site import S3PortSite, WebCaller
 _T = TypeVar("_T")
 # Fields that restrict nothing. The Java SDK sends the last two with a new user, and MinIO ignores them.
 _DESCRIPTIVE = frozenset(
-    {"comment", "description", "name", "newComment", "newDescription", "newName", "memberOf", "policyName"}
-)  # fmt: skip
+    {
+        "comment",
+        "description",
+        "name",
+        "newComment",
+        "newDescription",
+        "newName",
+        "memberOf",
+        "policyName",
+    }
+)
 
 
 class MinioError(AdminError):

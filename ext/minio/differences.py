@@ -20,25 +20,52 @@ class _Request(NamedTuple):
 
 
 _REQUESTS = (
-    _Request("an upload with an ACL such as public-read", "s3:PutObject", "s3:PutObjectAcl", is_added=True),
+    _Request(
+        "an upload with an ACL such as public-read",
+        "s3:PutObject",
+        "s3:PutObjectAcl",
+        is_added=True,
+    ),
     _Request("an upload with tags", "s3:PutObject", "s3:PutObjectTagging", is_added=True),
     _Request("an upload with If-Match", "s3:PutObject", "s3:GetObject", is_added=True),
-    _Request("a new bucket with an ACL such as public-read", "s3:CreateBucket", "s3:PutBucketAcl", is_added=True),
+    _Request(
+        "a new bucket with an ACL such as public-read",
+        "s3:CreateBucket",
+        "s3:PutBucketAcl",
+        is_added=True,
+    ),
     _Request("reading the tags of a version", "s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
     _Request("setting the tags of a version", "s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
-    _Request("removing the tags of a version", "s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
+    _Request(
+        "removing the tags of a version", "s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"
+    ),
     _Request("reading the ACL of a bucket", "s3:GetBucketPolicy", "s3:GetBucketAcl"),
     _Request("reading the ACL of an object", "s3:GetBucketPolicy", "s3:GetObjectAcl"),
     _Request("setting the ACL of a bucket", "s3:PutBucketPolicy", "s3:PutBucketAcl"),
     _Request("setting the ACL of an object", "s3:PutBucketPolicy", "s3:PutObjectAcl"),
-)  # fmt: skip
+)
 _ONLY_HERE = (
-    "s3:GetBucketAcl", "s3:PutBucketAcl", "s3:GetObjectAcl", "s3:PutObjectAcl", "s3:GetObjectVersionAcl",
-    "s3:PutObjectVersionAcl", "s3:GetBucketOwnershipControls", "s3:PutBucketOwnershipControls",
-    "s3:GetBucketPublicAccessBlock", "s3:PutBucketPublicAccessBlock", "s3:GetBucketCORS", "s3:PutBucketCORS",
-    "s3:GetBucketWebsite", "s3:PutBucketWebsite", "s3:DeleteBucketWebsite", "s3:GetBucketLogging",
-    "s3:PutBucketLogging", "s3:ReplicateObject", "s3:ReplicateDelete", "s3:ReplicateTags",
-)  # fmt: skip
+    "s3:GetBucketAcl",
+    "s3:PutBucketAcl",
+    "s3:GetObjectAcl",
+    "s3:PutObjectAcl",
+    "s3:GetObjectVersionAcl",
+    "s3:PutObjectVersionAcl",
+    "s3:GetBucketOwnershipControls",
+    "s3:PutBucketOwnershipControls",
+    "s3:GetBucketPublicAccessBlock",
+    "s3:PutBucketPublicAccessBlock",
+    "s3:GetBucketCORS",
+    "s3:PutBucketCORS",
+    "s3:GetBucketWebsite",
+    "s3:PutBucketWebsite",
+    "s3:DeleteBucketWebsite",
+    "s3:GetBucketLogging",
+    "s3:PutBucketLogging",
+    "s3:ReplicateObject",
+    "s3:ReplicateDelete",
+    "s3:ReplicateTags",
+)
 _OBJECT_ACLS = {"s3:GetBucketPolicy": "s3:GetObjectAcl", "s3:PutBucketPolicy": "s3:PutObjectAcl"}
 _DELETES_VERSIONS = (
     "This policy can allow more here: s3:DeleteObjectVersion is enough to delete a version, while MinIO also required "

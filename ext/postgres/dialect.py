@@ -79,5 +79,7 @@ def _find_columns(table: str) -> tuple[list[str], list[str]]:
     """Returns the columns of a table's primary key, and its other columns."""
     with closing(apsw.Connection(":memory:")) as db:
         db.execute(INDEX_SCHEMA)
-        columns: list[Any] = db.execute("SELECT name, pk FROM pragma_table_info(?)", (table,)).fetchall()  # fmt: skip
+        columns: list[Any] = db.execute(
+            "SELECT name, pk FROM pragma_table_info(?)", (table,)
+        ).fetchall()
     return [name for name, key in columns if key], [name for name, key in columns if not key]

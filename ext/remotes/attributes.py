@@ -11,10 +11,17 @@ from s3.protocol.dates import parse_date
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
-_CONTENT_HEADERS = frozenset({
-    "cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires",
-    "x-amz-website-redirect-location",
-})  # fmt: skip
+_CONTENT_HEADERS = frozenset(
+    {
+        "cache-control",
+        "content-disposition",
+        "content-encoding",
+        "content-language",
+        "content-type",
+        "expires",
+        "x-amz-website-redirect-location",
+    }
+)
 
 
 @attrs.frozen

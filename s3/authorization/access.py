@@ -34,16 +34,28 @@ _OF_ACCOUNT = frozenset({"s3:ListAllMyBuckets", "s3:CreateBucket"})
 _ALWAYS_FOR_ROOT = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
 # "Mapping of ACL permissions and access policy permissions", S3 User Guide.
 _BY_BUCKET_ACL = {
-    "s3:ListBucket": "READ", "s3:ListBucketVersions": "READ", "s3:ListBucketMultipartUploads": "READ",
-    "s3:PutObject": "WRITE", "s3:DeleteObject": "WRITE", "s3:AbortMultipartUpload": "WRITE",
-    "s3:ListMultipartUploadParts": "WRITE", "s3:GetBucketAcl": "READ_ACP", "s3:PutBucketAcl": "WRITE_ACP",
-    "s3:PutObjectAcl": "WRITE", "s3:PutObjectTagging": "WRITE",  # of a new object only
-}  # fmt: skip
+    "s3:ListBucket": "READ",
+    "s3:ListBucketVersions": "READ",
+    "s3:ListBucketMultipartUploads": "READ",
+    "s3:PutObject": "WRITE",
+    "s3:DeleteObject": "WRITE",
+    "s3:AbortMultipartUpload": "WRITE",
+    "s3:ListMultipartUploadParts": "WRITE",
+    "s3:GetBucketAcl": "READ_ACP",
+    "s3:PutBucketAcl": "WRITE_ACP",
+    "s3:PutObjectAcl": "WRITE",
+    "s3:PutObjectTagging": "WRITE",  # of a new object only
+}
 _BY_OBJECT_ACL = {
-    "s3:GetObject": "READ", "s3:GetObjectVersion": "READ", "s3:GetObjectAcl": "READ_ACP",
-    "s3:GetObjectVersionAcl": "READ_ACP", "s3:PutObjectAcl": "WRITE_ACP", "s3:PutObjectVersionAcl": "WRITE_ACP",
-    "s3:GetObjectAttributes": "READ", "s3:GetObjectVersionAttributes": "READ",
-}  # fmt: skip
+    "s3:GetObject": "READ",
+    "s3:GetObjectVersion": "READ",
+    "s3:GetObjectAcl": "READ_ACP",
+    "s3:GetObjectVersionAcl": "READ_ACP",
+    "s3:PutObjectAcl": "WRITE_ACP",
+    "s3:PutObjectVersionAcl": "WRITE_ACP",
+    "s3:GetObjectAttributes": "READ",
+    "s3:GetObjectVersionAttributes": "READ",
+}
 _LISTED_PARENTS = 4  # directories above a missing key, for each of which the policies are evaluated
 _CHEAP_POLICY_COST = 512  # about a millisecond, even for the longest headers
 _NO_STATEMENTS = Statements()
@@ -58,8 +70,13 @@ class RequestAccess:
     """
 
     def __init__(
-        self, context: Context, lookup: BucketLookup, facts: RequestFacts, target: Need, cached: Bucket | None = None
-    ) -> None:  # fmt: skip
+        self,
+        context: Context,
+        lookup: BucketLookup,
+        facts: RequestFacts,
+        target: Need,
+        cached: Bucket | None = None,
+    ) -> None:
         self._context = context
         self._lookup = lookup
         self._facts = facts

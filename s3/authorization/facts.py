@@ -28,16 +28,34 @@ _LISTING = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
 _TAGS = frozenset({REQUEST_TAG, _TAG_KEYS})
 _RETENTION = frozenset({"s3:object-lock-mode", RETAIN_UNTIL, _RETENTION_DAYS})
 _HOLD = frozenset({"s3:object-lock-legal-hold"})
-_ACL = frozenset({
-    "s3:x-amz-acl", "s3:x-amz-grant-full-control", "s3:x-amz-grant-read", "s3:x-amz-grant-read-acp",
-    "s3:x-amz-grant-write", "s3:x-amz-grant-write-acp",
-})  # fmt: skip
-_NEW_OBJECT = _TAGS | _RETENTION | _HOLD | _ACL | {
-    "s3:if-match", "s3:if-none-match", "s3:objectcreationoperation", "s3:x-amz-copy-source",
-    "s3:x-amz-metadata-directive", "s3:x-amz-server-side-encryption", "s3:x-amz-server-side-encryption-aws-kms-key-id",
-    "s3:x-amz-server-side-encryption-customer-algorithm", "s3:x-amz-storage-class",
-    "s3:x-amz-website-redirect-location",
-}  # fmt: skip
+_ACL = frozenset(
+    {
+        "s3:x-amz-acl",
+        "s3:x-amz-grant-full-control",
+        "s3:x-amz-grant-read",
+        "s3:x-amz-grant-read-acp",
+        "s3:x-amz-grant-write",
+        "s3:x-amz-grant-write-acp",
+    }
+)
+_NEW_OBJECT = (
+    _TAGS
+    | _RETENTION
+    | _HOLD
+    | _ACL
+    | {
+        "s3:if-match",
+        "s3:if-none-match",
+        "s3:objectcreationoperation",
+        "s3:x-amz-copy-source",
+        "s3:x-amz-metadata-directive",
+        "s3:x-amz-server-side-encryption",
+        "s3:x-amz-server-side-encryption-aws-kms-key-id",
+        "s3:x-amz-server-side-encryption-customer-algorithm",
+        "s3:x-amz-storage-class",
+        "s3:x-amz-website-redirect-location",
+    }
+)
 # The keys that each action takes from the arguments of its request. REQUEST_TAG stands for all tags.
 ARGUMENT_KEYS: Mapping[str, frozenset[str]] = {
     "s3:BypassGovernanceRetention": _RETENTION,

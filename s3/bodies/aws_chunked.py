@@ -215,8 +215,11 @@ class ChunkDecoder:
             raise S3Error("MalformedTrailerError")
         text = b"".join(name + b":" + value + b"\n" for name, value in self.trailers.items())
         check_signature(
-            self._verified, "TRAILER", f"{self._previous}\n{sha256(text).hexdigest()}", signature.decode("latin-1")
-        )  # fmt: skip
+            self._verified,
+            "TRAILER",
+            f"{self._previous}\n{sha256(text).hexdigest()}",
+            signature.decode("latin-1"),
+        )
 
 
 def check_signature(verified: Verified, kind: str, text: str, signature: str) -> None:

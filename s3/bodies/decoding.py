@@ -83,9 +83,15 @@ class SignedBody:
                 "InvalidArgument",
                 "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, a STREAMING form, or a valid sha256 value.",
             )
-        if self._wanted is not None and self._wanted.value is None and self._form not in {
-            aws_chunked.SIGNED_TRAILER, aws_chunked.UNSIGNED_TRAILER,
-        }:  # fmt: skip
+        if (
+            self._wanted is not None
+            and self._wanted.value is None
+            and self._form
+            not in {
+                aws_chunked.SIGNED_TRAILER,
+                aws_chunked.UNSIGNED_TRAILER,
+            }
+        ):
             raise S3Error("MalformedTrailerError")
         if self.size_hint is not None and self.size_hint > MAX_PUT_BYTES:
             raise S3Error(
@@ -185,13 +191,16 @@ class SignedBody:
         ):
             raise S3Error(
                 "XAmzContentSHA256Mismatch",
-                ClientComputedContentSHA256=self._form, S3ComputedContentSHA256=self._sha256.hexdigest(),
-            )  # fmt: skip
+                ClientComputedContentSHA256=self._form,
+                S3ComputedContentSHA256=self._sha256.hexdigest(),
+            )
         if self._content_md5 is not None and self._content_md5 != md5:
             raise S3Error(
-                "BadDigest", "The Content-MD5 you specified did not match what we received.",
-                ExpectedDigest=self._content_md5.hex(), CalculatedDigest=encode_value(md5),
-            )  # fmt: skip
+                "BadDigest",
+                "The Content-MD5 you specified did not match what we received.",
+                ExpectedDigest=self._content_md5.hex(),
+                CalculatedDigest=encode_value(md5),
+            )
         if self._wanted is None or self._checksum is None:
             return VerifiedBody(size, md5, None)
         algorithm = self._wanted.algorithm

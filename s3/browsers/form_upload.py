@@ -35,13 +35,26 @@ from s3.signatures.sigv4 import (
     signing_key,
 )
 
-_HEADERS = frozenset({
-    "content-type", "content-disposition", "content-encoding", "content-language", "cache-control", "expires",
-    "content-md5",
-})  # fmt: skip
-_SIGNATURE_FIELDS = frozenset({
-    "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature", "x-amz-security-token",
-})  # fmt: skip
+_HEADERS = frozenset(
+    {
+        "content-type",
+        "content-disposition",
+        "content-encoding",
+        "content-language",
+        "cache-control",
+        "expires",
+        "content-md5",
+    }
+)
+_SIGNATURE_FIELDS = frozenset(
+    {
+        "x-amz-algorithm",
+        "x-amz-credential",
+        "x-amz-date",
+        "x-amz-signature",
+        "x-amz-security-token",
+    }
+)
 _KEPT_HEADERS = frozenset({b"host", b"referer", b"user-agent"})  # all others describe the form
 _VALUE = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")  # what s3.http.guard allows in a header
 _FILENAME = "${filename}"
@@ -187,8 +200,11 @@ async def _verify(
         raise unknown_access_key(access_key)
     if not equal:
         raise S3Error(
-            "SignatureDoesNotMatch", AWSAccessKeyId=access_key, StringToSign=policy, SignatureProvided=given
-        )  # fmt: skip
+            "SignatureDoesNotMatch",
+            AWSAccessKeyId=access_key,
+            StringToSign=policy,
+            SignatureProvided=given,
+        )
     verified = Verified(
         access_key=access_key,
         payload=UNSIGNED_PAYLOAD,

@@ -9,22 +9,51 @@ from collections.abc import Iterable
 from urllib.parse import quote
 
 # The types that a caller may ask for. None of them can contain scripts, which excludes SVG and PDF.
-PREVIEW_TYPES = frozenset({
-    "audio/flac", "audio/mp4", "audio/mpeg", "audio/ogg", "audio/wav", "image/avif", "image/bmp", "image/gif",
-    "image/jpeg", "image/png", "image/webp", "video/mp4", "video/ogg", "video/webm",
-})  # fmt: skip
+PREVIEW_TYPES = frozenset(
+    {
+        "audio/flac",
+        "audio/mp4",
+        "audio/mpeg",
+        "audio/ogg",
+        "audio/wav",
+        "image/avif",
+        "image/bmp",
+        "image/gif",
+        "image/jpeg",
+        "image/png",
+        "image/webp",
+        "video/mp4",
+        "video/ogg",
+        "video/webm",
+    }
+)
 _ALWAYS = (
     (b"X-Content-Type-Options", b"nosniff"),
     (b"Content-Security-Policy", b"sandbox; default-src 'none'; frame-ancestors 'none'"),
     (b"Cross-Origin-Resource-Policy", b"same-origin"),
     (b"Cache-Control", b"no-store"),
 )
-_STORED = frozenset({
-    b"cache-control", b"content-disposition", b"content-encoding", b"content-language", b"content-type", b"expires",
-})  # fmt: skip
-_HARMLESS = frozenset({
-    b"accept-ranges", b"allow", b"content-range", b"date", b"etag", b"last-modified", b"retry-after",
-})  # fmt: skip
+_STORED = frozenset(
+    {
+        b"cache-control",
+        b"content-disposition",
+        b"content-encoding",
+        b"content-language",
+        b"content-type",
+        b"expires",
+    }
+)
+_HARMLESS = frozenset(
+    {
+        b"accept-ranges",
+        b"allow",
+        b"content-range",
+        b"date",
+        b"etag",
+        b"last-modified",
+        b"retry-after",
+    }
+)
 # Control characters, the marks that change the direction of text, and what file systems give a meaning to.
 _UNSAFE_IN_NAMES = re.compile(
     r'[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff\\/:*?"<>|]'

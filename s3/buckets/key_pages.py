@@ -40,9 +40,13 @@ class KeyPages:
         prefix = self._prefixes[0]
         start = VersionPosition(prefix) if self._position is None else self._position
         page = await self._objects.list_versions(
-            self._bucket, prefix=prefix, delimiter=b"", start=start, limit=_PAGE,
+            self._bucket,
+            prefix=prefix,
+            delimiter=b"",
+            start=start,
+            limit=_PAGE,
             skips_corrupt=self._skips_corrupt,
-        )  # fmt: skip
+        )
         entries = [*self._held, *page.entries]
         self._position = page.resume
         if page.resume is None:

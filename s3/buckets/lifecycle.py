@@ -96,9 +96,11 @@ class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
 def facts_of(version: Version) -> StoredVersion:
     """Extracts the properties on which lifecycle rules depend from a stored version."""
     return StoredVersion(
-        modified=version.mtime_ms / 1000, size=size_of(version), tags=decode(version.attributes).tags,
+        modified=version.mtime_ms / 1000,
+        size=size_of(version),
+        tags=decode(version.attributes).tags,
         is_marker=version.delete_marker,
-    )  # fmt: skip
+    )
 
 
 def due_at(since: float, days: int, day_seconds: float) -> float:

@@ -171,9 +171,13 @@ class Connection:
         if head is not None and not self.scope.cancel_called:
             self._emit(
                 SlowClientDisconnected(
-                    remote=head.remote, method=head.method, host=head.host, path=head.path.decode(), reason=reason
+                    remote=head.remote,
+                    method=head.method,
+                    host=head.host,
+                    path=head.path.decode(),
+                    reason=reason,
                 )
-            )  # fmt: skip
+            )
         self.scope.cancel()
 
     def allow_early_start(self, start: EarlyStart) -> None:

@@ -23,9 +23,16 @@ _REQUEST_LINE = re.compile(
     rb"([A-Z]{1,16}) (?:(?i:https?)://(%b))?([/?][!-~\x80-\xff]*|\*|) (HTTP/1\.[01])" % HOST.pattern
 )
 _HEADER = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[\t ]*+([^\x00-\x08\x0a-\x1f\x7f]*+)")
-_FRAMING = frozenset({
-    b"host", b"content-length", b"transfer-encoding", b"connection", b"expect", b"upgrade",
-})  # fmt: skip
+_FRAMING = frozenset(
+    {
+        b"host",
+        b"content-length",
+        b"transfer-encoding",
+        b"connection",
+        b"expect",
+        b"upgrade",
+    }
+)
 _DIGITS = re.compile(rb"[0-9]{1,19}")
 
 

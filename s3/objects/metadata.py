@@ -37,9 +37,16 @@ _META_PREFIX = b"x-amz-meta-"
 STANDARD = "STANDARD"
 # All of these store objects in the same way. The archive classes are refused, because clients expect their objects to
 # be restored first.
-STORAGE_CLASSES = frozenset({
-    STANDARD, "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR",
-})  # fmt: skip
+STORAGE_CLASSES = frozenset(
+    {
+        STANDARD,
+        "REDUCED_REDUNDANCY",
+        "STANDARD_IA",
+        "ONEZONE_IA",
+        "INTELLIGENT_TIERING",
+        "GLACIER_IR",
+    }
+)
 
 
 class ReplicaState(msgspec.Struct, frozen=True, array_like=True):

@@ -18,9 +18,11 @@ from s3.request import Context, S3Request, find_bucket
 _MAX_BYTES = 20 * 1024
 _MAX_BLOCK_BYTES = 4096
 _BLOCKS = {
-    "BlockPublicAcls": "acls", "IgnorePublicAcls": "ignore_acls", "BlockPublicPolicy": "policy",
+    "BlockPublicAcls": "acls",
+    "IgnorePublicAcls": "ignore_acls",
+    "BlockPublicPolicy": "policy",
     "RestrictPublicBuckets": "restrict",
-}  # fmt: skip
+}
 
 
 async def get_bucket_policy(context: Context, request: S3Request) -> Response:

@@ -307,9 +307,12 @@ def _check_parts(
     for item, size in zip(listed[:-1], sizes[:-1], strict=True):
         if size < MIN_PART_BYTES:
             raise S3Error(
-                "EntityTooSmall", ProposedSize=size, MinSizeAllowed=MIN_PART_BYTES,
-                PartNumber=item.choice.number, ETag=item.choice.etag,
-            )  # fmt: skip
+                "EntityTooSmall",
+                ProposedSize=size,
+                MinSizeAllowed=MIN_PART_BYTES,
+                PartNumber=item.choice.number,
+                ETag=item.choice.etag,
+            )
     for item, part in zip(listed, parts, strict=True):
         if not (part.value or part.default_value):
             continue  # encrypted with a customer's key that was not sent; the ETag identifies the part

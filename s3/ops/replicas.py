@@ -22,10 +22,16 @@ from s3.protocol.messages import Response
 from s3.protocol.version_ids import version_headers
 from s3.request import Context, Need, Parsed, S3Request, find_bucket
 
-ATTRIBUTE_HEADERS = frozenset({
-    IMPORTED_VERSION, CHANGED, "x-amz-tagging", "x-amz-object-lock-mode",
-    "x-amz-object-lock-retain-until-date", "x-amz-object-lock-legal-hold",
-})  # fmt: skip
+ATTRIBUTE_HEADERS = frozenset(
+    {
+        IMPORTED_VERSION,
+        CHANGED,
+        "x-amz-tagging",
+        "x-amz-object-lock-mode",
+        "x-amz-object-lock-retain-until-date",
+        "x-amz-object-lock-legal-hold",
+    }
+)
 _EARLIEST = 0.0  # a time at which no retention period is over
 
 

@@ -12,17 +12,25 @@ def _actions(service: str, names: str) -> frozenset[str]:
 
 
 # These depend on the stored version: on its tags (s3:ExistingObjectTag), and on its ACL.
-ON_STORED_VERSIONS = _actions("s3", """
+ON_STORED_VERSIONS = _actions(
+    "s3",
+    """
     DeleteObjectTagging DeleteObjectVersionTagging GetObject GetObjectAcl GetObjectAttributes GetObjectTagging
     GetObjectVersion GetObjectVersionAcl GetObjectVersionAttributes GetObjectVersionTagging PutObjectAcl
     PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging
-""")  # fmt: skip
-ON_OBJECTS = ON_STORED_VERSIONS | _actions("s3", """
+""",
+)
+ON_OBJECTS = ON_STORED_VERSIONS | _actions(
+    "s3",
+    """
     AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectVersion GetObjectLegalHold
     GetObjectRetention ListMultipartUploadParts PutObject PutObjectLegalHold PutObjectRetention ReplicateDelete
     ReplicateObject ReplicateTags RestoreObject
-""")  # fmt: skip
-ON_BUCKETS = _actions("s3", """
+""",
+)
+ON_BUCKETS = _actions(
+    "s3",
+    """
     CreateBucket DeleteBucket DeleteBucketPolicy DeleteBucketWebsite GetAccelerateConfiguration
     GetAnalyticsConfiguration GetBucketAcl GetBucketCORS GetBucketLocation GetBucketLogging GetBucketNotification
     GetBucketObjectLockConfiguration GetBucketOwnershipControls GetBucketPolicy GetBucketPolicyStatus
@@ -33,12 +41,17 @@ ON_BUCKETS = _actions("s3", """
     PutBucketObjectLockConfiguration PutBucketOwnershipControls PutBucketPolicy PutBucketPublicAccessBlock
     PutBucketTagging PutBucketVersioning PutBucketWebsite PutEncryptionConfiguration PutLifecycleConfiguration
     PutReplicationConfiguration TagResource
-""")  # fmt: skip
+""",
+)
 ON_ROLES = _actions("sts", "AssumeRole AssumeRoleWithWebIdentity")
 
 NO_ACTION = "s3:NoAction"  # for a statement that is meant to match no request
 # Actions of AWS and MinIO for what nobody can do here, so that a Deny of them is always fulfilled.
-NOT_OFFERED = {NO_ACTION} | _actions("s3", """
+NOT_OFFERED = (
+    {NO_ACTION}
+    | _actions(
+        "s3",
+        """
     CreateAccessGrant CreateAccessPoint CreateAccessPointForObjectLambda CreateJob CreateMultiRegionAccessPoint
     DeleteAccessGrant DeleteAccessPoint DeleteAccessPointPolicy DeleteJobTagging DeleteMultiRegionAccessPoint
     DeleteStorageLensConfiguration DescribeJob ForceDeleteBucket GetAccessPoint GetAccessPointPolicy
@@ -49,9 +62,15 @@ NOT_OFFERED = {NO_ACTION} | _actions("s3", """
     PutAnalyticsConfiguration PutBucketRequestPayment PutIntelligentTieringConfiguration PutInventoryConfiguration
     PutJobTagging PutMetricsConfiguration PutObjectFanOut PutStorageLensConfiguration ResetBucketReplicationState
     UntagResource UpdateJobPriority UpdateJobStatus
-""") | _actions("sts", """
+""",
+    )
+    | _actions(
+        "sts",
+        """
     AssumeRoleWithSAML AssumeRoot GetFederationToken GetSessionToken SetContext SetSourceIdentity TagSession
-""")  # fmt: skip
+""",
+    )
+)
 
 # Operations that are often mistaken for actions, in lower case, with the action that each needs.
 ACTION_OF_OPERATION: Mapping[str, str] = {

@@ -74,10 +74,15 @@ _OPERATORS: Mapping[str, _Operator] = {
     **{f"Date{name}": _Operator(_seconds, _seconds, test) for name, test in _ORDERINGS.items()},
 }
 _NEGATED = {
-    "StringNotEquals": "StringEquals", "StringNotEqualsIgnoreCase": "StringEqualsIgnoreCase",
-    "StringNotLike": "StringLike", "ArnNotEquals": "ArnEquals", "ArnNotLike": "ArnLike",
-    "NotIpAddress": "IpAddress", "NumericNotEquals": "NumericEquals", "DateNotEquals": "DateEquals",
-}  # fmt: skip
+    "StringNotEquals": "StringEquals",
+    "StringNotEqualsIgnoreCase": "StringEqualsIgnoreCase",
+    "StringNotLike": "StringLike",
+    "ArnNotEquals": "ArnEquals",
+    "ArnNotLike": "ArnLike",
+    "NotIpAddress": "IpAddress",
+    "NumericNotEquals": "NumericEquals",
+    "DateNotEquals": "DateEquals",
+}
 _PARSING_COST = 4  # of parsing a fact, in the unit of Pattern.cost
 
 

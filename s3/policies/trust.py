@@ -44,8 +44,13 @@ CALLER_KEYS = LDAP_KEYS | {
     EXTERNAL_ID,
 }
 TRUST_KEYS = CALLER_KEYS | {
-    "aws:currenttime", "aws:epochtime", "aws:principaltype", "aws:securetransport", "aws:sourceip", ROLE_SESSION_NAME,
-}  # fmt: skip
+    "aws:currenttime",
+    "aws:epochtime",
+    "aws:principaltype",
+    "aws:securetransport",
+    "aws:sourceip",
+    ROLE_SESSION_NAME,
+}
 _ACTION = re.compile(r"sts:[A-Za-z*?]+")
 _PROVIDER = re.compile(r"arn:aws:iam::([^:*?$]*):oidc-provider/([^*?$]+)")
 

@@ -15,11 +15,22 @@ from s3.policies.patterns import Pattern
 from s3.policies.principals import IAM_ARN, WEB_IDENTITY
 
 _BOOLEANS = frozenset(
-    {"aws:principalisawsservice", "aws:securetransport", "aws:viaawsservice", "s3:objectcreationoperation"}
-)  # fmt: skip
-_NUMBERS = frozenset({
-    "aws:epochtime", "s3:max-keys", "s3:object-lock-remaining-retention-days", "s3:signatureage", "s3:tlsversion",
-})  # fmt: skip
+    {
+        "aws:principalisawsservice",
+        "aws:securetransport",
+        "aws:viaawsservice",
+        "s3:objectcreationoperation",
+    }
+)
+_NUMBERS = frozenset(
+    {
+        "aws:epochtime",
+        "s3:max-keys",
+        "s3:object-lock-remaining-retention-days",
+        "s3:signatureage",
+        "s3:tlsversion",
+    }
+)
 # The keys that each family of operators can read. Tags and claims may hold anything.
 _KEYS_BY_OPERATOR = {
     "Binary": frozenset[str](),

@@ -71,16 +71,25 @@ ALGORITHMS: Mapping[str, Algorithm] = {
     algorithm.name: algorithm
     for algorithm in (
         Algorithm(
-            name="CRC32", size=4, new=partial(_Crc, crc.crc32, 4),
-            types=(COMPOSITE, FULL_OBJECT), concatenate=crc.combine_crc32,
+            name="CRC32",
+            size=4,
+            new=partial(_Crc, crc.crc32, 4),
+            types=(COMPOSITE, FULL_OBJECT),
+            concatenate=crc.combine_crc32,
         ),
         Algorithm(
-            name="CRC32C", size=4, new=partial(_Crc, crc.crc32c, 4),
-            types=(COMPOSITE, FULL_OBJECT), concatenate=crc.combine_crc32c,
+            name="CRC32C",
+            size=4,
+            new=partial(_Crc, crc.crc32c, 4),
+            types=(COMPOSITE, FULL_OBJECT),
+            concatenate=crc.combine_crc32c,
         ),
         Algorithm(
-            name="CRC64NVME", size=8, new=partial(_Crc, crc.crc64nvme, 8),
-            types=(FULL_OBJECT,), concatenate=crc.combine_crc64nvme,
+            name="CRC64NVME",
+            size=8,
+            new=partial(_Crc, crc.crc64nvme, 8),
+            types=(FULL_OBJECT,),
+            concatenate=crc.combine_crc64nvme,
         ),
         Algorithm(name="MD5", size=16, new=partial(hashlib.md5, usedforsecurity=False)),
         Algorithm(name="SHA1", size=20, new=partial(hashlib.sha1, usedforsecurity=False)),
@@ -90,7 +99,7 @@ ALGORITHMS: Mapping[str, Algorithm] = {
         Algorithm(name="XXHASH3", size=8, new=xxhash.xxh3_64),
         Algorithm(name="XXHASH128", size=16, new=xxhash.xxh3_128),
     )
-}  # fmt: skip
+}
 DEFAULT_ALGORITHM = ALGORITHMS["CRC64NVME"]  # used if the client chooses no algorithm
 _BY_HEADER = {algorithm.header: algorithm for algorithm in ALGORITHMS.values()}
 

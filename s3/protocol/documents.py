@@ -48,8 +48,12 @@ SCHEMAS: Mapping[str, ElementSchema] = {
     ),
     "BucketLoggingStatus": _one(
         LoggingEnabled=_one(
-            "TargetBucket", "TargetPrefix", TargetGrants=_UNSUPPORTED,
-            TargetObjectKeyFormat=_one("SimplePrefix", PartitionedPrefix=_one("PartitionDateSource")),
+            "TargetBucket",
+            "TargetPrefix",
+            TargetGrants=_UNSUPPORTED,
+            TargetObjectKeyFormat=_one(
+                "SimplePrefix", PartitionedPrefix=_one("PartitionDateSource")
+            ),
         )
     ),
     "CompleteMultipartUpload": _one(
@@ -57,8 +61,12 @@ SCHEMAS: Mapping[str, ElementSchema] = {
     ),
     "CORSConfiguration": _one(
         CORSRule=_many(
-            "ID", "MaxAgeSeconds",
-            AllowedHeader=_many(), AllowedMethod=_many(), AllowedOrigin=_many(), ExposeHeader=_many(),
+            "ID",
+            "MaxAgeSeconds",
+            AllowedHeader=_many(),
+            AllowedMethod=_many(),
+            AllowedOrigin=_many(),
+            ExposeHeader=_many(),
         )
     ),
     "CreateBucketConfiguration": _one(
@@ -68,20 +76,25 @@ SCHEMAS: Mapping[str, ElementSchema] = {
     "LegalHold": _one("Status"),
     "LifecycleConfiguration": _one(
         Rule=_many(
-            "ID", "Prefix", "Status",
+            "ID",
+            "Prefix",
+            "Status",
             Filter=_one(*_FILTERS, Tag=_one("Key", "Value"), And=_one(*_FILTERS, Tag=_TAGS)),
             Expiration=_one("Date", "Days", "ExpiredObjectDeleteMarker"),
             NoncurrentVersionExpiration=_one("NoncurrentDays", "NewerNoncurrentVersions"),
             AbortIncompleteMultipartUpload=_one("DaysAfterInitiation"),
             Transition=_many("Date", "Days", "StorageClass"),
-            NoncurrentVersionTransition=_many("NoncurrentDays", "NewerNoncurrentVersions", "StorageClass"),
+            NoncurrentVersionTransition=_many(
+                "NoncurrentDays", "NewerNoncurrentVersions", "StorageClass"
+            ),
         )
     ),
     "NotificationConfiguration": _one(
         QueueConfiguration=_many(
             "Id", "Queue", Event=_many(), Filter=_one(S3Key=_one(FilterRule=_many("Name", "Value")))
         ),
-        TopicConfiguration=_UNSUPPORTED, CloudFunctionConfiguration=_UNSUPPORTED,
+        TopicConfiguration=_UNSUPPORTED,
+        CloudFunctionConfiguration=_UNSUPPORTED,
         EventBridgeConfiguration=_UNSUPPORTED,
     ),
     "ObjectLockConfiguration": _one(
@@ -93,24 +106,41 @@ SCHEMAS: Mapping[str, ElementSchema] = {
         "BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"
     ),
     "RestoreRequest": _one(
-        "Days", "Tier", GlacierJobParameters=_one("Tier"),
-        Description=_UNSUPPORTED, OutputLocation=_UNSUPPORTED, SelectParameters=_UNSUPPORTED, Type=_UNSUPPORTED,
+        "Days",
+        "Tier",
+        GlacierJobParameters=_one("Tier"),
+        Description=_UNSUPPORTED,
+        OutputLocation=_UNSUPPORTED,
+        SelectParameters=_UNSUPPORTED,
+        Type=_UNSUPPORTED,
     ),
     "ReplicationConfiguration": _one(
         "Role",
         Rule=_many(
-            "ID", "Priority", "Prefix", "Status",
+            "ID",
+            "Priority",
+            "Prefix",
+            "Status",
             Filter=_one("Prefix", Tag=_one("Key", "Value"), And=_one("Prefix", Tag=_TAGS)),
-            SourceSelectionCriteria=_one(SseKmsEncryptedObjects=_one("Status"), ReplicaModifications=_one("Status")),
+            SourceSelectionCriteria=_one(
+                SseKmsEncryptedObjects=_one("Status"), ReplicaModifications=_one("Status")
+            ),
             ExistingObjectReplication=_one("Status"),
             DeleteMarkerReplication=_one("Status"),
             Destination=_one(
-                "Bucket", "Account", "StorageClass", EncryptionConfiguration=_one("ReplicaKmsKeyID"),
-                AccessControlTranslation=_UNSUPPORTED, Metrics=_UNSUPPORTED, ReplicationTime=_UNSUPPORTED,
+                "Bucket",
+                "Account",
+                "StorageClass",
+                EncryptionConfiguration=_one("ReplicaKmsKeyID"),
+                AccessControlTranslation=_UNSUPPORTED,
+                Metrics=_UNSUPPORTED,
+                ReplicationTime=_UNSUPPORTED,
             ),
         ),
     ),
-    "Retention": _one("Mode", "RetainUntilDate", EventHold=_UNSUPPORTED, EventHoldDuration=_UNSUPPORTED),
+    "Retention": _one(
+        "Mode", "RetainUntilDate", EventHold=_UNSUPPORTED, EventHoldDuration=_UNSUPPORTED
+    ),
     "ServerSideEncryptionConfiguration": _one(
         Rule=_one(
             "BucketKeyEnabled",
@@ -119,17 +149,27 @@ SCHEMAS: Mapping[str, ElementSchema] = {
         )
     ),
     "Tagging": _one(TagSet=_one(Tag=_TAGS)),
-    "VersioningConfiguration": _one("Status", "MfaDelete", ExcludedPrefixes=_EXCLUSION, ExcludeFolders=_EXCLUSION),
+    "VersioningConfiguration": _one(
+        "Status", "MfaDelete", ExcludedPrefixes=_EXCLUSION, ExcludeFolders=_EXCLUSION
+    ),
     "WebsiteConfiguration": _one(
-        IndexDocument=_one("Suffix"), ErrorDocument=_one("Key"), RedirectAllRequestsTo=_one("HostName", "Protocol"),
+        IndexDocument=_one("Suffix"),
+        ErrorDocument=_one("Key"),
+        RedirectAllRequestsTo=_one("HostName", "Protocol"),
         RoutingRules=_one(
             RoutingRule=_many(
                 Condition=_one("HttpErrorCodeReturnedEquals", "KeyPrefixEquals"),
-                Redirect=_one("HostName", "HttpRedirectCode", "Protocol", "ReplaceKeyPrefixWith", "ReplaceKeyWith"),
+                Redirect=_one(
+                    "HostName",
+                    "HttpRedirectCode",
+                    "Protocol",
+                    "ReplaceKeyPrefixWith",
+                    "ReplaceKeyWith",
+                ),
             )
         ),
     ),
-}  # fmt: skip
+}
 
 
 def parse_document(data: bytes, root: str, schema: ElementSchema | None = None) -> Element:

@@ -29,8 +29,11 @@ from s3.protocol.version_ids import DELETE_MARKER, VERSION_ID
 
 _DAMAGED = "Metadata that the request needs is damaged. `storectl heal status` names it."
 _CONDITIONS = (
-    "If-Match", "If-None-Match", "x-amz-if-match-size", "x-amz-if-match-last-modified-time",
-)  # fmt: skip
+    "If-Match",
+    "If-None-Match",
+    "x-amz-if-match-size",
+    "x-amz-if-match-last-modified-time",
+)
 RETRY_AFTER = ((b"Retry-After", b"1"),)
 
 

@@ -14,10 +14,23 @@ from cluster.objects.model import Reader
 
 OWN_USER_AGENT = b"storectl"  # of the requests that s3.remote sends
 # These headers describe how a request is transferred and signed, and say nothing about an object.
-_TRANSFER_HEADERS = frozenset({
-    b"accept", b"accept-encoding", b"amz-sdk-invocation-id", b"amz-sdk-request", b"authorization", b"connection",
-    b"content-length", b"date", b"expect", b"host", b"user-agent", b"x-amz-content-sha256", b"x-amz-date",
-})  # fmt: skip
+_TRANSFER_HEADERS = frozenset(
+    {
+        b"accept",
+        b"accept-encoding",
+        b"amz-sdk-invocation-id",
+        b"amz-sdk-request",
+        b"authorization",
+        b"connection",
+        b"content-length",
+        b"date",
+        b"expect",
+        b"host",
+        b"user-agent",
+        b"x-amz-content-sha256",
+        b"x-amz-date",
+    }
+)
 
 
 class Headers:

@@ -61,11 +61,23 @@ class ResourceType(enum.Enum):
 _UNSUPPORTED = {
     ResourceType.SERVICE: (),
     ResourceType.BUCKET: (
-        "abac", "metadataAnnotationTable", "metadataConfiguration", "metadataInventoryTable", "metadataJournalTable",
-        "metadataTable", "session",
+        "abac",
+        "metadataAnnotationTable",
+        "metadataConfiguration",
+        "metadataInventoryTable",
+        "metadataJournalTable",
+        "metadataTable",
+        "session",
     ),
-    ResourceType.OBJECT: ("annotation", "encryption", "renameObject", "restore", "select", "torrent"),
-}  # fmt: skip
+    ResourceType.OBJECT: (
+        "annotation",
+        "encryption",
+        "renameObject",
+        "restore",
+        "select",
+        "torrent",
+    ),
+}
 
 
 class Routable(Protocol):

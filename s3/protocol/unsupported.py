@@ -36,19 +36,30 @@ _CUSTOMER_KEY = [
 ]
 # Several clients repeat these for each part of an upload, and for its completion.
 UPLOAD_ATTRIBUTES = _amz(
-    "meta-", "storage-class", "tagging", "server-side-encryption", "server-side-encryption-aws-kms-key-id",
-    "server-side-encryption-bucket-key-enabled", "server-side-encryption-context", *_CUSTOMER_KEY,
+    "meta-",
+    "storage-class",
+    "tagging",
+    "server-side-encryption",
+    "server-side-encryption-aws-kms-key-id",
+    "server-side-encryption-bucket-key-enabled",
+    "server-side-encryption-context",
+    *_CUSTOMER_KEY,
     "website-redirect-location",
-)  # fmt: skip
+)
 NEW_OBJECT = (
     UPLOAD_ATTRIBUTES
     | GRANTS
     | _amz("object-lock-legal-hold", "object-lock-mode", "object-lock-retain-until-date")
 )
 COPY_SOURCE = _amz(
-    "copy-source", "copy-source-if-match", "copy-source-if-modified-since", "copy-source-if-none-match",
-    "copy-source-if-unmodified-since", "source-expected-bucket-owner", *(f"copy-source-{n}" for n in _CUSTOMER_KEY),
-)  # fmt: skip
+    "copy-source",
+    "copy-source-if-match",
+    "copy-source-if-modified-since",
+    "copy-source-if-none-match",
+    "copy-source-if-unmodified-since",
+    "source-expected-bucket-owner",
+    *(f"copy-source-{n}" for n in _CUSTOMER_KEY),
+)
 # The AWS Common Runtime splits a large PUT or copy into an upload, and repeats these with all of its requests. The
 # copied parts and the completion evaluate them.
 SPLIT_REQUEST = (COPY_SOURCE - _amz("copy-source")) | _amz("mp-object-size")
@@ -57,18 +68,44 @@ PAGE_PARAMETERS = frozenset({"append", "billing", "compose", "events", "layout",
 
 _ACCEPTED_EVERYWHERE = _amz(
     # These sign, frame or trace a request, or are honoured by every operation.
-    "algorithm", "api-version", "cf-id", "content-sha256", "credential", "date", "decoded-content-length",
-    "expected-bucket-owner", "expires", "region-set", "security-token", "signature", "signedheaders", "te", "trailer",
+    "algorithm",
+    "api-version",
+    "cf-id",
+    "content-sha256",
+    "credential",
+    "date",
+    "decoded-content-length",
+    "expected-bucket-owner",
+    "expires",
+    "region-set",
+    "security-token",
+    "signature",
+    "signedheaders",
+    "te",
+    "trailer",
     "user-agent",
     # These qualify another header, and have no effect without it.
-    "checksum-algorithm", "checksum-mode", "checksum-type", "sdk-checksum-algorithm", "metadata-directive",
-    "object-annotation-directive", "tagging-directive",
+    "checksum-algorithm",
+    "checksum-mode",
+    "checksum-type",
+    "sdk-checksum-algorithm",
+    "metadata-directive",
+    "object-annotation-directive",
+    "tagging-directive",
     # These give consent, and do not request a feature.
-    "bypass-governance-retention", "request-payer",
+    "bypass-governance-retention",
+    "request-payer",
     # Clients that change metadata send back the headers of a response.
-    "bucket-region", "expiration", "id-2", "mp-parts-count", "replication-status", "request-id", "restore",
-    "tagging-count", "version-id",
-)  # fmt: skip
+    "bucket-region",
+    "expiration",
+    "id-2",
+    "mp-parts-count",
+    "replication-status",
+    "request-id",
+    "restore",
+    "tagging-count",
+    "version-id",
+)
 # These restrict a change, so ignoring one would change too much (RFC 9110, 13.1 and 14.5).
 _RESTRICTING_HEADERS = ETAG_CONDITIONS | {"content-range", "if-unmodified-since"}
 _RESTRICTING_PARAMETERS = frozenset({"delimiter", "partNumber", "prefix", "versionId"})
@@ -82,27 +119,73 @@ _DEFAULT_VALUES = frozenset({b"", b"false"})
 _DEFAULT_HEADERS = frozenset({(b"x-amz-bucket-namespace", b"global")})
 
 _EXTENSION_PREFIXES = (
-    "x-minio-", "minio-", "x-amz-meta-snowball-auto-extract", "x-amz-meta-minio-snowball-",  # MinIO
-    "x-rgw-", "rgwx-",  # Ceph
+    "x-minio-",
+    "minio-",
+    "x-amz-meta-snowball-auto-extract",
+    "x-amz-meta-minio-snowball-",  # MinIO
+    "x-rgw-",
+    "rgwx-",  # Ceph
     "x-goog-",  # Google Cloud Storage
-    "cf-copy-destination-", "cf-create-bucket-",  # Cloudflare R2
-    "x-delete-after", "x-delete-at", "x-object-manifest", "x-object-meta-", "x-symlink-",  # OpenStack Swift
-    "x-bz-", "x-cos-", "x-emc-", "x-gmt-", "x-ntap-sg-", "x-obs-", "x-oss-", "x-scal-", "x-seaweedfs-", "x-tigris-",
-    "x-tos-", "x-wasabi-", "ibm-sse-", "retention-expiration-date", "retention-legal-hold-id", "retention-period",
-)  # fmt: skip
+    "cf-copy-destination-",
+    "cf-create-bucket-",  # Cloudflare R2
+    "x-delete-after",
+    "x-delete-at",
+    "x-object-manifest",
+    "x-object-meta-",
+    "x-symlink-",  # OpenStack Swift
+    "x-bz-",
+    "x-cos-",
+    "x-emc-",
+    "x-gmt-",
+    "x-ntap-sg-",
+    "x-obs-",
+    "x-oss-",
+    "x-scal-",
+    "x-seaweedfs-",
+    "x-tigris-",
+    "x-tos-",
+    "x-wasabi-",
+    "ibm-sse-",
+    "retention-expiration-date",
+    "retention-legal-hold-id",
+    "retention-period",
+)
 # Google's libraries and proxies add these to every request.
 _HARMLESS_PREFIXES = (
-    "x-goog-api-client", "x-goog-authenticated-user-", "x-goog-gcs-idempotency-token", "x-goog-iap-",
-    "x-goog-project-id", "x-goog-user-project",
-)  # fmt: skip
-_EXTENSION_PARAMETERS = frozenset({
-    "events", "lambdaArn", "replication-check", "replication-metrics", "replication-reset",  # MinIO
-    "replication-reset-status",
-    "append", "bulk-delete", "extract-archive", "layout", "mdsearch", "usage",  # Ceph
-    "billing", "compose", "defaultObjectAcl", "encryptionConfig", "generation", "ifGenerationMatch",  # Google
-    "ifMetagenerationMatch", "storageClass", "websiteConfig",
-    "objectMeta", "symlink",  # Alibaba OSS
-})  # fmt: skip
+    "x-goog-api-client",
+    "x-goog-authenticated-user-",
+    "x-goog-gcs-idempotency-token",
+    "x-goog-iap-",
+    "x-goog-project-id",
+    "x-goog-user-project",
+)
+_EXTENSION_PARAMETERS = frozenset(
+    {
+        "events",
+        "lambdaArn",
+        "replication-check",
+        "replication-metrics",
+        "replication-reset",  # MinIO
+        "replication-reset-status",
+        "append",
+        "bulk-delete",
+        "extract-archive",
+        "layout",
+        "mdsearch",
+        "usage",  # Ceph
+        "billing",
+        "compose",
+        "defaultObjectAcl",
+        "encryptionConfig",
+        "generation",
+        "ifGenerationMatch",  # Google
+        "ifMetagenerationMatch",
+        "storageClass",
+        "websiteConfig",
+        "objectMeta",
+        "symlink",  # Alibaba OSS
+    }
+)
 
 
 def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:

@@ -18,9 +18,20 @@ _PLAIN = f"{string.ascii_letters}{string.digits}-_.~"  # characters that need no
 _PLAIN_PATH = f"{_PLAIN}/".encode()
 # The beginnings of the names of the headers that S3 clients set.
 _OF_CLIENTS = (
-    b"accept", b"amz-sdk-", b"cache-control", b"content-", b"date", b"expect", b"expires", b"host", b"if-", b"range",
-    b"transfer-encoding", b"user-agent", b"x-amz-",
-)  # fmt: skip
+    b"accept",
+    b"amz-sdk-",
+    b"cache-control",
+    b"content-",
+    b"date",
+    b"expect",
+    b"expires",
+    b"host",
+    b"if-",
+    b"range",
+    b"transfer-encoding",
+    b"user-agent",
+    b"x-amz-",
+)
 _OF_PROXIES = (b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-real-ip")
 _OFTEN_CHANGED = frozenset(
     {"connection", "transfer-encoding", "user-agent", "x-amzn-trace-id", "x-forwarded-for"}

@@ -19,9 +19,16 @@ _VERSION_4 = re.compile(
     + _AMZ_HEADER
 )
 _VALUE = re.compile(rb"[^\x00-\x08\x0a-\x1f\x7f]*")  # what s3.http.guard allows in a header
-_DESCRIPTIONS = frozenset({
-    "cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires",
-})  # fmt: skip
+_DESCRIPTIONS = frozenset(
+    {
+        "cache-control",
+        "content-disposition",
+        "content-encoding",
+        "content-language",
+        "content-type",
+        "expires",
+    }
+)
 # The SDK for JavaScript presigns without the body, and adds the checksum of an empty one. That checksum must be
 # ignored, or the upload would fail.
 _EMPTY_BODY_CHECKSUM = (b"x-amz-checksum-crc32", b"AAAAAA==")

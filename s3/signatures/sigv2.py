@@ -25,13 +25,45 @@ from s3.signatures.sigv4 import (
 
 # The sub-resources that AWS documents as signed, and others that its SDKs sign. All other sub-resources are refused,
 # except in reads that are signed in a header.
-SIGNED_PARAMETERS = frozenset({
-    "accelerate", "acl", "analytics", "cors", "defaultObjectAcl", "delete", "inventory", "lifecycle", "location",
-    "logging", "metrics", "notification", "object-lock", "partNumber", "policy", "replication", "requestPayment",
-    "restore", "select", "select-type", "storageClass", "tagging", "torrent", "uploadId", "uploads", "versionId",
-    "versioning", "versions", "website", "response-cache-control", "response-content-disposition",
-    "response-content-encoding", "response-content-language", "response-content-type", "response-expires",
-})  # fmt: skip
+SIGNED_PARAMETERS = frozenset(
+    {
+        "accelerate",
+        "acl",
+        "analytics",
+        "cors",
+        "defaultObjectAcl",
+        "delete",
+        "inventory",
+        "lifecycle",
+        "location",
+        "logging",
+        "metrics",
+        "notification",
+        "object-lock",
+        "partNumber",
+        "policy",
+        "replication",
+        "requestPayment",
+        "restore",
+        "select",
+        "select-type",
+        "storageClass",
+        "tagging",
+        "torrent",
+        "uploadId",
+        "uploads",
+        "versionId",
+        "versioning",
+        "versions",
+        "website",
+        "response-cache-control",
+        "response-content-disposition",
+        "response-content-encoding",
+        "response-content-language",
+        "response-content-type",
+        "response-expires",
+    }
+)
 # Values are signed without encoding, so "a=1%26versionId%3D2" has the signature of "a=1&versionId=2".
 _EMBEDDED_PARAMETER = re.compile(rf"&(?:{'|'.join(sorted(SIGNED_PARAMETERS))})(?:[=&]|\Z)")
 _IN_QUERY = ("AWSAccessKeyId", "Expires", "Signature")
@@ -84,8 +116,11 @@ def _parse_query(pairs: Sequence[tuple[str, str]]) -> SignedV2:
     if not _SECONDS.fullmatch(values["Expires"]):
         raise S3Error("AccessDenied", "Invalid date (should be seconds since epoch).")
     return SignedV2(
-        access_key=values["AWSAccessKeyId"], signature=values["Signature"], date=values["Expires"], presigned=True
-    )  # fmt: skip
+        access_key=values["AWSAccessKeyId"],
+        signature=values["Signature"],
+        date=values["Expires"],
+        presigned=True,
+    )
 
 
 def verify_v2(
@@ -114,12 +149,18 @@ def verify_v2(
         raise unknown_access_key(signed.access_key)
     if not equal:
         raise S3Error(
-            "SignatureDoesNotMatch", AWSAccessKeyId=signed.access_key, StringToSign=to_sign,
-            SignatureProvided=signed.signature, StringToSignBytes=hex_bytes(to_sign),
-        )  # fmt: skip
+            "SignatureDoesNotMatch",
+            AWSAccessKeyId=signed.access_key,
+            StringToSign=to_sign,
+            SignatureProvided=signed.signature,
+            StringToSignBytes=hex_bytes(to_sign),
+        )
     return Verified(
-        access_key=signed.access_key, payload=payload, presigned=signed.presigned, signature=signed.signature
-    )  # fmt: skip
+        access_key=signed.access_key,
+        payload=payload,
+        presigned=signed.presigned,
+        signature=signed.signature,
+    )
 
 
 def _check_time(head: RequestHead, signed: SignedV2, now: float) -> None:

@@ -33,9 +33,12 @@ EMPTY_SHA256 = sha256(b"").hexdigest()
 # A presigned URL for an SSE-C object signs only the algorithm, and its user supplies the key ("Presigned URLs and
 # SSE-C", S3 User Guide).
 _CUSTOMER_ALGORITHM = "x-amz-server-side-encryption-customer-algorithm"
-_OF_CUSTOMER_KEY = frozenset({
-    "x-amz-server-side-encryption-customer-key", "x-amz-server-side-encryption-customer-key-md5",
-})  # fmt: skip
+_OF_CUSTOMER_KEY = frozenset(
+    {
+        "x-amz-server-side-encryption-customer-key",
+        "x-amz-server-side-encryption-customer-key-md5",
+    }
+)
 # CloudFront adds this header to every request. Clients cannot sign it, and nothing here reads it.
 CLOUDFRONT_ID = b"x-amz-cf-id"
 _UNSIGNED_HEADERS = frozenset({b"x-amz-content-sha256", CLOUDFRONT_ID})
@@ -138,8 +141,13 @@ def _parse_header(head: RequestHead, authorization: str, body_digest: str | None
     names = _parse_signed_headers(signed_headers, "AuthorizationHeaderMalformed")
     _check_signed_headers(head, names)
     return Signed(
-        scope=scope, amz_date=amz_date, signed_headers=names, signature=signature, payload=payload, presigned=False
-    )  # fmt: skip
+        scope=scope,
+        amz_date=amz_date,
+        signed_headers=names,
+        signature=signature,
+        payload=payload,
+        presigned=False,
+    )
 
 
 def _date_of(head: RequestHead) -> str:
@@ -251,9 +259,10 @@ def _check_signed_headers(
                 missing.append(name)
     if missing:
         raise S3Error(
-            "AccessDenied", "There were headers present in the request which were not signed",
+            "AccessDenied",
+            "There were headers present in the request which were not signed",
             HeadersNotSigned=", ".join(missing),
-        )  # fmt: skip
+        )
 
 
 def verify(
@@ -328,9 +337,11 @@ def _check_scope(signed: Signed, region: str, service: str) -> None:
     if region and scope.region != region:
         # SDKs retry with the region in the error body, or with the one in the header if the response has no body.
         raise S3Error(
-            code, f"The region '{scope.region}' is wrong; expecting '{region}'.",
-            headers=((b"x-amz-bucket-region", region.encode()),), Region=region,
-        )  # fmt: skip
+            code,
+            f"The region '{scope.region}' is wrong; expecting '{region}'.",
+            headers=((b"x-amz-bucket-region", region.encode()),),
+            Region=region,
+        )
     if scope.service != service:
         raise S3Error(code, f"The service '{scope.service}' is wrong; expecting '{service}'.")
     if scope.date != signed.amz_date[:8]:
@@ -439,8 +450,12 @@ def sign_request(
     )
     signed = Signed(
         scope=Scope(access_key=access_key, date=amz_date[:8], region=region, service="s3"),
-        amz_date=amz_date, signed_headers=names, signature="", payload=payload, presigned=False,
-    )  # fmt: skip
+        amz_date=amz_date,
+        signed_headers=names,
+        signature="",
+        payload=payload,
+        presigned=False,
+    )
     whole = replace(head, headers=type(head.headers)(items.items()))
     key = signing_key(secret, amz_date[:8], region)
     to_sign = _string_to_sign(canonical_request(whole, signed), signed)

@@ -174,9 +174,13 @@ class KeyClient:
     ) -> None:
         """Sends PutObjectTagging, PutObjectAcl, PutObjectRetention or PutObjectLegalHold."""
         update = self._begin(
-            Update, attribute=attribute, value=value, bypass=bypass,
-            version_ids=() if version_id is None else (version_id,), is_current=version_id is None,
-        )  # fmt: skip
+            Update,
+            attribute=attribute,
+            value=value,
+            bypass=bypass,
+            version_ids=() if version_id is None else (version_id,),
+            is_current=version_id is None,
+        )
         codec = documents.CODECS[attribute]
         query = _query(version_id, attribute)
         body, headers = codec.write(value)
@@ -233,9 +237,12 @@ class KeyClient:
         return listing
 
     def _end_read(
-        self, read: Read, reply: HttpReply, fields: Callable[[], Mapping[str, Hashable]],
+        self,
+        read: Read,
+        reply: HttpReply,
+        fields: Callable[[], Mapping[str, Hashable]],
         id_header: str = _VERSION_ID,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Records what a response says about a version. `fields` parses a successful response."""
         if reply.status == 200:
             read.found = reply.headers[id_header], fields()

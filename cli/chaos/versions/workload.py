@@ -17,11 +17,26 @@ from cli.chaos.versions.documents import ACLS
 from cli.chaos.versions.model import Attribute, KeyOperation, Outcome, Put, Update
 
 _WHILE_GROWING = {
-    "put": 26, "marker": 4, "upload": 6, "copy": 6, "remove": 3, "update": 24, "read": 16, "list": 8,
-}  # fmt: skip
+    "put": 26,
+    "marker": 4,
+    "upload": 6,
+    "copy": 6,
+    "remove": 3,
+    "update": 24,
+    "read": 16,
+    "list": 8,
+}
 _WHILE_SHRINKING = {
-    "put": 4, "marker": 1, "upload": 1, "copy": 2, "remove": 14, "batch": 14, "update": 24, "read": 16, "list": 6,
-}  # fmt: skip
+    "put": 4,
+    "marker": 1,
+    "upload": 1,
+    "copy": 2,
+    "remove": 14,
+    "batch": 14,
+    "update": 24,
+    "read": 16,
+    "list": 6,
+}
 _ATTRIBUTES: tuple[Attribute, ...] = get_args(Attribute)
 _METHODS: tuple[Literal["GET", "HEAD"], ...] = ("GET", "HEAD")
 _RIVALS: tuple[Rival | None, ...] = (None, "complete", "abort")

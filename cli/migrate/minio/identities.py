@@ -44,9 +44,15 @@ from s3.policies.language import ARN, BUILT_IN
 
 # What MinIO's policy `diagnostics` allows.
 DIAGNOSTIC_ACTIONS = (
-    "admin:BandwidthMonitor", "admin:ConsoleLog", "admin:OBDInfo", "admin:Profiling", "admin:Prometheus",
-    "admin:ServerInfo", "admin:ServerTrace", "admin:TopLocksInfo",
-)  # fmt: skip
+    "admin:BandwidthMonitor",
+    "admin:ConsoleLog",
+    "admin:OBDInfo",
+    "admin:Profiling",
+    "admin:Prometheus",
+    "admin:ServerInfo",
+    "admin:ServerTrace",
+    "admin:TopLocksInfo",
+)
 _ENABLED = frozenset({"enabled", "on"})
 # The claims of a service account that belongs to an OpenID Connect identity.
 _OF_PROVIDER = frozenset({"ldapUser", "ldapUsername", "iss", "roleArn"})

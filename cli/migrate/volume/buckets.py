@@ -15,10 +15,16 @@ from s3.protocol.xml import Element, parse_xml  # noqa: TID251 - the target chec
 
 _HEADER = b"\1\0\1\0"
 _FIELDS = {
-    "policy": "PolicyConfigJSON", "quota": "QuotaConfigJSON", "notification": "NotificationConfigXML",
-    "lifecycle": "LifecycleConfigXML", "object-lock": "ObjectLockConfigXML", "versioning": "VersioningConfigXML",
-    "encryption": "EncryptionConfigXML", "tagging": "TaggingConfigXML", "replication": "ReplicationConfigXML",
-}  # fmt: skip
+    "policy": "PolicyConfigJSON",
+    "quota": "QuotaConfigJSON",
+    "notification": "NotificationConfigXML",
+    "lifecycle": "LifecycleConfigXML",
+    "object-lock": "ObjectLockConfigXML",
+    "versioning": "VersioningConfigXML",
+    "encryption": "EncryptionConfigXML",
+    "tagging": "TaggingConfigXML",
+    "replication": "ReplicationConfigXML",
+}
 _OLD_FILES = "policy.json", "lifecycle.xml", "notification.xml"  # from before .metadata.bin
 _RECORD = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
 _FIELD = msgspec.msgpack.Decoder(bytes | None)

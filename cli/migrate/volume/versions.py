@@ -21,8 +21,12 @@ _CONTROL = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]")
 _MAX_HEADER_BYTES = 32 << 10
 # The flags before a client's checksum: those of the algorithms, with the size of each, and those of its type.
 _ALGORITHMS = {
-    2: ("sha256", 32), 4: ("sha1", 20), 8: ("crc32", 4), 16: ("crc32c", 4), 256: ("crc64nvme", 8),
-}  # fmt: skip
+    2: ("sha256", 32),
+    4: ("sha1", 20),
+    8: ("crc32", 4),
+    16: ("crc32c", 4),
+    256: ("crc64nvme", 8),
+}
 _OF_PARTS = 64
 _OF_FULL_OBJECT = 256 | 512
 

@@ -26,9 +26,21 @@ _ITEM_BYTES = 150
 _PART_BYTES = 80
 # How many bytes of a number or of a length follow these type bytes of MessagePack.
 _WIDTHS = {
-    0xC4: 1, 0xC5: 2, 0xC6: 4, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4,
-    0xDE: 2, 0xDF: 4,
-}  # fmt: skip
+    0xC4: 1,
+    0xC5: 2,
+    0xC6: 4,
+    0xCC: 1,
+    0xCD: 2,
+    0xCE: 4,
+    0xD0: 1,
+    0xD1: 2,
+    0xD2: 4,
+    0xD9: 1,
+    0xDA: 2,
+    0xDB: 4,
+    0xDE: 2,
+    0xDF: 4,
+}
 _Id = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 _Natural = Annotated[int, msgspec.Meta(ge=0)]
 _OfParts = Annotated[tuple[_Natural, ...], msgspec.Meta(max_length=10_000)]

@@ -108,9 +108,13 @@ async def count_external(
         while start is not None:
             # Unlike a listing of the store, this imports nothing.
             page = await list_versions(
-                run.node.store.context, replace(bucket, epoch=ANY_EPOCH), prefix=b"", delimiter=b"", start=start,
+                run.node.store.context,
+                replace(bucket, epoch=ANY_EPOCH),
+                prefix=b"",
+                delimiter=b"",
+                start=start,
                 limit=_PAGE_VERSIONS,
-            )  # fmt: skip
+            )
             for entry in page.entries:
                 version = entry.version
                 if version is None or version.external is None or version.is_gap:

@@ -44,16 +44,22 @@ class ImportRecord(msgspec.Struct, frozen=True, kw_only=True):
     def as_state(self, *, is_copied: bool) -> ImportState:
         """Returns the state for which a complete record stands."""
         return ImportState(
-            phase=ImportPhase.RESTING, fingerprint=self.fingerprint, activity=self.activity,
-            accepted_gaps=self.gaps, has_ignored_changes=self.has_ignored_changes, is_copied=is_copied,
-        )  # fmt: skip
+            phase=ImportPhase.RESTING,
+            fingerprint=self.fingerprint,
+            activity=self.activity,
+            accepted_gaps=self.gaps,
+            has_ignored_changes=self.has_ignored_changes,
+            is_copied=is_copied,
+        )
 
     def following(self, state: ImportState) -> "ImportRecord":
         """Returns the record with what it can hold of a later state."""
         changed = replace(
-            self, fingerprint=state.fingerprint, activity=state.activity,
+            self,
+            fingerprint=state.fingerprint,
+            activity=state.activity,
             has_ignored_changes=state.has_ignored_changes,
-        )  # fmt: skip
+        )
         return self if changed == self else replace(changed, sequence=self.sequence + 1)
 
 

@@ -70,10 +70,17 @@ def _make_version(original: ListedVersion, order: bytes, ballot: Ballot) -> Vers
     is_null = original.version_id == NULL
     foreign_id = UUID(original.version_id).bytes if original.version_id and not is_null else b""
     version = Version(
-        version_id=None if is_null else order + foreign_id, null_order=order if is_null else b"",
-        delete_marker=original.is_marker, version_ballot=ballot, op_hlc=0, size=original.size, etag="",
-        attributes=b"", mtime_ms=max(original.mtime_ms, 0), is_imported=True,
-    )  # fmt: skip
+        version_id=None if is_null else order + foreign_id,
+        null_order=order if is_null else b"",
+        delete_marker=original.is_marker,
+        version_ballot=ballot,
+        op_hlc=0,
+        size=original.size,
+        etag="",
+        attributes=b"",
+        mtime_ms=max(original.mtime_ms, 0),
+        is_imported=True,
+    )
     if isinstance(original, UnreadableVersion):
         return replace(
             version,

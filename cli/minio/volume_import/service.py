@@ -82,9 +82,12 @@ class MinioVolumeImport:
         )
         run = ImportRun(node, originals, service.emit, space_policy)
         preparation = Preparation(
-            service=service, s3=s3, root_user=self._root_user, planners=self._planners,
+            service=service,
+            s3=s3,
+            root_user=self._root_user,
+            planners=self._planners,
             accepted_gaps=config.import_accepted_gaps,
-        )  # fmt: skip
+        )
         await open_import(run, preparation, config.import_ignored_changes)
         run.measure()
         self.connect(node.core)

@@ -5,10 +5,19 @@ from typing import Literal, TypeAlias
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
 CheckName: TypeAlias = Literal[
-    "nodes", "health", "clocks", "limits", "mounts", "certificates", "drives", "backup", "audit",
-    "policies", "hardware",
+    "nodes",
+    "health",
+    "clocks",
+    "limits",
+    "mounts",
+    "certificates",
+    "drives",
+    "backup",
+    "audit",
+    "policies",
+    "hardware",
     "buckets",
-]  # fmt: skip
+]
 
 
 class CheckResult(AdminResponse, frozen=True):

@@ -92,10 +92,15 @@ async def _list_accounts(context: AdminContext, _: api.ListAccounts) -> list[api
     rows = []
     for name, created_ms in [(DEFAULT_ACCOUNT, None), *created]:
         ledger = await node.store.context.quotas.read(name)
-        rows.append(api.AccountInfo(
-            account=name, created_ms=created_ms, users=users_of[name], buckets=buckets_of[name],
-            **quota_fields(ledger.quota, usage_of(name)),
-        ))  # fmt: skip
+        rows.append(
+            api.AccountInfo(
+                account=name,
+                created_ms=created_ms,
+                users=users_of[name],
+                buckets=buckets_of[name],
+                **quota_fields(ledger.quota, usage_of(name)),
+            )
+        )
     return rows
 
 

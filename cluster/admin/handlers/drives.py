@@ -101,13 +101,18 @@ async def _plan_one(
         return (await context.forward(executor, request)).planned
     planned = await _plan_here(node, old, request, request.reserved)
     host = planned.unused.ref.node if planned.unused is not None else executor
-    return [api.ReplacementPlan(
-        old=describe_drive(node.layout, planned.old),
-        new=describe_drive(node.layout, planned.unused) if planned.unused is not None else None,
-        directory=str(planned.directory) if planned.directory is not None else None,
-        node=host, node_name=name_of(node.layout, host), renews_index=planned.renews_index,
-        tolerates_drives=planned.tolerates, tolerates_drives_then=planned.tolerates_then,
-    )]  # fmt: skip
+    return [
+        api.ReplacementPlan(
+            old=describe_drive(node.layout, planned.old),
+            new=describe_drive(node.layout, planned.unused) if planned.unused is not None else None,
+            directory=str(planned.directory) if planned.directory is not None else None,
+            node=host,
+            node_name=name_of(node.layout, host),
+            renews_index=planned.renews_index,
+            tolerates_drives=planned.tolerates,
+            tolerates_drives_then=planned.tolerates_then,
+        )
+    ]
 
 
 async def _plan_replacement(
@@ -143,9 +148,13 @@ async def _replace(context: AdminContext, request: api.ReplaceDrive) -> api.Repl
     new = await start_replacement(node, planned)
     at = planned.position
     return api.ReplacedDrive(
-        old=old.ref.drive.hex(), drive=new.drive.hex(), node=new.node, set=None if at is None else at.set_id,
-        position=None if at is None else at.position, epoch=node.layout.epoch,
-    )  # fmt: skip
+        old=old.ref.drive.hex(),
+        drive=new.drive.hex(),
+        node=new.node,
+        set=None if at is None else at.set_id,
+        position=None if at is None else at.position,
+        epoch=node.layout.epoch,
+    )
 
 
 # -- addition and retirement

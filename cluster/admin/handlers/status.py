@@ -291,9 +291,15 @@ async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlaceme
         for position, drive in enumerate(drives[: part.k + part.m])
     ]
     return api.PartPlacement(
-        number=part.number, size=part.size, data_id=part.data_id.hex(), code=f"{part.k}+{part.m}",
-        codec=part.codec, set=part.set_id, shards=shards, shared=part.shared is not None,
-    )  # fmt: skip
+        number=part.number,
+        size=part.size,
+        data_id=part.data_id.hex(),
+        code=f"{part.k}+{part.m}",
+        codec=part.codec,
+        set=part.set_id,
+        shards=shards,
+        shared=part.shared is not None,
+    )
 
 
 async def _find_shard_state(drive: Drive, part: Part, position: int) -> str:

@@ -124,12 +124,18 @@ class SqlChecks(SqlIndex[_Db]):
         return [
             (
                 ShardRow(
-                    data_id=data_id, position=position, owner=owner, payload_bytes=size, digests=digests, body=body
+                    data_id=data_id,
+                    position=position,
+                    owner=owner,
+                    payload_bytes=size,
+                    digests=digests,
+                    body=body,
                 ),
-                body is None or (data is not None and len(data) == size and body_crc(body, data) == crc),
+                body is None
+                or (data is not None and len(data) == size and body_crc(body, data) == crc),
             )
             for data_id, position, owner, size, digests, body, data, crc in found
-        ]  # fmt: skip
+        ]
 
     def shard_bytes(self, after: DataId, before: DataId | None) -> int:
         """Returns the total size of the shards strictly between two data ids. This scans all their rows."""

@@ -40,9 +40,15 @@ def read_each(db: SqlConnection, source: str, arguments: Sequence[Any]) -> list[
     """Like `read_joined`, but the database returns the rows one by one."""
     rows = db.execute(f"{_QUERY} {source}", arguments).fetchall()
     return [
-        (row, ballot if crc32c.crc32c(row + ballot + state + bodies) == crc else None, flags, state, bodies)
+        (
+            row,
+            ballot if crc32c.crc32c(row + ballot + state + bodies) == crc else None,
+            flags,
+            state,
+            bodies,
+        )
         for row, ballot, flags, state, bodies, crc in rows
-    ]  # fmt: skip
+    ]
 
 
 def _join(

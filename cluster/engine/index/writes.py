@@ -19,10 +19,32 @@ from cluster.register.messages import CHOSEN
 
 # Journals store these numbers, and rely on what the statements do (docs/formats/journal.md).
 (
-    NO_CHANGE, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _DROP_BODY, _PUT_BODY, _DROP_HEAD, _OPEN_UPLOAD, _CLOSE_UPLOAD,
-    _PUT_SHARD, _DROP_SHARD, _PUT_MISSING, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE,
-    _DROP_GARBAGE, _REPLACE_CHECK, _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE, _SET_STATE,
-) = range(25)  # fmt: skip
+    NO_CHANGE,
+    _PUT_HEAD,
+    _MARK_CHOSEN,
+    _PUT_CONTROL,
+    _DROP_BODY,
+    _PUT_BODY,
+    _DROP_HEAD,
+    _OPEN_UPLOAD,
+    _CLOSE_UPLOAD,
+    _PUT_SHARD,
+    _DROP_SHARD,
+    _PUT_MISSING,
+    _PUT_HEAL,
+    _DROP_HEAL,
+    _PUT_HINT,
+    _DROP_HINT,
+    _PUT_GARBAGE,
+    _DROP_GARBAGE,
+    _REPLACE_CHECK,
+    _DROP_CHECK,
+    _PUT_CHECK,
+    _PUT_FENCE,
+    _DROP_FENCE,
+    _RECHECK_GARBAGE,
+    _SET_STATE,
+) = range(25)
 _LAST_FREQUENT = _DROP_BODY  # small PUTs and DELETEs use only the kinds up to this one
 # One change names up to 13 rows.
 _EACH = (

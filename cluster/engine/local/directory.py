@@ -118,9 +118,12 @@ class DriveDirectory:
                 last_commit=acknowledged if knows_last_commit else None,
             )
             self.prepared = IndexOpening(root, place, drive, files, vfs, recover).prepare(
-                acknowledged=acknowledged, was_open=knows_last_commit, has_failed=check_index,
-                unjournaled=unjournaled, is_alone=is_alone,
-            )  # fmt: skip
+                acknowledged=acknowledged,
+                was_open=knows_last_commit,
+                has_failed=check_index,
+                unjournaled=unjournaled,
+                is_alone=is_alone,
+            )
             if check_index:
                 verifying.enter_context(reloaded_from_disk(place / INDEX_FILE, files))
             self.writer = recover()

@@ -100,18 +100,34 @@ class LocalDrive(IndexedDrive):
             threads, files, self._judge_write_error, self._writing, settings.slow_sync_seconds
         )
         self._shards = ShardReads(
-            directory.root, cluster, files, threads, self._rows,
-            bad_shards_allowed=settings.bad_shards_allowed, health=self.health,
-        )  # fmt: skip
+            directory.root,
+            cluster,
+            files,
+            threads,
+            self._rows,
+            bad_shards_allowed=settings.bad_shards_allowed,
+            health=self.health,
+        )
         self._unindexed = UnindexedShards(
-            directory.root, cluster, opening.drive, files, FileThreads(threads.running.injector),
+            directory.root,
+            cluster,
+            opening.drive,
+            files,
+            FileThreads(threads.running.injector),
             settings.hung_seconds,
-        )  # fmt: skip
+        )
         self._reconciler = Reconciler(
-            directory.root, cluster, self._rows, self._commits, threads, files,
-            begin_at=directory.reconciled, writing=self._writing, throttle=self._throttle,
+            directory.root,
+            cluster,
+            self._rows,
+            self._commits,
+            threads,
+            files,
+            begin_at=directory.reconciled,
+            writing=self._writing,
+            throttle=self._throttle,
             knows_its_shards=self._knows_its_shards,
-        )  # fmt: skip
+        )
         self.tasks = DriveTasks(
             directory,
             health=self.health,
@@ -126,9 +142,15 @@ class LocalDrive(IndexedDrive):
             runtime=opening.runtime,
         )
         self._recovery = IndexRecovery(
-            directory, self._registers, self._rows, threads, self.health, self._throttle, opening.runtime.emit,
+            directory,
+            self._registers,
+            self._rows,
+            threads,
+            self.health,
+            self._throttle,
+            opening.runtime.emit,
             self._restore_table,
-        )  # fmt: skip
+        )
         self._registers.rows.on_bad_body = self._recovery.report_bad_body
         self._registers.rows.on_corrupt = self._leave_for_rebuild
         self.journal = JournalTasks(
@@ -332,10 +354,17 @@ class LocalDrive(IndexedDrive):
             return None
         self._admit(header, size_hint, for_repair=False)
         return ShardLease(
-            root=self.directory.root, header=header, report=self._judge_write_error, rows=self._rows,
-            files=self._files, syncs=self._syncs, discard_later=self.tasks.discard_later,
-            reconcile=self._reconciler.add_abandoned, writing=self._writing, leased=self._leased,
-        )  # fmt: skip
+            root=self.directory.root,
+            header=header,
+            report=self._judge_write_error,
+            rows=self._rows,
+            files=self._files,
+            syncs=self._syncs,
+            discard_later=self.tasks.discard_later,
+            reconcile=self._reconciler.add_abandoned,
+            writing=self._writing,
+            leased=self._leased,
+        )
 
     def _judge_write_error(self, error: OSError) -> DriveError:
         if classify_error(error) is ErrorClass.BROKEN:

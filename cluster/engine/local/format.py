@@ -25,19 +25,29 @@ _VERSION = 1
 _FORK_VERSION = 2  # adds `ancestors`, and keeps out the releases that would ignore them
 COPIES = ("format.json", "format.json.1", "format.json.2")
 # Entries that file systems and NAS appliances put on an empty volume. They are neither read nor changed.
-SYSTEM_ENTRIES = frozenset({
-    "lost+found",  # ext4, XFS
-    ".zfs",  # ZFS, TrueNAS
-    ".snapshot", "~snapshot",  # NetApp, Isilon
-    ".snapshots",  # Snapper, IBM Storage Scale
-    ".snap",  # CephFS, UFS
-    ".ckpt", ".etc",  # Dell Unity
-    "@eaDir", "#snapshot", "#recycle",  # Synology
-    "@Recently-Snapshot", "@Recycle", ".@__thumb",  # QNAP
-    ".trashcan",  # GlusterFS
-    "aquota.user", "aquota.group",  # disk quotas
-    "System Volume Information", "$RECYCLE.BIN",  # Windows shares
-})  # fmt: skip
+SYSTEM_ENTRIES = frozenset(
+    {
+        "lost+found",  # ext4, XFS
+        ".zfs",  # ZFS, TrueNAS
+        ".snapshot",
+        "~snapshot",  # NetApp, Isilon
+        ".snapshots",  # Snapper, IBM Storage Scale
+        ".snap",  # CephFS, UFS
+        ".ckpt",
+        ".etc",  # Dell Unity
+        "@eaDir",
+        "#snapshot",
+        "#recycle",  # Synology
+        "@Recently-Snapshot",
+        "@Recycle",
+        ".@__thumb",  # QNAP
+        ".trashcan",  # GlusterFS
+        "aquota.user",
+        "aquota.group",  # disk quotas
+        "System Volume Information",
+        "$RECYCLE.BIN",  # Windows shares
+    }
+)
 _IGNORED = SYSTEM_ENTRIES | {
     f"{name}.new"
     for name in COPIES  # left by an interrupted first start
@@ -227,9 +237,11 @@ def _inspect_url(url: DriveUrl) -> FoundDirectory:
 def describe_unreadable(path: DriveLocation, error: OSError) -> FoundDirectory:
     """Returns the result for a directory that could not be inspected."""
     return FoundDirectory(
-        path=path, content=DirectoryContent.DAMAGED, detail=f"cannot be read ({error.strerror})",
+        path=path,
+        content=DirectoryContent.DAMAGED,
+        detail=f"cannot be read ({error.strerror})",
         has_io_error=error.errno == errno.EIO,
-    )  # fmt: skip
+    )
 
 
 def store_fault(

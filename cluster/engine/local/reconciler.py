@@ -203,9 +203,12 @@ class Reconciler:
             return
         header = found.header
         row = ShardRow(
-            data_id=header.data_id, position=header.position, owner=header.owner,
-            payload_bytes=found.payload_bytes, home=header.home,
-        )  # fmt: skip
+            data_id=header.data_id,
+            position=header.position,
+            owner=header.owner,
+            payload_bytes=found.payload_bytes,
+            home=header.home,
+        )
         self._rows.restore(row, found.corruption)
 
 

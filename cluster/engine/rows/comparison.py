@@ -68,9 +68,19 @@ _SEARCHED_ROWS = 64
 
 
 AntiEntropyRequest: TypeAlias = (
-    GetBallots | Purge | Install | Sync | ListMissing | RaiseFloor | ListHints | DropHints
-    | ListRows | DropUnneeded | DropFences | ReadHoldings
-)  # fmt: skip
+    GetBallots
+    | Purge
+    | Install
+    | Sync
+    | ListMissing
+    | RaiseFloor
+    | ListHints
+    | DropHints
+    | ListRows
+    | DropUnneeded
+    | DropFences
+    | ReadHoldings
+)
 PageRequest: TypeAlias = Sync | ListHints | ListRows
 NamesRows: TypeAlias = GetBallots | Purge | DropHints | DropUnneeded
 

@@ -168,10 +168,15 @@ async def _read_page(
     size = min(progress.page_bytes, settings.page_bytes)
     begun = trio.current_time()
     request = Sync(
-        start=start, stop=stop, limit=limit or settings.rows, max_bytes=size,
-        epoch=epoch, fences=fences, set_id=copier.set_id,
+        start=start,
+        stop=stop,
+        limit=limit or settings.rows,
+        max_bytes=size,
+        epoch=epoch,
+        fences=fences,
+        set_id=copier.set_id,
         partitions=progress.partitions.get(source.drive_id, ()),
-    )  # fmt: skip
+    )
     page = await copier.ask(source, request)
     if trio.current_time() - begun > _PAGE_SECONDS:
         progress.page_bytes = max(size // 2, _LEAST_PAGE_BYTES)
@@ -219,9 +224,15 @@ async def _copy_row(
                 await copier.repair(source, row.row)
             except QuorumError:
                 corrupt = Install(
-                    row=row.row, ballot=BALLOT_ZERO, epoch=epoch, version=version, state=EMPTY,
-                    chosen=False, set_id=copier.set_id, is_corrupt=True,
-                )  # fmt: skip
+                    row=row.row,
+                    ballot=BALLOT_ZERO,
+                    epoch=epoch,
+                    version=version,
+                    state=EMPTY,
+                    chosen=False,
+                    set_id=copier.set_id,
+                    is_corrupt=True,
+                )
                 is_lost = await copier.is_record_lost(row.row)
                 return is_lost and isinstance(await copier.ask(drive, corrupt), Done)
         else:

@@ -46,9 +46,13 @@ async def settle_lone_row(copier: Copier, own: Drive, lone: RowAt) -> None:
     voters = (members.drives[at] for at in members.readers)
     others = [drive for drive in voters if drive.drive_id != own.drive_id]
     request = Sync(
-        start=row, stop=RowKey(row + b"\0"), limit=1, max_bytes=1, epoch=members.epoch,
+        start=row,
+        stop=RowKey(row + b"\0"),
+        limit=1,
+        max_bytes=1,
+        epoch=members.epoch,
         set_id=ref.set_id,
-    )  # fmt: skip
+    )
     pages = await copier.ask_each([(drive, request) for drive in others])
     can_have_purged = [
         page.gc_floor > lone.ballot and not await _has_hint(copier, own, drive, lone)

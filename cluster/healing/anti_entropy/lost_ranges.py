@@ -63,9 +63,14 @@ async def refill_page(
     floor = BALLOT_ZERO
     for set_id, partitions in by_set.items():
         request = Sync(
-            start=lost.start, stop=until, limit=settings.rows, max_bytes=settings.page_bytes,
-            epoch=epoch, set_id=set_id, is_survey=gives_up and set_id != SYSTEM,
-        )  # fmt: skip
+            start=lost.start,
+            stop=until,
+            limit=settings.rows,
+            max_bytes=settings.page_bytes,
+            epoch=epoch,
+            set_id=set_id,
+            is_survey=gives_up and set_id != SYSTEM,
+        )
         sources = {key: _other_voters(one, holdings.drive) for key, one in partitions.items()}
         pages = await _read_pages(Copier(registers, set_id, settings), sources, lost, request)
         for partition, drives in sources.items():

@@ -99,11 +99,16 @@ async def list_hints(
     # Most cursors are at the start. Peers with the same cursor share one message, which is sent only once per node.
     questions = {
         after: ListHints(
-            position=position, after=after, stop=stop, limit=copier.settings.rows, epoch=copier.epoch,
-            set_id=copier.set_id, drive=b"" if copier.set_id == SYSTEM else drive,
+            position=position,
+            after=after,
+            stop=stop,
+            limit=copier.settings.rows,
+            epoch=copier.epoch,
+            set_id=copier.set_id,
+            drive=b"" if copier.set_id == SYSTEM else drive,
         )
         for _, after in afters
-    }  # fmt: skip
+    }
     pages = await copier.ask_each([(peer, questions[after]) for peer, after in afters])
     return [page if isinstance(page, RowPage) else None for page in pages]
 

@@ -43,9 +43,14 @@ async def list_rows(
     """Returns the next page of rows of one kind, or None if the drive does not respond."""
     first, stop = span_of(copier.set_id)
     request = ListRows(
-        kind=kind, start=first if start is None else start, stop=stop, before_ms=before_ms,
-        limit=copier.settings.rows, epoch=copier.epoch, set_id=copier.set_id,
-    )  # fmt: skip
+        kind=kind,
+        start=first if start is None else start,
+        stop=stop,
+        before_ms=before_ms,
+        limit=copier.settings.rows,
+        epoch=copier.epoch,
+        set_id=copier.set_id,
+    )
     page = await copier.ask(own, request)
     return page if isinstance(page, RowPage) else None
 

@@ -147,9 +147,15 @@ async def read_fences(
 
 async def _pages_of(copier: Copier, drives: Sequence[Drive]) -> list[SyncPage | None]:
     request = Sync(
-        start=AFTER_SYSTEM, stop=AFTER_SYSTEM, limit=1, max_bytes=1, epoch=copier.epoch, fences=True,
-        is_survey=copier.registers.layout().feature_level >= SECOND_LEVEL,  # the drives may have different sets
-    )  # fmt: skip
+        start=AFTER_SYSTEM,
+        stop=AFTER_SYSTEM,
+        limit=1,
+        max_bytes=1,
+        epoch=copier.epoch,
+        fences=True,
+        is_survey=copier.registers.layout().feature_level
+        >= SECOND_LEVEL,  # the drives may have different sets
+    )
     pages = await copier.ask_each([(drive, request) for drive in drives])
     return [page if isinstance(page, SyncPage) else None for page in pages]
 

@@ -85,9 +85,15 @@ def _has_lost_ranges(drive: HostedDrive) -> bool:
 
 def _make_header(shard: MissingShard, part: Part, target: PositionRef) -> ShardHeader:
     return ShardHeader(
-        data_id=part.data_id, owner=shard.owner, position=target.position, k=part.k, m=part.m,
-        block=part.block, codec=part.codec, home=shard.home,
-    )  # fmt: skip
+        data_id=part.data_id,
+        owner=shard.owner,
+        position=target.position,
+        k=part.k,
+        m=part.m,
+        block=part.block,
+        codec=part.codec,
+        home=shard.home,
+    )
 
 
 class Completion:
@@ -202,8 +208,11 @@ class Completion:
                 after = NO_DATA_ID
             while after is not None and source.state in ANSWERING:
                 request = ListShards(
-                    after=after, limit=self._settings.rows, epoch=layout.epoch, partitions=tuple(some)
-                )  # fmt: skip
+                    after=after,
+                    limit=self._settings.rows,
+                    epoch=layout.epoch,
+                    partitions=tuple(some),
+                )
                 page = await copier.ask(source, request)
                 if not isinstance(page, MissingShardPage):
                     raise UnavailableError("the previous drive does not answer")
@@ -254,9 +263,14 @@ class Completion:
         source = self._layout_drives.drive(previous)
         code = layout.code_of(target.set_id)
         header = ShardHeader(
-            data_id=shard.data_id, owner=shard.owner, position=target.position, k=code.k, m=code.m,
-            block=layout.block, codec=layout.codec,
-        )  # fmt: skip
+            data_id=shard.data_id,
+            owner=shard.owner,
+            position=target.position,
+            k=code.k,
+            m=code.m,
+            block=layout.block,
+            codec=layout.codec,
+        )
         reply = await copier.ask(source, FindLacking(data=[shard.data_id], epoch=layout.epoch))
         if isinstance(reply, Lacking) and reply.data:
             return True

@@ -94,9 +94,15 @@ class GivingUp:
             raise UnavailableError(_CHANGED)
         await self._require_corrupt(ref)
         tombstone = Accept(
-            row=ref.row, ballot=Ballot(ceiling_ms + 1, 0, 0), epoch=members.epoch, base=BALLOT_ZERO,
-            bucket_epoch=ref.bucket_epoch, state=EMPTY, bodies={}, set_id=ref.set_id,
-        )  # fmt: skip
+            row=ref.row,
+            ballot=Ballot(ceiling_ms + 1, 0, 0),
+            epoch=members.epoch,
+            base=BALLOT_ZERO,
+            bucket_epoch=ref.bucket_epoch,
+            state=EMPTY,
+            bodies={},
+            set_id=ref.set_id,
+        )
         replies = await registers.ask_each([(drive, tombstone) for drive in members.drives])
         if not any(isinstance(one, Accepted) for one in replies):
             raise OutcomeUnknownError("no drive has confirmed the deletion: try again")

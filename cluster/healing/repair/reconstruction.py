@@ -351,9 +351,15 @@ def _open_stages(
     lost = []
     for position in positions:
         header = ShardHeader(
-            data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
-            block=part.block, codec=part.codec, home=None if part.set_id == home else home,
-        )  # fmt: skip
+            data_id=part.data_id,
+            owner=owner,
+            position=position,
+            k=part.k,
+            m=part.m,
+            block=part.block,
+            codec=part.codec,
+            home=None if part.set_id == home else home,
+        )
         # The last half of a drive's reserve is kept for its index, and for shards that are needed.
         is_out_of_space = drives[position].state is DriveState.OUT_OF_SPACE
         for_repair = not is_out_of_space or _is_needed(context.layout(), partition, part, position)

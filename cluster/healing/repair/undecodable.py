@@ -151,9 +151,14 @@ class Survey:
             is_counted = any(ref is not None and ref.drive in self._survivors for ref in refs)
             if drive.state is DriveState.FAULTY and not is_counted:
                 header = ShardHeader(
-                    data_id=part.data_id, owner=owner_row(owner), position=number, k=part.k, m=part.m,
-                    block=part.block, codec=part.codec,
-                )  # fmt: skip
+                    data_id=part.data_id,
+                    owner=owner_row(owner),
+                    position=number,
+                    k=part.k,
+                    m=part.m,
+                    block=part.block,
+                    codec=part.codec,
+                )
                 with suppress(DriveError):
                     count += (
                         digest_root(await drive.read_digests(header, stripes)) == part.digest_root
@@ -185,9 +190,14 @@ class Survey:
                     held.setdefault(ref, []).append(partition)
         drives = [self._drives.drive(ref) for ref in held]
         request = Sync(
-            start=start, stop=stop or span_of(set_id)[1], limit=self._settings.rows,
-            max_bytes=self._settings.page_bytes, epoch=self._layout.epoch, is_survey=True, set_id=set_id,
-        )  # fmt: skip
+            start=start,
+            stop=stop or span_of(set_id)[1],
+            limit=self._settings.rows,
+            max_bytes=self._settings.page_bytes,
+            epoch=self._layout.epoch,
+            is_survey=True,
+            set_id=set_id,
+        )
         requests = (replace(request, partitions=tuple(some)) for some in held.values())
         replies = await self._copier(set_id).ask_each(list(zip(drives, requests, strict=True)))
         pages = []

@@ -52,19 +52,31 @@ class GatewayCore(Coordinator):
     ) -> None:
         """`runtime` must have the steady clock of the storage process. See Coordinator for the other arguments."""
         super().__init__(
-            first.node, decode_layout(first.layout), own=None, transport=transport, runtime=runtime,
-            nursery=nursery, settings=settings, writes=writes,
-        )  # fmt: skip
+            first.node,
+            decode_layout(first.layout),
+            own=None,
+            transport=transport,
+            runtime=runtime,
+            nursery=nursery,
+            settings=settings,
+            writes=writes,
+        )
         self._state = first
         self._files = files
         # It serves the dedicated connections of other nodes, which carry only reads and writes of shards.
         self.server = DriveServer(
-            cluster=self.layout.cluster, node=self.me, epoch=lambda: self.layout.epoch, drives=dict,
+            cluster=self.layout.cluster,
+            node=self.me,
+            epoch=lambda: self.layout.epoch,
+            drives=dict,
             find_drive=lambda drive: OwnNodeDrive(self.peers.node(self.me), drive, files),
-            clock=self.clock, runtime=runtime, is_member=self.addresses.is_member,
+            clock=self.clock,
+            runtime=runtime,
+            is_member=self.addresses.is_member,
             is_excluded=lambda peer: peer in self.layout.given_up_nodes,
-            on_newer=self.gossip.fetch_layout, settings=settings.server,
-        )  # fmt: skip
+            on_newer=self.gossip.fetch_layout,
+            settings=settings.server,
+        )
 
     async def run(self) -> None:
         """Runs the services of all components until cancelled."""

@@ -162,9 +162,14 @@ class GatewayGroup:
                 uploads += report.uploads.get(sender, 0)
                 settle = max(settle, report.settle_seconds.get(sender, 0.0))
         return replace(
-            own, down=tuple(sorted(down)), uploads=uploads, settle_ms=int(1000 * settle),
-            slow=tuple(sorted(slow)), left_out=merge_left_out(left_out), queued=queued,
-        )  # fmt: skip
+            own,
+            down=tuple(sorted(down)),
+            uploads=uploads,
+            settle_ms=int(1000 * settle),
+            slow=tuple(sorted(slow)),
+            left_out=merge_left_out(left_out),
+            queued=queued,
+        )
 
     async def _update(
         self, gateway: _Gateway, invalidated: Sequence[bytes] = ()

@@ -44,9 +44,12 @@ class Admission(msgspec.Struct, frozen=True, array_like=True):
         """The ids that were assigned to the node and its drives."""
         layout = self.layout
         return AssignedNames(
-            cluster=layout.cluster, node=NodeId(self.node), code=f"{layout.k}+{layout.m}",
-            drives=tuple(map(DriveId, self.drives)), ancestors=layout.ancestors,
-        )  # fmt: skip
+            cluster=layout.cluster,
+            node=NodeId(self.node),
+            code=f"{layout.k}+{layout.m}",
+            drives=tuple(map(DriveId, self.drives)),
+            ancestors=layout.ancestors,
+        )
 
 
 _ADMISSION = msgspec.msgpack.Decoder(Admission)

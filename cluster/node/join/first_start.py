@@ -195,16 +195,23 @@ async def bootstrap_cluster(
         cluster=name.cluster, authority=identity.authority, master_key=master_key
     )
     async with open_peer_transport(
-        identity.credentials, runtime, config.peer_listen,
+        identity.credentials,
+        runtime,
+        config.peer_listen,
         NoMembers(),
-    ) as transport:  # fmt: skip
+    ) as transport:
         port = split_address(transport.address)[1]
         entry = NodeEntry(
-            node=name.node, address=peer_address(config, port), machine=config.machine,
-            fingerprint=key_fingerprint(identity.credentials.certificate), name=config.node_name,
+            node=name.node,
+            address=peer_address(config, port),
+            machine=config.machine,
+            fingerprint=key_fingerprint(identity.credentials.certificate),
+            name=config.node_name,
             authority=fingerprint(identity.authority.certificate),
-            version=__version__, supported_level=SUPPORTED_LEVEL, zone=config.zone,
-        )  # fmt: skip
+            version=__version__,
+            supported_level=SUPPORTED_LEVEL,
+            zone=config.zone,
+        )
         drives = _drive_ids(identity.credentials.key, paths)
         bootstrap = ClusterBootstrap(
             name.cluster, BootstrapNode(entry, drives), wanted, config.erasure or None
@@ -284,10 +291,18 @@ async def _open_request(
     drives = _drive_ids(key, paths)
     async with listen_for_proof(config.peer_listen, request_fingerprint(signing_request)) as port:
         yield JoinRequest(
-            protocol=PROTOCOL, token="", signing_request=signing_request,
-            address=peer_address(config, port), machine=config.machine, drives=drives, now_ms=0,
-            name=config.node_name, version=__version__, supported_level=SUPPORTED_LEVEL, zone=config.zone,
-        )  # fmt: skip
+            protocol=PROTOCOL,
+            token="",
+            signing_request=signing_request,
+            address=peer_address(config, port),
+            machine=config.machine,
+            drives=drives,
+            now_ms=0,
+            name=config.node_name,
+            version=__version__,
+            supported_level=SUPPORTED_LEVEL,
+            zone=config.zone,
+        )
 
 
 def _drive_ids(key: bytes, paths: Sequence[DriveLocation]) -> tuple[DriveId, ...]:

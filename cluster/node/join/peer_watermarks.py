@@ -78,9 +78,12 @@ class PeerWatermarks:
         with trio.move_on_after(_WRITE_SECONDS, shield=True):
             try:
                 await trio.to_thread.run_sync(
-                    write_mirrored, self._path, msgspec.msgpack.encode(content),
-                    limiter=self._writer, abandon_on_cancel=True,
-                )  # fmt: skip
+                    write_mirrored,
+                    self._path,
+                    msgspec.msgpack.encode(content),
+                    limiter=self._writer,
+                    abandon_on_cancel=True,
+                )
                 problem = ""
             except (OSError, RuntimeError, MemoryError) as error:
                 problem = str(error)

@@ -119,10 +119,12 @@ class JoinServer:
     def make_token(self, *, uses: int, seconds: float) -> str:
         """Creates a token that admits `uses` nodes within `seconds`."""
         token = Token(
-            cluster=self.secrets.cluster, authority=fingerprint(self.secrets.authority.certificate),
-            token_id=self._runtime.rng.randbytes(8), uses=uses,
+            cluster=self.secrets.cluster,
+            authority=fingerprint(self.secrets.authority.certificate),
+            token_id=self._runtime.rng.randbytes(8),
+            uses=uses,
             expires_ms=self._runtime.wall_ms() + int(seconds * 1000),
-        )  # fmt: skip
+        )
         return encode_token(sign_token(token, self.secrets.master_key, self._token_salt()))
 
     def check_token(self, token: Token, salt: bytes) -> None:
@@ -172,10 +174,16 @@ class JoinServer:
         await check_address(request.address, key)
         node = node_of(key)
         entry = NodeEntry(
-            node=node, address=request.address, fingerprint=key, machine=request.machine,
-            name=request.name, authority=fingerprint(secrets.authority.certificate),
-            version=request.version, supported_level=request.supported_level, zone=request.zone,
-        )  # fmt: skip
+            node=node,
+            address=request.address,
+            fingerprint=key,
+            machine=request.machine,
+            name=request.name,
+            authority=fingerprint(secrets.authority.certificate),
+            version=request.version,
+            supported_level=request.supported_level,
+            zone=request.zone,
+        )
         drives = tuple(DriveId(drive) for drive in request.drives)
         layout = await self.admit(
             JoiningNode(entry=entry, drives=drives, token=token, predecessor=request.predecessor)
@@ -183,10 +191,13 @@ class JoinServer:
         self._runtime.emit(NodeJoins(name_of(layout, node), request.address, "is a member"))
         name = PeerName(secrets.cluster, node)
         return JoinAccepted(
-            node=node, layout=encode_layout(layout), master_key=b"" if secrets.is_wrapped else secrets.master_key,
+            node=node,
+            layout=encode_layout(layout),
+            master_key=b"" if secrets.is_wrapped else secrets.master_key,
             certificate=issue_certificate(secrets.authority, request.signing_request, name, now_ms),
-            authority=secrets.authority.certificate, authority_key=secrets.authority.key,
-        )  # fmt: skip
+            authority=secrets.authority.certificate,
+            authority_key=secrets.authority.key,
+        )
 
 
 def node_of(key_fingerprint: bytes) -> NodeId:

@@ -136,10 +136,17 @@ class Buckets:
             s for s in sets if self._registers.members_of(PartitionId(s)).takes_records
         )
         record = BucketRecord(
-            BucketId(self._runtime.rng.randbytes(16)), 1, False, with_space or sets,
-            self._runtime.wall_ms(), owner, attributes, versioning, quota,
+            BucketId(self._runtime.rng.randbytes(16)),
+            1,
+            False,
+            with_space or sets,
+            self._runtime.wall_ms(),
+            owner,
+            attributes,
+            versioning,
+            quota,
             creator,
-        )  # fmt: skip
+        )
         try:
             await write_bucket(self._registers, name, record, Absent())
         except PreconditionError:

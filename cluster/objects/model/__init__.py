@@ -107,4 +107,4 @@ __all__ = [  # The S3 layer imports only this module, so it re-exports types of 
     "is_page_due",
     "version_of_text",
     "version_text",
-]  # fmt: skip
+]

@@ -101,9 +101,14 @@ class Piece(msgspec.Struct, frozen=True):
         """Returns the header that identifies the part's shard at a position."""
         part = self.part
         return ShardHeader(
-            data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
-            block=part.block, codec=part.codec,
-        )  # fmt: skip
+            data_id=part.data_id,
+            owner=owner,
+            position=position,
+            k=part.k,
+            m=part.m,
+            block=part.block,
+            codec=part.codec,
+        )
 
     def is_right(self, found: bytes, digests: bytes | None) -> bool:
         """Returns whether the computed stripe digests `found` are correct.

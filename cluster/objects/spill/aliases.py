@@ -25,9 +25,15 @@ _PAGE_ROWS = (
     16  # an id has several aliases only if it was imported again after an interrupted deletion
 )
 _VALUE = Version(
-    version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=0, etag="",
-    attributes=b"", mtime_ms=0,
-)  # fmt: skip
+    version_id=None,
+    delete_marker=False,
+    version_ballot=BALLOT_ZERO,
+    op_hlc=0,
+    size=0,
+    etag="",
+    attributes=b"",
+    mtime_ms=0,
+)
 
 
 async def write_version_aliases(

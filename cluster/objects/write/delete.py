@@ -79,9 +79,15 @@ async def _insert_marker(
     insertion = insertion_of(imported)
     named = insertion is not None or bucket.names_versions
     marker = Version(
-        version_id=None, delete_marker=True, version_ballot=BALLOT_ZERO, op_hlc=0, size=0, etag="",
-        attributes=b"", mtime_ms=context.runtime.wall_ms(),
-    )  # fmt: skip
+        version_id=None,
+        delete_marker=True,
+        version_ballot=BALLOT_ZERO,
+        op_hlc=0,
+        size=0,
+        etag="",
+        attributes=b"",
+        mtime_ms=context.runtime.wall_ms(),
+    )
     marker = imported_as(marker, imported)
     ref = context.key_ref(bucket, key)
     mutation = PutVersion(version=marker, named=named, insertion=insertion)

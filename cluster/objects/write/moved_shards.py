@@ -61,9 +61,14 @@ async def _copy_shard(
 ) -> None:
     shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
     header = ShardHeader(
-        data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
-        block=part.block, codec=part.codec,
-    )  # fmt: skip
+        data_id=part.data_id,
+        owner=owner,
+        position=position,
+        k=part.k,
+        m=part.m,
+        block=part.block,
+        codec=part.codec,
+    )
     stage = target.open_stage(header, part.size // part.k + 1)
     seconds = context.settings.stage_seconds
     try:

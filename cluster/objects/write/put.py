@@ -129,10 +129,18 @@ class _Put:
                 bodies[body_id] = data
                 body = BodyRef(id=body_id, size=size, digest=xxhash.xxh3_128_digest(data))
         version = Version(
-            version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
-            etag=summary.etag, attributes=summary.attributes, mtime_ms=context.runtime.wall_ms(),
-            body=body, parts=parts, upload_id=self._upload_id,
-        )  # fmt: skip
+            version_id=None,
+            delete_marker=False,
+            version_ballot=BALLOT_ZERO,
+            op_hlc=0,
+            size=size,
+            etag=summary.etag,
+            attributes=summary.attributes,
+            mtime_ms=context.runtime.wall_ms(),
+            body=body,
+            parts=parts,
+            upload_id=self._upload_id,
+        )
         version = imported_as(version, summary.imported)
         return _Received(version, summary, bodies, context.layout())
 

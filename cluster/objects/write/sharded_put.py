@@ -205,10 +205,15 @@ class _Body:
         self._upload = upload
         self._set_id = target.partition.set_id
         self._header = ShardHeader(
-            data_id=context.draw_data_id(), owner=owner_row(ref.row), position=0, k=k,
-            m=n - k, block=layout.block, codec=codec,
+            data_id=context.draw_data_id(),
+            owner=owner_row(ref.row),
+            position=0,
+            k=k,
+            m=n - k,
+            block=layout.block,
+            codec=codec,
             home=None if self._set_id == ref.set_id else ref.set_id,
-        )  # fmt: skip
+        )
         self._codec = codec_for(k, n - k, codec)
         self._stripe = k * layout.block
         self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
@@ -244,11 +249,20 @@ class _Body:
             await upload.on_received(self._size, summary)
         upload.on_closing()
         part = Part(
-            number=upload.number, size=self._size, etag=summary.etag,
-            attributes=summary.attributes, data_id=header.data_id, intro=BALLOT_ZERO,
-            codec=header.codec, set_id=self._set_id, k=header.k, m=header.m,
-            block=header.block, staged=0, digest_root=digest_root(digests),
-        )  # fmt: skip
+            number=upload.number,
+            size=self._size,
+            etag=summary.etag,
+            attributes=summary.attributes,
+            data_id=header.data_id,
+            intro=BALLOT_ZERO,
+            codec=header.codec,
+            set_id=self._set_id,
+            k=header.k,
+            m=header.m,
+            block=header.block,
+            staged=0,
+            digest_root=digest_root(digests),
+        )
         try:
             with self._context.waits:
                 staged = await self.staging.close(digests)

@@ -135,9 +135,16 @@ class TargetChoice:
         if self._needs_all_drives and avoid:
             return None
         return Target(
-            partition=partition, drives=drives, code=code, k=k, avoid=avoid, full=full, lost=lost,
-            slow=slow, needed=needed_shards(k, code.k, code.n, lost),
-        )  # fmt: skip
+            partition=partition,
+            drives=drives,
+            code=code,
+            k=k,
+            avoid=avoid,
+            full=full,
+            lost=lost,
+            slow=slow,
+            needed=needed_shards(k, code.k, code.n, lost),
+        )
 
     def _find_slow(self) -> int:
         slow = self._context.write_monitor.slow_drives.find(trio.current_time())

@@ -71,10 +71,15 @@ def switched(
             f"the successor at {target} has not copied all rows: wait for its sync"
         )
     return Position(
-        drive=old.learner.drive, node=old.learner.node, data_complete=False, since=since,
-        previous=old.ref, vote_since=layout.epoch + 1, handover="switched",
+        drive=old.learner.drive,
+        node=old.learner.node,
+        data_complete=False,
+        since=since,
+        previous=old.ref,
+        vote_since=layout.epoch + 1,
+        handover="switched",
         handover_since=layout.epoch + 1,
-    )  # fmt: skip
+    )
 
 
 def finished(

@@ -203,9 +203,15 @@ def rebuilding_position(layout: Layout, old: Position, new: DriveRef) -> Positio
     epoch = layout.epoch + 1
     if old.recovery:
         return Position(
-            drive=new.drive, node=new.node, voting=False, data_complete=False, since=epoch,
-            previous=old.previous, vote_since=old.vote_since, recovery="refilling",
-        )  # fmt: skip
+            drive=new.drive,
+            node=new.node,
+            voting=False,
+            data_complete=False,
+            since=epoch,
+            previous=old.previous,
+            vote_since=old.vote_since,
+            recovery="refilling",
+        )
     # The drive that voted last is the one whose vote must be fenced, even if several others came after it.
     last_voter = old.ref if old.voting else old.previous
     return Position(

@@ -25,10 +25,16 @@ from ext.identity.ldap.errors import (
 _SOCKET_SECONDS = 5
 _SEARCH_SECONDS = 20
 # The results with which servers refuse the password or the account of a bind.
-_REFUSALS = frozenset({
-    results.RESULT_INVALID_CREDENTIALS, results.RESULT_INAPPROPRIATE_AUTHENTICATION, results.RESULT_NO_SUCH_OBJECT,
-    results.RESULT_CONSTRAINT_VIOLATION, results.RESULT_UNWILLING_TO_PERFORM, results.RESULT_INVALID_DN_SYNTAX,
-})  # fmt: skip
+_REFUSALS = frozenset(
+    {
+        results.RESULT_INVALID_CREDENTIALS,
+        results.RESULT_INAPPROPRIATE_AUTHENTICATION,
+        results.RESULT_NO_SUCH_OBJECT,
+        results.RESULT_CONSTRAINT_VIOLATION,
+        results.RESULT_UNWILLING_TO_PERFORM,
+        results.RESULT_INVALID_DN_SYNTAX,
+    }
+)
 _SEARCH_ERRORS = {
     results.RESULT_NO_SUCH_OBJECT: NoSuchBaseError,
     results.RESULT_INVALID_DN_SYNTAX: NoSuchBaseError,
@@ -68,9 +74,14 @@ class LdapConnection:
                 connect_timeout=_SOCKET_SECONDS,
             )
             self._connection = ldap3.Connection(
-                server, auto_referrals=False, auto_escape=False, auto_encode=False, check_names=False,
-                read_only=True, receive_timeout=_SOCKET_SECONDS,
-            )  # fmt: skip
+                server,
+                auto_referrals=False,
+                auto_escape=False,
+                auto_encode=False,
+                check_names=False,
+                read_only=True,
+                receive_timeout=_SOCKET_SECONDS,
+            )
         try:
             with self._translate_errors():
                 self._connection.open(read_server_info=False)
@@ -122,10 +133,13 @@ class LdapConnection:
             kind = _SEARCH_ERRORS.get(code, DirectoryError)
             raise kind(f"{self.url} answers a search in {base} with {self._describe_result()}")
         return [
-            LdapEntry(one["dn"], {name.lower(): values or () for name, values in one["raw_attributes"].items()})
+            LdapEntry(
+                one["dn"],
+                {name.lower(): values or () for name, values in one["raw_attributes"].items()},
+            )
             for one in self._connection.response
             if one["type"] == "searchResEntry"
-        ]  # fmt: skip
+        ]
 
     def _describe_result(self) -> str:
         result = self._connection.result

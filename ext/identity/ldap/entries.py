@@ -14,8 +14,12 @@ BY_DN = "dn"  # the value of `id_attribute` for directories without ids
 _ID_ATTRIBUTES = ("entryuuid", "nsuniqueid", "objectguid")
 _PASSWORD_TIMES = ("pwdlastset", "pwdchangedtime", "krblastpwdchange")
 _STATE_ATTRIBUTES = (
-    "useraccountcontrol", "accountexpires", "msds-useraccountdisabled", "nsaccountlock", "pwdaccountlockedtime",
-)  # fmt: skip
+    "useraccountcontrol",
+    "accountexpires",
+    "msds-useraccountdisabled",
+    "nsaccountlock",
+    "pwdaccountlockedtime",
+)
 _ACCOUNT_DISABLE = 0x2  # in userAccountControl; MS-ADTS, 2.2.16
 _MUST_CHANGE = "0"  # in pwdLastSet
 _MS_FROM_1601_TO_1970 = 11_644_473_600_000

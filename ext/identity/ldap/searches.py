@@ -109,9 +109,13 @@ class DirectorySearch:
         """
         name = entries.username_of(entry, self._settings)
         person = LdapPerson(
-            entry_id=self._id_of(entry), dn=normalize_dn(entry.dn), username=name, groups=(),
-            password_set=entries.password_set(entry), state="unresolved",
-        )  # fmt: skip
+            entry_id=self._id_of(entry),
+            dn=normalize_dn(entry.dn),
+            username=name,
+            groups=(),
+            password_set=entries.password_set(entry),
+            state="unresolved",
+        )
         if not self._owns_normalized_dn(entry):
             return replace(person, dn=entry.dn)
         if found_as and not name:

@@ -120,10 +120,15 @@ class LdapUsers:
             account_id = (await editor.read(account_name(account), Account))[0].account_id
         for name in _names_for(person):
             new = User(
-                name=name, user_id=runtime.rng.randbytes(16), disabled=False, policies=(),
-                created_ms=runtime.wall_ms(), account=account, account_id=account_id,
+                name=name,
+                user_id=runtime.rng.randbytes(16),
+                disabled=False,
+                policies=(),
+                created_ms=runtime.wall_ms(),
+                account=account,
+                account_id=account_id,
                 ldap=replace(person, since_ms=runtime.wall_ms()),
-            )  # fmt: skip
+            )
             with suppress(ExistsError):
                 await editor.create(new, name)
                 self._report(name, replace(person, groups=()), person)

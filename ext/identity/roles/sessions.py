@@ -80,8 +80,14 @@ class RoleSessions:
             return await self._start(role, caller.holder.origin, request, seconds, policy, record)
 
     async def assume_with_claims(
-        self, provider: Provider, claims: Mapping[str, Any], request: RoleRequest, *, seconds: int, policy: str
-    ) -> NodeCredential | None:  # fmt: skip
+        self,
+        provider: Provider,
+        claims: Mapping[str, Any],
+        request: RoleRequest,
+        *,
+        seconds: int,
+        policy: str,
+    ) -> NodeCredential | None:
         """Returns a session of a role for the verified claims of a web identity."""
         role = await self._find(request)
         if role is None and not self.meant_account(request):
@@ -117,8 +123,14 @@ class RoleSessions:
         return role if isinstance(role, Role) and role.account == account_in_arn(account) else None
 
     async def _start(
-        self, role: Role, source: Origin, request: RoleRequest, seconds: int, policy: str, record: dict[str, str]
-    ) -> NodeCredential:  # fmt: skip
+        self,
+        role: Role,
+        source: Origin,
+        request: RoleRequest,
+        seconds: int,
+        policy: str,
+        record: dict[str, str],
+    ) -> NodeCredential:
         if not _SESSION_NAME.fullmatch(request.session_name):
             raise StsError(
                 "ValidationError", "RoleSessionName must be 2 to 64 letters, digits and _+=,.@-"

@@ -8,10 +8,18 @@ from s3.protocol.xml import Element, parse_xml, text  # noqa: TID251 - the resul
 _NAMES = {"CompletedMultipartUpload": "CompleteMultipartUpload", "MFADelete": "MfaDelete"}
 _VALUES = {("Quiet", "0"): "false", ("Quiet", "1"): "true"}
 _IMPLIED_CHILD = {"Tag": "Value", "Tagging": "TagSet"}
-_IDLE_IF_EMPTY = frozenset({
-    "AbortIncompleteMultipartUpload", "And", "ExcludedPrefixes", "Expiration", "MfaDelete",
-    "NoncurrentVersionExpiration", "NoncurrentVersionTransition", "Transition",
-})  # fmt: skip
+_IDLE_IF_EMPTY = frozenset(
+    {
+        "AbortIncompleteMultipartUpload",
+        "And",
+        "ExcludedPrefixes",
+        "Expiration",
+        "MfaDelete",
+        "NoncurrentVersionExpiration",
+        "NoncurrentVersionTransition",
+        "Transition",
+    }
+)
 # Clients complete an upload with the entries that ListParts has returned. The ETag identifies a part.
 _OF_LISTED_PART = frozenset({"LastModified", "Size"})
 

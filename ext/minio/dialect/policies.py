@@ -38,9 +38,19 @@ _KEYS_OF_SIGNERS = (
 )
 _FIELDS = {
     name.lower(): name
-    for name in ("Version", "Id", "Statement", "Sid", "Effect", "Principal", "Action", "NotAction",
-                 "Resource", "Condition")
-}  # fmt: skip
+    for name in (
+        "Version",
+        "Id",
+        "Statement",
+        "Sid",
+        "Effect",
+        "Principal",
+        "Action",
+        "NotAction",
+        "Resource",
+        "Condition",
+    )
+}
 
 
 async def _put_policy(context: Context, request: S3Request) -> Response:

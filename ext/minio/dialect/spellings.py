@@ -18,10 +18,16 @@ from s3.request import EXPECTED_OWNER, EXPECTED_SOURCE_OWNER
 _ACL = b"x-amz-acl"
 _TYPE = b"content-type"
 # Clients send these without a value for an option that is not set.
-_OPTIONAL_HEADERS = frozenset({
-    *map(str.encode, BODY_CHECKSUMS | ETAG_CONDITIONS | GRANTS), BUCKET_KEY, EXPECTED_OWNER, EXPECTED_SOURCE_OWNER,
-    b"x-amz-bucket-object-lock-enabled", b"x-amz-copy-source-if-match",
-})  # fmt: skip
+_OPTIONAL_HEADERS = frozenset(
+    {
+        *map(str.encode, BODY_CHECKSUMS | ETAG_CONDITIONS | GRANTS),
+        BUCKET_KEY,
+        EXPECTED_OWNER,
+        EXPECTED_SOURCE_OWNER,
+        b"x-amz-bucket-object-lock-enabled",
+        b"x-amz-copy-source-if-match",
+    }
+)
 _WITHIN_UPLOAD = frozenset({"UploadPart", "UploadPartCopy", "CompleteMultipartUpload"})
 # Each function returns the value of a parameter in AWS's form, or None to leave it out.
 _PARAMETERS: Mapping[str, Callable[[str], str | None]] = {

@@ -42,8 +42,15 @@ def parse_command_line(arguments: Sequence[str]) -> CommandLine:
     """Parses what follows the program's name. Options may stand anywhere. Raises UsageError."""
     parser = _Parser(add_help=False, allow_abbrev=False)
     parser.add_argument("words", nargs="*")
-    for names in (["--address"], ["--console-address"], ["--certs-dir", "-S"], ["--config-dir", "-C"], ["--config"],
-                  ["--ftp"], ["--sftp"]):  # fmt: skip
+    for names in (
+        ["--address"],
+        ["--console-address"],
+        ["--certs-dir", "-S"],
+        ["--config-dir", "-C"],
+        ["--config"],
+        ["--ftp"],
+        ["--sftp"],
+    ):
         parser.add_argument(*names, default="")
     for name in ("--json", "--quiet", "--anonymous", "--compat", "--no-compat"):
         parser.add_argument(name, action="store_true")

@@ -100,9 +100,15 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
     if read_root_key_pair(translated, allow_well_known=True) is None:
         events.append(MinioRootMissing())
     return MinioServer(
-        volumes=placement.volumes, seeds=placement.seeds, environment=translated, settings=settings,
-        console=console, provisions=provisions, events=events, entries=entries,
-    )  # fmt: skip
+        volumes=placement.volumes,
+        seeds=placement.seeds,
+        environment=translated,
+        settings=settings,
+        console=console,
+        provisions=provisions,
+        events=events,
+        entries=entries,
+    )
 
 
 def _find_volumes(line: CommandLine, variables: Variables) -> Sequence[str]:

@@ -170,9 +170,15 @@ class StoredKey:
                 version_ballot=version.version_ballot, local=local, until_ms=until_ms
             )
             commit = partial(
-                change_version, context.registers, ref, version.version_id, mutation, (), bodies=bodies,
+                change_version,
+                context.registers,
+                ref,
+                version.version_id,
+                mutation,
+                (),
+                bodies=bodies,
                 revise=partial(require_in_place, context, ref.row, begun, parts),
-            )  # fmt: skip
+            )
             with watch:
                 done = watch.note(await commit())
         finally:

@@ -246,9 +246,14 @@ class IndexOpening:
         read_layout(layout or b"")  # it raises FeatureLevelError
         journaled, synced = map(int, (numbers or b"0 0").split())
         return FoundIndex(
-            is_copied=is_copied, is_clean=clean == b"1", commit=int(commit or 0), journaled=journaled,
-            synced=synced, mtime_ns=0 if was_open else status.st_mtime_ns, damage=damage,
-        )  # fmt: skip
+            is_copied=is_copied,
+            is_clean=clean == b"1",
+            commit=int(commit or 0),
+            journaled=journaled,
+            synced=synced,
+            mtime_ns=0 if was_open else status.st_mtime_ns,
+            damage=damage,
+        )
 
     def _rebuild(self, found: JournalEvidence, reason: str, *, has_failed: bool) -> PreparedIndex:
         """Replaces an existing index only by one that has all commits of the journal."""
@@ -281,10 +286,13 @@ class IndexOpening:
                 ". If the power has failed, the writes of the last second before that may be lost"
             )
         return PreparedIndex(
-            end=found.end, is_current=not rollback, rebuilt_because=reason, rollback=rollback,
+            end=found.end,
+            is_current=not rollback,
+            rebuilt_because=reason,
+            rollback=rollback,
             is_live_copy=found.is_live_copy,
             is_damage=index.exists and bool(index.damage) and not (index.is_copied or has_failed),
-        )  # fmt: skip
+        )
 
     def _is_intact(self, covering: Path | None = None) -> bool:
         """Verifies the index, and that it has all that the index `covering` has, in the same or a later state."""

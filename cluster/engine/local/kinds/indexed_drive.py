@@ -120,10 +120,13 @@ class IndexedDrive(ABC):
         )
         self._reads = GroupRead(
             lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
-            soon, partial(self.health.fail, kind=DiskErrorKind.READ),
+            soon,
+            partial(self.health.fail, kind=DiskErrorKind.READ),
             prefetcher=self._prefetcher,
-            begin_scan=lambda some, deliver: self._scanner.begin(some, partial(self._run_callback, deliver)),
-        )  # fmt: skip
+            begin_scan=lambda some, deliver: self._scanner.begin(
+                some, partial(self._run_callback, deliver)
+            ),
+        )
         self.health.when_out(self._commits.fail, self._reads.fail, threads.fail)
         self._acceptor = Acceptor(
             storage.control,
@@ -169,11 +172,18 @@ class IndexedDrive(ABC):
         )
         self._medium = self._make_medium()
         target = ScrubTarget(
-            open_index=storage.open_check, saved=storage.scrub, acceptor=self._acceptor,
-            registers=self._registers.rows, rows=self._rows, begin_check=self.begin_check,
-            commits=self._commits, threads=threads, throttle=throttle, runtime=runtime,
+            open_index=storage.open_check,
+            saved=storage.scrub,
+            acceptor=self._acceptor,
+            registers=self._registers.rows,
+            rows=self._rows,
+            begin_check=self.begin_check,
+            commits=self._commits,
+            threads=threads,
+            throttle=throttle,
+            runtime=runtime,
             medium=self._medium,
-        )  # fmt: skip
+        )
         self._scrubber = None if settings.scrubber is None else settings.scrubber(target)
         self.periodic = PeriodicJobs(self.root, self.health, threads.running, runtime, settings)
 

@@ -72,9 +72,11 @@ class ShardLease:
         if not is_held:
             raise DriveError("the drive was closed")
         row = ShardRow(
-            data_id=header.data_id, position=header.position, owner=header.owner,
+            data_id=header.data_id,
+            position=header.position,
+            owner=header.owner,
             payload_bytes=payload_bytes,
-        )  # fmt: skip
+        )
         self._rows.add_deferred(row)
 
     def release(self, *, has_file: bool) -> None:

@@ -100,9 +100,13 @@ class LocalStage:
     def _open_writer(self) -> ShardWriter:
         if self._writer is None:
             self._writer = ShardWriter(
-                self._root, self._cluster, self._header, self._files,
-                is_slow=self._syncs.is_slow, in_group=self._syncs.is_wanted,
-            )  # fmt: skip
+                self._root,
+                self._cluster,
+                self._header,
+                self._files,
+                is_slow=self._syncs.is_slow,
+                in_group=self._syncs.is_wanted,
+            )
             self._writer.begin()
         return self._writer
 
@@ -189,9 +193,13 @@ class LocalStage:
                 self.abort()
                 raise DriveFullError("the object does not fit")
             row = ShardRow(
-                data_id=header.data_id, position=header.position, owner=header.owner,
-                payload_bytes=len(body), digests=digests, home=header.home,
-            )  # fmt: skip
+                data_id=header.data_id,
+                position=header.position,
+                owner=header.owner,
+                payload_bytes=len(body),
+                digests=digests,
+                home=header.home,
+            )
             await self._commit(row, body)
             return
         await self._run_file_work(lambda: self._open_writer().finish(digests, left))
@@ -201,9 +209,12 @@ class LocalStage:
         else:
             self._syncs.note_sync(self._writer.sync_seconds)
         row = ShardRow(
-            data_id=header.data_id, position=header.position, owner=header.owner,
-            payload_bytes=self._writer.payload_bytes, home=header.home,
-        )  # fmt: skip
+            data_id=header.data_id,
+            position=header.position,
+            owner=header.owner,
+            payload_bytes=self._writer.payload_bytes,
+            home=header.home,
+        )
         if not self._awaits_record and not self._writer.has_replaced:
             await self._commit(row, None)
             return

@@ -146,9 +146,12 @@ class ReferenceChecks:
         # With several sets, the shard is a repair, which a check that knows its set has caused.
         if len(sets) <= 1:
             check = first_check(
-                row.data_id, row.owner, home,
-                set_id=min(sets, default=holdings.first_set), positions=1 << row.position,
-            )  # fmt: skip
+                row.data_id,
+                row.owner,
+                home,
+                set_id=min(sets, default=holdings.first_set),
+                positions=1 << row.position,
+            )
             self._put(CheckKind.OWN, check, self._until_first_check(row.data_id))
 
     def _until_first_check(self, data_id: DataId) -> int:
