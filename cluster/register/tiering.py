@@ -9,7 +9,7 @@ step that may make it necessary (I25):
     before a record asks for a restore           a RESTORE task
 
 The step has no effect after the task's `until_ms`. A task proves nothing by itself: its worker reads the key's chosen
-state, and acts on that (cluster.healing.tiering). See ADR 49, and docs/formats/tier.md.
+state, and acts on that (ext.tier). See ADR 49, and docs/formats/tier.md.
 """
 
 import enum

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from cluster.admin.api import tiers as api
 from cluster.admin.tier_reports import describe_tier_scrub
 from cluster.base.errors import ClusterError, ConfigError, ExistsError, NotEmptyError, NotFoundError
-from cluster.healing.tiering.tasks import read_tasks, remove_task, settle
 from cluster.node.coordinator import Coordinator
 from cluster.node.core import Core
 from cluster.objects.tier_health import TierHealth, health_of_tiers
@@ -16,6 +15,7 @@ from cluster.register.tiering import TaskKind, TaskQueue
 from ext.remotes.registry import REMOTES
 from ext.tier.registry import TIERS, TierEntry
 from ext.tier.storage import RemoteTiers
+from ext.tier.tasks import read_tasks, remove_task, settle
 from s3.buckets.key_pages import KeyPages
 from s3.buckets.settings import settings_of
 from s3.objects.metadata import STANDARD

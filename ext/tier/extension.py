@@ -12,18 +12,18 @@ from cluster.admin.api import tiers as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.supervision import Background, Emit, keep_all_running
-from cluster.healing.tiering.restore import Restorer, request_restore
-from cluster.healing.tiering.scrubber import TierScrubber, TierScrubSettings
-from cluster.healing.tiering.worker import TaskSettings, TierWorker
 from cluster.node.running import Node
 from cluster.register.age_rule import MAX_PUT_MS
 from ext.api import Extension
 from ext.site import S3PortSite
 from ext.tier.definitions import add_tier, list_tiers, remove_tier
 from ext.tier.registry import TIERS, TierSettings
+from ext.tier.restore import Restorer, request_restore
 from ext.tier.restore_object import restore_expiry, restore_operation
 from ext.tier.scan import BucketScan, Transitions
+from ext.tier.scrubber import TierScrubber, TierScrubSettings
 from ext.tier.storage import RemoteTiers
+from ext.tier.worker import TaskSettings, TierWorker
 from s3.objects.causes import CauseName, caused_by
 
 _T = TypeVar("_T")

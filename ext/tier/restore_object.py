@@ -6,8 +6,8 @@ Source: "RestoreObject", Amazon S3 API Reference. Unlike in S3, a version can be
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from cluster.healing.tiering.restore import ExpiryOf, RestoreOutcome, RestoreRequest
 from cluster.objects.model import Bucket, Version
+from ext.tier.restore import ExpiryOf, RestoreOutcome, RestoreRequest
 from s3.buckets.lifecycle import due_at
 from s3.errors import S3Error, invalid_argument
 from s3.objects.causes import CauseName, caused_by

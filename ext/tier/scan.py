@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from cluster.admin.api.tiers import TransitionProgress
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.supervision import run_together
-from cluster.healing.tiering.transition import TransferSettings, can_transition, transition_version
 from cluster.node.running import Node
 from cluster.objects.model import Bucket, Version
 from cluster.objects.tier_storage import TierUnavailableError
 from ext.tier.registry import TIERS, TierSettings
+from ext.tier.transition import TransferSettings, can_transition, transition_version
 from s3.buckets.key_pages import KeyPages
 from s3.buckets.lifecycle import facts_of
 from s3.buckets.settings import settings_of

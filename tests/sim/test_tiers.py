@@ -8,14 +8,14 @@ import pytest
 import trio
 
 from cluster.base.errors import ClusterError, CorruptError, OutcomeUnknownError, UnavailableError
-from cluster.healing.tiering import tasks, transition, worker
-from cluster.healing.tiering.restore import RestoreOutcome
 from cluster.metadata.register_client import RegisterClient
 from cluster.objects.model import Resubscribe, Subscription, Versioning
 from cluster.register import tiering
 from cluster.register.keys import is_object, is_spill
 from cluster.register.messages import Accept, Failed
 from cluster.register.tiering import TaskQueue
+from ext.tier import tasks, transition, worker
+from ext.tier.restore import RestoreOutcome
 from tests.sim.seeds import find_violation, sweep_until_covered
 from tests.sim.tier_world import id_of, scenario, tier_world
 from tests.support.drives.memory.drive import MemoryDrive

@@ -6,10 +6,6 @@ from functools import partial
 import trio
 
 from cluster.base.errors import CorruptError, NotFoundError
-from cluster.healing.tiering.restore import Restorer, RestoreRequest, request_restore
-from cluster.healing.tiering.tasks import read_tasks
-from cluster.healing.tiering.transition import TransferSettings, transition_version
-from cluster.healing.tiering.worker import TaskSettings, TierWorker
 from cluster.objects.model import (
     NULL_VERSION,
     BodySummary,
@@ -20,6 +16,10 @@ from cluster.objects.model import (
 )
 from cluster.register import spill
 from cluster.register.tiering import TaskQueue
+from ext.tier.restore import Restorer, RestoreRequest, request_restore
+from ext.tier.tasks import read_tasks
+from ext.tier.transition import TransferSettings, transition_version
+from ext.tier.worker import TaskSettings, TierWorker
 from tests.sim.away_world import LIMITS, SHAPES, AwayWorld
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, part_request, put_request, tag_of, value_of

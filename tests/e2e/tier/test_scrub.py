@@ -10,8 +10,8 @@ from cli.client import send_request
 from cluster.admin.api.healing import GetRepairStatus, GetScrubStatus, StartScrub
 from cluster.admin.api.status import InspectObject
 from cluster.base.ids import DataId
-from cluster.healing.tiering.scrubber import is_in_window
 from cluster.objects.tier_health import MOST_LOST_COPIES
+from ext.tier.scrubber import is_in_window
 from tests.support.e2e.node import running_node
 from tests.support.metrics.scraping import Scraper
 from tests.support.replication.sites import Link, add_remote

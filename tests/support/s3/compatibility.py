@@ -7,10 +7,10 @@ import re
 
 import botocore.session
 
-from cluster.healing.tiering.restore import RestoreOutcome
 from ext.access_log.configuration import LOGGING_OPERATIONS
 from ext.notifications.s3_operations import NOTIFICATION_OPERATIONS
 from ext.replication.configuration import replication_operations
+from ext.tier.restore import RestoreOutcome
 from ext.tier.restore_object import restore_operation
 from ext.website.configuration import WEBSITE_OPERATIONS
 from s3.operations import S3_OPERATIONS

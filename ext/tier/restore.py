@@ -15,7 +15,6 @@ from cluster.base.clock import MAX_HLC
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import data_id_hlc
 from cluster.healing.settings import healing_ref
-from cluster.healing.tiering.tasks import find_referrer, settle
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Bucket, Cause, Object, PutRequest
@@ -38,6 +37,7 @@ from cluster.register.records import (
     make_part_list,
 )
 from cluster.register.tiering import LocalData, SetTiered, TaskKind, TierTask
+from ext.tier.tasks import find_referrer, settle
 
 # Returns the wall time in milliseconds at which data expires that is restored now for this many days.
 ExpiryOf = Callable[[int], int]

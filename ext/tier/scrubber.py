@@ -18,7 +18,6 @@ from cluster.base.errors import ClusterError, CorruptError, NotFoundError, Unava
 from cluster.base.ids import DataId
 from cluster.base.supervision import run_for_each
 from cluster.drives.throttle import BackgroundSwitch, Priority
-from cluster.healing.tiering.tasks import find_referrer
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket, VersionEntry, VersionPosition
 from cluster.objects.read.tiered import probe_copy, probe_tier, verify_copy
@@ -33,6 +32,7 @@ from cluster.objects.tier_health import (
 )
 from cluster.objects.tier_storage import TIER_OPERATIONS
 from cluster.register.version_ids import version_text
+from ext.tier.tasks import find_referrer
 
 _PAGE = 1000  # versions
 _AT_ONCE = 8  # requests to a tier

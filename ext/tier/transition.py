@@ -16,7 +16,6 @@ from cluster.base.errors import (
     SupersededError,
     UnavailableError,
 )
-from cluster.healing.tiering.tasks import remove_task
 from cluster.objects.context import StoreContext
 from cluster.objects.model import NULL_VERSION, Bucket, Cause, Object, Source
 from cluster.objects.read.get import find_object
@@ -28,6 +27,7 @@ from cluster.objects.tier_storage import TIER_BYTES, TIER_OPERATIONS, TierUnavai
 from cluster.register.mutations import AttributesAre
 from cluster.register.records import BodyId, PartOutline, Tiered, Version
 from cluster.register.tiering import LocalData, SetTiered, TaskKind, TierTask
+from ext.tier.tasks import remove_task
 
 # Returns the attributes that a version has after its transition, or None if it should stay where it is after all.
 Relabel = Callable[[Version], bytes | None]

@@ -14,11 +14,11 @@ import trio
 from cluster.base.errors import ClusterError, CorruptError
 from cluster.base.ids import DataId, RowKey
 from cluster.base.supervision import keep_all_running
-from cluster.healing.tiering.restore import Restorer
-from cluster.healing.tiering.tasks import QueuedTask, find_referrer, read_tasks, remove_task, settle
 from cluster.objects.context import StoreContext
 from cluster.objects.tier_storage import TIER_OPERATIONS
 from cluster.register.tiering import TaskKind, TaskQueue, TierTask
+from ext.tier.restore import Restorer
+from ext.tier.tasks import QueuedTask, find_referrer, read_tasks, remove_task, settle
 
 _PAGE = 256
 _FAILURES_IN_A_PASS = 8  # a tier that fails this often is left alone until the next pass
