@@ -10,7 +10,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket
 from ext.access_log.target import LogTarget, logging_xml, parse_logging
 from s3.authorization.access import RequestAccess
@@ -91,8 +90,6 @@ async def _bind_target(context: Context, request: S3Request, target: LogTarget) 
     if not await RequestAccess(context, BucketLookup(context.objects), facts, need).may(need):
         message = f"The target bucket does not allow s3:PutObject to the account {bucket.owner}."
         raise S3Error("InvalidTargetBucketForLogging", message, TargetBucket=target.bucket)
-    if not context.has_level(SECOND_LEVEL):
-        return target
     return replace(target, owner_id=bucket_owner_id(found))
 
 

@@ -13,7 +13,6 @@ import trio
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import Emit
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket
 from cluster.objects.stop_notices import StopNotices
 from ext.access_log.batches import LogBatch, LogBatches
@@ -191,7 +190,7 @@ class AccessLogger:
         except ClusterError:
             return False
         agreed = {batch.target.owner_id, bucket_owner_id(batch.source)}
-        if bucket_owner_id(target) not in agreed and self._context.has_level(SECOND_LEVEL):
+        if bucket_owner_id(target) not in agreed:
             reason = (
                 f"the target bucket {target.name} belongs to the account {target.owner}, which is not known to have "
                 "owned it when the log was enabled: enable the log again if that account should get the records"

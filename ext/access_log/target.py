@@ -21,9 +21,7 @@ class LogTarget(msgspec.Struct, frozen=True, array_like=True):
     prefix: str
     key_format: str = ""  # "SimplePrefix" or "PartitionedPrefix"; empty means the former
     date_source: str | None = None  # of a partitioned prefix: "EventTime" or "DeliveryTime"
-    owner_id: str = (
-        ""  # of the account of `bucket` when the log was enabled; empty before feature level 2
-    )
+    owner_id: str = ""  # of the account of `bucket` when the log was enabled
 
     def key(self, partition: str, *, event_time: float, now: float, unique: str) -> str:
         """Returns the key of a log object. `partition` is ACCOUNT/REGION/BUCKET, and times are seconds since 1970."""

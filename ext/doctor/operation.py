@@ -16,7 +16,7 @@ from cluster.admin.space_warnings import describe_unequal, list_narrow_sets
 from cluster.admin.state_disks import warn_of_state_fault
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.engine.local.mount_table import read_mounts
-from cluster.layout.levels import FOURTH_LEVEL, THIRD_LEVEL
+from cluster.layout.levels import FOURTH_LEVEL
 from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory
 from cluster.node.running import Node
@@ -69,16 +69,11 @@ def diagnosis_operation(
         if context.caller.via:
             return Diagnosis(findings, systems)
         findings += [*compare_systems(systems, silent), *await _examine_cluster(node)]
-        findings += await check_policies(
-            node,
-            [*s3_actions, *admin_actions(context.operations)],
-            is_upgrading=node.core.layout.feature_level < THIRD_LEVEL,
-        )
-        formed_level = node.core.layout.formed_level
+        findings += await check_policies(node, [*s3_actions, *admin_actions(context.operations)])
         findings += await check_buckets(
             node.store,
-            has_dialect=dialect is not None and dialect.applies_to(formed_level),
-            has_old_imports=formed_level < FOURTH_LEVEL,
+            has_dialect=dialect is not None,
+            has_old_imports=node.core.layout.formed_level < FOURTH_LEVEL,
         )
         ordered = []
         for check in get_args(CheckName):

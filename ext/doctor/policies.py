@@ -1,6 +1,6 @@
 """Names the stored policies that would be refused if they were written now (ADR 82)."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import trio
@@ -12,30 +12,21 @@ from cluster.node.running import Node
 from s3.authorization.validation import validate_policy, validate_trust_policy
 from s3.buckets.settings import settings_of
 from s3.policies.conditions import PolicyError
-from s3.policies.language import Statement, check_cost
+from s3.policies.language import check_cost
 
 _READ_SECONDS = 10.0
 _MAX_FINDINGS = 100
-# The ends of the condition keys, including claims, that usually have several values.
-_LISTS = (":amr", ":aud", ":groups", ":policy", ":requestobjecttagkeys", ":roles")
-_Checks = dict[str, Callable[[], Sequence[Statement]]]  # by the description of the policy
+_Checks = dict[str, Callable[[], object]]  # by the description of the policy
 
 
-async def check_policies(
-    node: Node, actions: Sequence[str], *, is_upgrading: bool = False
-) -> list[CheckResult]:
-    """Reads all policies, and reports the first problem of each. `actions` are those that the node checks.
-
-    With `is_upgrading`, it also names the valid policies that deny less than they did in version 1.1.
-    """
+async def check_policies(node: Node, actions: Sequence[str]) -> list[CheckResult]:
+    """Reads all policies, and reports the first problem of each. `actions` are those that the node checks."""
     try:
         with trio.fail_after(_READ_SECONDS):
             checks = await _collect(node, actions)
     except (ClusterError, trio.TooSlowError):
         return [CheckResult("policies", "warning", "they cannot be read now, and were not checked")]
-    problems = await node.directory.editor.runtime.offload(
-        lambda: [*_problems(checks, is_upgrading)]
-    )
+    problems = await node.directory.editor.runtime.offload(partial(_list_problems, checks))
     if (more := len(problems) - _MAX_FINDINGS) > 0:
         problems[_MAX_FINDINGS:] = [f"{more} more will be named when these have been corrected"]
     return [CheckResult("policies", "warning", problem) for problem in problems]
@@ -72,29 +63,17 @@ async def _collect(node: Node, actions: Sequence[str]) -> _Checks:
     return checks
 
 
-def _check_key(document: str, actions: Sequence[str]) -> Sequence[Statement]:
+def _check_key(document: str, actions: Sequence[str]) -> None:
     """Includes the cost, because the key's user may have written the policy."""
     statements = validate_policy(document, actions)
     check_cost(statements, with_lists=True)
-    return statements
 
 
-def _problems(checks: _Checks, is_upgrading: bool) -> Iterator[str]:
+def _list_problems(checks: _Checks) -> list[str]:
+    problems = []
     for subject, check in checks.items():
         try:
-            statements = check()
+            check()
         except PolicyError as error:
-            yield f"{subject}: {error}"
-        else:
-            if is_upgrading:
-                yield from (f"{subject}: {one}" for one in _weakened_denials(statements))
-
-
-def _weakened_denials(statements: Sequence[Statement]) -> Iterator[str]:
-    for number, statement in enumerate(statements, 1):
-        for one in () if statement.allow else statement.conditions:
-            if one.is_negated and not one.each and one.key.endswith(_LISTS):
-                yield (
-                    f"statement {number} denies less than in version 1.1: only if no value of {one.key} matches. "
-                    "To deny as soon as one differs, add a statement with ForAnyValue: before the operator"
-                )
+            problems.append(f"{subject}: {error}")
+    return problems

@@ -23,7 +23,6 @@ from cluster.access.session_tokens import (
 )
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.node.coordinator import Coordinator
 from cluster.state.secrets import KeyPair
 from ext.identity.credentials import (
@@ -194,8 +193,7 @@ class Authenticator:
             raise ConfigError(f"user {name} is disabled")
         if maker is None:
             return self._issue(holder, session)
-        if self._core.layout.feature_level >= THIRD_LEVEL:
-            session = replace(session, maker=maker.holder.origin)
+        session = replace(session, maker=maker.holder.origin)
         return self._issue(holder, session, self._master_key_of(maker))
 
     def refuse_outgoing(self, parent: NodeCredential) -> None:

@@ -3,7 +3,6 @@
 from cluster.admin.api.nodes import CreateJoinToken, NewJoinToken
 from cluster.admin.handlers.nodes import check_token_request, create_join_token, require_join_server
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.node.join.token_uses import bind_token
 from cluster.node.join.tokens import decode_token
 from ext.identity.authenticator import Authenticator
@@ -24,8 +23,7 @@ async def _create(context: AdminContext, request: CreateJoinToken) -> NewJoinTok
     now_ms = core.runtime.wall_ms()
     assert maker.expires_ms is not None
     text = server.make_token(uses=request.uses, seconds=(maker.expires_ms - now_ms) / 1000)
-    if core.layout.feature_level >= THIRD_LEVEL:
-        await bind_token(core, decode_token(text), maker.token)
+    await bind_token(core, decode_token(text), maker.token)
     return NewJoinToken(text)
 
 

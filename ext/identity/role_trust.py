@@ -23,7 +23,7 @@ def trusting_role(role: Role) -> TrustingRole:
 def has_lost_role(holder: Holder) -> bool:
     """Returns whether the caller's current policies and groups would refuse the request that has assumed a role.
 
-    It is False for the holder of anything but a role, and for a session from before feature level 3.
+    It is False for the holder of anything but a role.
     """
     origin = holder.origin
     if holder.assumed is None or not isinstance(origin, RoleOrigin) or origin.assumption is None:

@@ -8,7 +8,6 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
 from cluster.topology.changes.members import change_node
 from ext.kubernetes.client import KubernetesError, open_client
@@ -65,7 +64,7 @@ async def _read_zone(pod_name: str, label: str) -> str:
 
 async def _record(core: Core, zone: str) -> None:
     differs = any(entry.node == core.me and entry.zone != zone for entry in core.layout.nodes)
-    if differs and core.layout.feature_level >= SECOND_LEVEL:
+    if differs:
         with suppress(ClusterError):  # without a quorum, the next poll tries again
             change = partial(change_node, node=core.me, zone=zone)
             await core.agreement.propose(core.registers, change)

@@ -78,6 +78,7 @@ def patterns_of(events: Iterable[str]) -> frozenset[str]:
 
 EVENT_PATTERNS = patterns_of(EVENT_OF_CHANGE.values())
 READ_PATTERNS = patterns_of(EVENT_OF_READ.values())
+WATCHABLE_PATTERNS = EVENT_PATTERNS | READ_PATTERNS
 
 
 def is_named_by(event: str, patterns: Collection[str]) -> bool:

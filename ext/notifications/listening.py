@@ -8,10 +8,9 @@ import trio
 from cluster.admin.api.base import AdminCaller, AdminError
 from cluster.base.fair_budget import FairBudget, fixed_budget
 from cluster.base.requesters import current_requester
-from cluster.layout.levels import SECOND_LEVEL
 from ext.notifications.api import ObjectEvent, WatchBucket, WatchPage
-from ext.notifications.events import event_record
-from ext.notifications.watching import BucketWatch, watchable_events
+from ext.notifications.events import WATCHABLE_PATTERNS, event_record
+from ext.notifications.watching import BucketWatch
 from ext.site import S3PortSite
 from s3.errors import S3Error, invalid_argument
 from s3.operations import BUCKET, S3Operation
@@ -35,7 +34,7 @@ def listen_operation(find_site: Callable[[], Awaitable[S3PortSite]]) -> S3Operat
         # A policy that allows s3:List* also allows this action, and may not be meant to.
         if not request.identity.access_key:
             raise S3Error("AccessDenied")
-        watch = _parse_watch(context, request)
+        watch = _parse_watch(request)
         listing = Need("s3:ListBucket", request.bucket, arguments={"s3:prefix": watch.prefix})
         await request.access.require([listing])
         owner = (await find_bucket(request)).owner
@@ -56,12 +55,10 @@ def listen_operation(find_site: Callable[[], Awaitable[S3PortSite]]) -> S3Operat
     )
 
 
-def _parse_watch(context: Context, request: S3Request) -> WatchBucket:
+def _parse_watch(request: S3Request) -> WatchBucket:
     """Leaves out events that never happen here, because `mc` also asks for the creation of buckets."""
     asked = [value for name, value in request.query.pairs if name == "events"]
-    events = tuple(
-        watchable_events(has_second_level=context.has_level(SECOND_LEVEL)).intersection(asked)
-    )
+    events = tuple(WATCHABLE_PATTERNS.intersection(asked))
     if not events:
         raise invalid_argument("events", asked[0], "None of these events is supported.")
     prefix = request.query.get("prefix") or ""

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from functools import partial
 
 from cluster.base.errors import UnavailableError
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket, Objects, Resubscribe
 from ext.notifications.dialects import EventDialect
 from ext.notifications.rules import (
@@ -63,9 +62,6 @@ async def _put_configuration(context: Context, request: S3Request) -> Response:
                 f"There is no target {rule.arn} that the account of this bucket may use. An administrator adds one "
                 "with `storectl target add`."
             )
-            raise invalid_argument("Queue", rule.arn, problem)
-        if rule.dialect and not context.has_level(SECOND_LEVEL):
-            problem = "An ARN of this form needs `storectl cluster upgrade`."
             raise invalid_argument("Queue", rule.arn, problem)
     await write_notification_rules(
         context.objects, bucket, rules, subscriptions_for(rules, dialects)

@@ -19,14 +19,13 @@ from cluster.admin.cursors import format_cursor, parse_cursor
 from cluster.admin.service import AdminContext
 from cluster.base.errors import ConfigError
 from cluster.feed.model import ObjectChange
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.coordinator import Coordinator
 from cluster.node.queries import ProcessQuery
 from ext.notifications.api import WATCH_POLL_SECONDS, WatchBucket, WatchPage
 from ext.notifications.events import (
     EVENT_NAMES,
-    EVENT_PATTERNS,
     READ_PATTERNS,
+    WATCHABLE_PATTERNS,
     events_of,
     is_named_by,
 )
@@ -121,18 +120,12 @@ def _is_wanted(change: ObjectChange, request: WatchBucket) -> bool:
     return key.startswith(request.prefix) and key.endswith(request.suffix)
 
 
-def watchable_events(*, has_second_level: bool) -> frozenset[str]:
-    """Returns what a watch may name. A node of version 1.0 would refuse to be asked for reads."""
-    return EVENT_PATTERNS | READ_PATTERNS if has_second_level else EVENT_PATTERNS
-
-
 async def answer_watch(context: AdminContext, request: WatchBucket) -> WatchPage:
     """See WatchBucket."""
     core = context.node.core
     positions = parse_cursor(request.cursor)
-    known = watchable_events(has_second_level=core.layout.feature_level >= SECOND_LEVEL)
-    for unknown in sorted(set(request.events) - known):
-        raise ConfigError(f"{unknown} is not one of {', '.join(sorted(known))}")
+    if unknown := set(request.events) - WATCHABLE_PATTERNS:
+        raise ConfigError(f"{min(unknown)} is not one of {', '.join(sorted(WATCHABLE_PATTERNS))}")
     if not request.cursor and not context.caller.via:
         await core.store.get_bucket(request.bucket)
 

@@ -13,12 +13,6 @@ from ext.postgres.dialect import translate_tables
 
 _VERSION = 1  # of the tables below; those of the index have their own
 _TO_ADD, _TO_SUBTRACT = total_statements("{bucket} || convert_to(({tag})::text, 'UTF8')")
-_UPDATE_TOTALS = f"""
-CREATE OR REPLACE FUNCTION update_totals() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-    IF old.numbers <> 0 THEN {_TO_SUBTRACT} END IF;
-    IF new.numbers <> 0 THEN {_TO_ADD} END IF;
-    RETURN NULL;
-END $$;"""
 _TABLES = f"""
 CREATE TABLE storectl_drive(version integer NOT NULL, index_version integer NOT NULL, id bytea NOT NULL,
                             format bytea NOT NULL, owner bytea);
@@ -27,7 +21,11 @@ CREATE TABLE block(data_id bytea, position bigint, number bigint, crcs bytea NOT
 ALTER TABLE block ALTER data SET STORAGE EXTERNAL;  -- uncompressed, so that a range is read without the rest
 CREATE TABLE loose(data_id bytea, position bigint, PRIMARY KEY(data_id, position));
 
-{_UPDATE_TOTALS}
+CREATE FUNCTION update_totals() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF old.numbers <> 0 THEN {_TO_SUBTRACT} END IF;
+    IF new.numbers <> 0 THEN {_TO_ADD} END IF;
+    RETURN NULL;
+END $$;
 CREATE TRIGGER update_totals AFTER INSERT OR DELETE OR UPDATE OF numbers ON head
 FOR EACH ROW EXECUTE FUNCTION update_totals();
 
@@ -49,11 +47,6 @@ END $$;
 _RELATIONS = """
 SELECT relname FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1
 ORDER BY relname <> 'storectl_drive', relname LIMIT 1"""
-
-
-def update_functions(session: PgSession) -> None:
-    """Replaces the function with which version 1.0 kept the totals. It does the same for the rows of that version."""
-    session.execute(_UPDATE_TOTALS.encode())
 
 
 def read_identity_row(

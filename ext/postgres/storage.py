@@ -31,7 +31,7 @@ from ext.postgres.connections import (
 )
 from ext.postgres.dialect import render_literal, translate_batch
 from ext.postgres.index import PostgresIndex
-from ext.postgres.schema import read_identity_row, update_functions
+from ext.postgres.schema import read_identity_row
 
 # The first key is "STCT". The wait lets the server end the session of a node that has just been killed.
 _LOCK = """
@@ -75,7 +75,6 @@ class PostgresStorage:
             on_error.callback(self._writer.close)
             self.was_asynchronous = require_synchronous_commit(self._writer)
             self._take_ownership(opening)
-            update_functions(self._writer)
             self.pool = SessionPool(self._address, find_start_time(self._writer))
             on_error.callback(self.pool.close)
             index = self.open_reader()

@@ -7,7 +7,6 @@ from typing import Any
 import trio
 from msgspec.structs import replace
 
-from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
 from cluster.objects.model import Bucket, Versioning
 from cluster.register.changes import Resubscribe
 from ext.remotes.registry import REMOTES, may_replicate
@@ -58,9 +57,6 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
     if not await request.access.may(Need(USE_REMOTE, request.bucket)):
         raise S3Error("AccessDenied", f"Replicating with the key of a remote needs {USE_REMOTE}.")
     new = await parse_large_body(context, parse_replication, body)
-    if any(rule.account for rule in new.rules) and not context.has_level(SECOND_LEVEL):
-        message = "The Account of a destination is available only after `storectl cluster upgrade`."
-        raise S3Error("NotImplemented", message)
     bucket = await find_bucket(request)
     if not bucket.names_versions:
         raise S3Error(
@@ -71,7 +67,7 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
 
     def store(settings: BucketSettings) -> BucketSettings:
         old = REPLICATION.within(settings)
-        former = find_former_rules(old, new) if context.has_level(SECOND_LEVEL) else ()
+        former = find_former_rules(old, new)
         return REPLICATION.set_to(replace(carry_over(old, new), former=former))(settings)
 
     objects = context.objects
@@ -85,7 +81,7 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
         return Response(status=200)
     starting = [rule for rule in stored.rules if rule.enabled and rule.since is None]
     scanned = sorted({rule.bucket for rule in starting if rule.existing})
-    wall_ms = int(context.now() * 1000) if context.has_level(THIRD_LEVEL) else None
+    wall_ms = int(context.now() * 1000)
     since = await begin(bucket, [scan_queue(write_queue(bucket, stored, one)) for one in scanned])
     rules = tuple(
         replace(one, since=since, since_wall_ms=wall_ms) if one in starting else one

@@ -69,11 +69,10 @@ class Destination(Protocol):
         ...
 
 
-async def open_destination(target: RemoteBucket, *, infers_owner: bool) -> Destination:
+async def open_destination(target: RemoteBucket) -> Destination:
     """Finds out the kind of a destination.
 
-    With `infers_owner`, a bucket without an expected owner must belong to the account of the remote's key, if the
-    server says which that is.
+    A bucket without an expected owner must belong to the account of the remote's key, if the server says which that is.
 
     Raises:
         RemoteError: It is unreachable, does not have versioning enabled, or has another owner.
@@ -85,7 +84,7 @@ async def open_destination(target: RemoteBucket, *, infers_owner: bool) -> Desti
         message = f"the bucket {target.name} does not have versioning enabled"
         raise RemoteError(target.server.url, 400, "InvalidBucketState", message)
     headers, _ = await target.server.call(RemoteRequest("HEAD", target.name))
-    if infers_owner and not target.owner:
+    if not target.owner:
         target = attrs.evolve(target, owner=headers.get(CALLER_ACCOUNT, ""))
     if target.owner:
         await _check_owner(target)

@@ -10,7 +10,6 @@ from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.supervision import Emit
 from cluster.base.timeouts import fail_after_waiting
 from cluster.feed.model import SubscriberUnavailableError
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.coordinator import Coordinator
 from ext.remotes.registry import REMOTES, RemoteClients, may_replicate
 from ext.replication.bandwidth import Bandwidth
@@ -71,9 +70,7 @@ class DestinationLinks:
                     known = link.destination
                     if known and _is_same(link.target, target) and link.checked_at >= since:
                         return known
-                    # Before that level, the rules could not name another owner.
-                    infers = route.context.has_level(SECOND_LEVEL)
-                    link.destination = await open_destination(target, infers_owner=infers)
+                    link.destination = await open_destination(target)
                     link.target = target
             except (RemoteError, ClusterError, trio.TooSlowError) as error:
                 self._note(link, str(error) or f"no answer within {_CHECK_SECONDS:.0f} seconds")

@@ -18,7 +18,6 @@ from cluster.base.errors import ClusterError, CorruptError, NotFoundError, Unava
 from cluster.base.ids import DataId
 from cluster.base.supervision import run_for_each
 from cluster.drives.throttle import BackgroundSwitch, Priority
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.objects.model import Bucket, VersionEntry, VersionPosition
 from cluster.objects.read.tiered import probe_copy, probe_tier, verify_copy
 from cluster.objects.store import ObjectStore
@@ -101,7 +100,7 @@ class TierScrubber:
             await trio.sleep(0 if has_more else self._settings.poll_seconds)
             await self._switch.wait_running()
             has_more = False
-            if self._is_mine() and self._store.context.layout().feature_level >= SECOND_LEVEL:
+            if self._is_mine():
                 with suppress(ClusterError):  # no quorum now
                     has_more = await self._take_turns()
 

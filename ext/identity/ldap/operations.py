@@ -26,7 +26,6 @@ from cluster.base.distinguished_names import normalize_dn
 from cluster.base.errors import ConfigError, NotEmptyError, NotFoundError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.base.lookups import SLOW_LOOKUP_SECONDS
-from cluster.layout.levels import SECOND_LEVEL, require_level
 from ext.identity.ldap.client import (
     DIRECTORIES,
     ENTRY_NAME,
@@ -73,7 +72,6 @@ class LdapHandlers:
     async def _set(self, context: AdminContext, request: api.SetLdap) -> api.LdapCheck:
         core = context.node.core
         account = request.settings.account or DEFAULT_ACCOUNT
-        require_level(core.layout.feature_level, SECOND_LEVEL, "an LDAP directory")
         settings = replace(request.settings, account=account)
         _check_settings(settings, request.bind_password)
         await self._client.check_settings(settings)

@@ -20,7 +20,6 @@ from cluster.admin.api.ldap import LdapSyncResult
 from cluster.base.errors import ClusterError, ConfigError, NotFoundError, UnavailableError
 from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import Emit
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.running import Node
 from ext.identity.ldap.client import ENTRY_NAME, LdapAccess, LdapClient, find_access
 from ext.identity.ldap.errors import DirectoryDownError, DirectoryError
@@ -93,11 +92,9 @@ class Synchronizer:
                 await self._woken.wait()
             self._woken = trio.Event()
             pause = _POLL_SECONDS
-            if node.layout.feature_level >= SECOND_LEVEL:
-                with suppress(
-                    UnavailableError, ConfigError, NotFoundError
-                ):  # also if the directory is removed
-                    pause = await self._sync_if_due(node)
+            # The last two errors mean that the directory was removed during the run.
+            with suppress(UnavailableError, ConfigError, NotFoundError):
+                pause = await self._sync_if_due(node)
 
     async def _sync_if_due(self, node: Node) -> float:
         """Returns the seconds to wait."""

@@ -22,7 +22,6 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError, SealedError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.base.listening import is_loopback_host
-from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.state.secrets import KeyPair, Vault
 from ext.identity.oidc.errors import ProviderError
 from ext.identity.oidc.web_identities import WebIdentities
@@ -83,9 +82,6 @@ async def _build_provider(context: AdminContext, request: api.SetProvider) -> Pr
     directory = context.node.directory
     core = context.node.core
     _check_settings(settings)
-    if not settings.grants and not settings.policy_claim:
-        feature = "a provider without a grant or a policy claim, which only roles can use,"
-        require_level(core.layout.feature_level, SECOND_LEVEL, feature)
     if request.client_secret and not settings.client_id:
         raise ConfigError("a client secret needs a client id")
     for grant in settings.grants:

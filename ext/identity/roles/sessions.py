@@ -7,7 +7,6 @@ from typing import Any
 
 import attrs
 import msgspec
-from msgspec.structs import replace
 
 from cluster.access.records import Provider, Role, is_name, role_name
 from cluster.access.session_tokens import Assumption, Origin, RoleOrigin
@@ -15,7 +14,6 @@ from cluster.admin.api.base import AdminCaller
 from cluster.admin.service import AdminCall
 from cluster.base.errors import UnavailableError
 from cluster.base.meters import CounterMeter
-from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
 from cluster.node.coordinator import Coordinator
 from ext.identity.authenticator import Authenticator
 from ext.identity.credentials import NodeCredential
@@ -61,8 +59,7 @@ class RoleSessions:
         """Returns the account of an ARN that can only mean a role of this store, or "" if it may be a placeholder."""
         account, _ = split_role_arn(request.arn) or ("", "")
         is_own = account == ROOT_ACCOUNT_NUMBER or (account and not account.isdecimal())
-        has_roles = self._core.layout.feature_level >= SECOND_LEVEL
-        return account_in_arn(account) if is_own and has_roles else ""
+        return account_in_arn(account) if is_own else ""
 
     async def assume_with_key(
         self, caller: NodeCredential, request: RoleRequest, *, seconds: int, policy: str
@@ -140,12 +137,12 @@ class RoleSessions:
                 "ValidationError",
                 f"DurationSeconds exceeds the {role.max_session_seconds} that role {role.name} allows",
             )
-        origin = RoleOrigin(role.name, role.role_id, role.generation, request.session_name, source)
-        if self._core.layout.feature_level >= THIRD_LEVEL:
-            facts = Assumption(
-                request.external_id, request.remote, request.is_secure, int(request.now * 1000)
-            )
-            origin = replace(origin, assumption=facts)
+        assumption = Assumption(
+            request.external_id, request.remote, request.is_secure, int(request.now * 1000)
+        )
+        origin = RoleOrigin(
+            role.name, role.role_id, role.generation, request.session_name, source, assumption
+        )
         session = await self._authenticator.start_session(
             origin, kind="derived", seconds=seconds, policy=policy
         )

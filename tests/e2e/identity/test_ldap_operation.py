@@ -1,4 +1,4 @@
-"""LDAP in a cluster, through an upgrade, over a month, and with a server that hangs."""
+"""LDAP in a cluster, over a month, and with a server that hangs."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -7,15 +7,12 @@ from contextlib import closing
 import pytest
 
 from cli.chaos.faults import shift_clock
-from cluster.admin.api import iam, ldap
+from cluster.admin.api import ldap
 from cluster.admin.api.base import AdminError
-from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import running_cluster
 from tests.support.e2e.commands import text_output
-from tests.support.identity.clients import allowing
 from tests.support.identity.directory import Connected, ask_sts, assume, connected_node, may_write
 from tests.support.identity.slapd import running_slapd
-from tests.support.upgrade.frozen_stores import running_frozen_store
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -48,27 +45,6 @@ def test_the_other_nodes_go_on_synchronizing_after_a_rotation_and_the_loss_of_on
         slapd.delete(dn)
         block_until(lambda: not may_write(third, key))
         block_until(lambda: not may_write(second, session))
-
-
-def test_nothing_of_ldap_is_stored_before_the_upgrade(tmp_path):
-    of_ann = {"StringEquals": {"ldap:username": "ann"}}
-    for_bucket = allowing("s3:GetObject", "arn:aws:s3:::new/*", Principal="*", Condition=of_ann)
-    with (
-        running_slapd(tmp_path / "slapd") as slapd,
-        running_frozen_store(tmp_path, 1) as node,
-        closing(Client(node.endpoint, node.access_key, node.secret_key)) as client,
-    ):
-        world = Connected(node, slapd)
-        policy = iam.SetPolicy("of-ann", allowing("s3:*", Condition=of_ann))
-        for attempt in world.connect, lambda: world.send(policy):
-            with pytest.raises(AdminError, match="storectl cluster upgrade"):
-                attempt()
-        assert client.ask("PUT", "/new")[0] == 200
-        assert b"cluster upgrade" in client.ask("PUT", "/new", for_bucket.encode(), "policy")[2]
-        assert "no LDAP directory" in ask_sts(node, "ann")["Message"]
-        text_output(node, "cluster", "upgrade", "--yes")
-        assert world.connect() is None
-        world.send(policy)
 
 
 def test_only_an_operator_removes_a_user_who_has_left_the_directory(tmp_path):

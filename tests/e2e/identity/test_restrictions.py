@@ -96,18 +96,3 @@ async def test_doctor_names_each_kind_of_stored_policy(world, new_node):
         "policy of key app",
         "policy of bucket data",
     ]
-
-
-@over_drives()
-async def test_doctor_names_a_deny_whose_meaning_changes_with_the_upgrade(world, new_node):
-    node = new_node()
-    for name, operator, key in (
-        ("changed", "StringNotEquals", "s3:RequestObjectTagKeys"),
-        ("explicit", "ForAnyValue:StringNotEquals", "s3:RequestObjectTagKeys"),
-        ("single", "StringNotEquals", "aws:username"),
-    ):
-        document = allowing("s3:PutObject", Effect="Deny", Condition={operator: {key: "team"}})
-        await node.directory.set_policy(name, document)
-    assert not await check_policies(node, ())
-    (finding,) = await check_policies(node, (), is_upgrading=True)
-    assert finding.message.startswith("policy changed: statement 1 denies less")

@@ -7,7 +7,6 @@ import pytest
 import trio
 
 from cluster.access.records import is_key_id
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from cluster.objects.stop_notices import StopNotices
 from ext.access_log.batches import BATCH_BYTES, MAX_BUCKET_BYTES
 from ext.access_log.configuration import LOG_WRITER
@@ -185,20 +184,17 @@ async def let_everybody_write(store, bucket, caller):
     await store.put(f"/{bucket}?policy", public, caller=caller)
 
 
-@pytest.mark.parametrize("level", [FIRST_LEVEL, SECOND_LEVEL])
 @pytest.mark.parametrize(
     ("owner", "successor", "objects"),
     [(ROOT, SALES, 0), (SALES, LATER_SALES, 0), (ROOT, ROOT, 1)],
     ids=["stranger", "namesake", "same"],
 )
 async def test_a_log_does_not_follow_its_target_to_another_account(
-    store, autojump_clock, owner, successor, objects, level
+    store, autojump_clock, owner, successor, objects
 ):
     consume, store.consume = store.consume, lambda _: None
     await let_everybody_write(store, "target", owner)
-    store.level = level
     await store.put("/site?logging", logging_to("target"))
-    store.level = SECOND_LEVEL
     await store.send("DELETE", "/target", caller=owner)
     await let_everybody_write(store, "target", successor)
     store.consume = consume
@@ -209,19 +205,6 @@ async def test_a_log_does_not_follow_its_target_to_another_account(
     await store.put("/site?logging", logging_to("target"))
     await trio.sleep(INTERVAL + 1)
     assert len(await read_logs(store, "target", successor)) == objects + 1
-
-
-async def test_the_owner_of_a_target_is_neither_stored_nor_needed_at_level_1(store, autojump_clock):
-    store.level = FIRST_LEVEL
-    await let_everybody_write(store, "target", SALES)
-    await store.put("/site?logging", logging_to("target"))
-    await store.send("HEAD", "/site")
-    await trio.sleep(INTERVAL + 1)
-    assert await read_logs(store, "target", SALES)
-    store.level = SECOND_LEVEL
-    await store.send("HEAD", "/site")
-    await trio.sleep(INTERVAL + 1)
-    assert ["enable the log again" in one.reason for one in losses(store)] == [True]
 
 
 async def test_records_wait_for_the_target_within_a_budget(store, autojump_clock):

@@ -109,12 +109,11 @@ function outageVerdict(status, faults) {
     judge("danger", label, faults ? `${faults}, so ${effect}` : effect);
   const refusing = status.sets.filter((set) => !set.can_write);
   const { objects, may_be_more: mayBeMore } = status.unreadable;
-  const which = status.sets.length > 1 ? "some objects" : "objects";
   if (status.tolerates.read_drives === -1) {
     if (!refusing.length) return outage("Data unreadable", "some objects cannot be read");
     return outage(
       status.has_quorum ? "Unavailable" : "No quorum",
-      `${which} can be neither read nor written`,
+      "objects can be neither read nor written",
     );
   }
   if (objects > 0) {
@@ -130,7 +129,7 @@ function outageVerdict(status, faults) {
   if (!status.has_quorum)
     return outage("No quorum", "the cluster has lost its quorum and refuses writes");
   if (refusing.some((set) => !set.is_full))
-    return outage("Writes fail", `${which} cannot be written`);
+    return outage("Writes fail", "objects cannot be written");
   if (refusing.length === status.sets.length) {
     return judge("danger", "Full", "the store is out of space, and refuses new objects");
   }

@@ -55,10 +55,6 @@ function details(drive, status, dialog) {
       ["State", badge(tone, label)],
       isReachable && ["Path", h("span.mono", drive.path)],
       Boolean(drive.device) && ["Device", h("span.mono", drive.device)],
-      drive.has_fixed_position && [
-        "Position",
-        drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,
-      ],
       ...(hasFailed(drive) ? [] : figures(drive, status.scrub.now_ms)),
       ...(errors ? errorFacts(errors, status.scrub.now_ms) : []),
       ...(drive.index ? indexFacts(drive.index) : []),

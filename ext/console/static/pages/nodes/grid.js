@@ -11,44 +11,22 @@ import { showDrive } from "./drive-details.js";
 import { nodeActions } from "./node-actions.js";
 import { isUnderRepair, usedFraction } from "./snapshot.js";
 
-/** Returns cards for the used and the unused drives. At feature level 1, each set has its own. */
+/** Returns cards for the used and the unused drives. */
 export function driveMap(snapshot) {
   const others = snapshot.drives.filter((drive) => drive.set === null);
-  return h(
-    "div.stack",
-    snapshot.drives.some((drive) => drive.has_fixed_position)
-      ? snapshot.status.sets.map((set) => setCard(set, snapshot))
-      : storeCard(snapshot),
-    others.length > 0 && unusedCard(others, snapshot),
-  );
+  return h("div.stack", storeCard(snapshot), others.length > 0 && unusedCard(others, snapshot));
 }
 
 function storeCard(snapshot) {
   const { code, sets, tolerates } = snapshot.status;
   const drives = snapshot.drives.filter((drive) => drive.set !== null);
-  const weakest = sets.find((set) => !set.can_write) ?? sets[0];
   return card(
     {
       title: "Drives in use",
       description: `Erasure code ${code} · ${plural(drives.length, "drive")}`,
-      actions: toleranceBadge({ ...weakest, tolerates }),
+      actions: toleranceBadge({ ...sets[0], tolerates }),
     },
     nodeGroups(drives, snapshot),
-  );
-}
-
-function setCard(set, snapshot) {
-  const [data, parity] = set.code.split("+");
-  return card(
-    {
-      title: `Set ${set.set}`,
-      description: `${data} data and ${parity} parity shards · ${set.voting} of ${plural(set.drives, "drive")} up`,
-      actions: toleranceBadge(set),
-    },
-    nodeGroups(
-      snapshot.drives.filter((drive) => drive.set === set.set),
-      snapshot,
-    ),
   );
 }
 

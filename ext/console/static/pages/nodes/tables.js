@@ -16,14 +16,12 @@ const stateBadge = ({ tone, label }) => badge(tone, label);
 /** Returns the table of all drives. */
 export function driveTable(snapshot) {
   const { status, drives } = snapshot;
-  const hasSets = drives.some((drive) => drive.has_fixed_position);
   const open = (drive) =>
     h("button.text-button", { onclick: () => showDrive(drive, snapshot) }, drive.name);
   const columns = [
     { title: "Drive", cell: open },
     { title: "Node", cell: (drive) => drive.node_name },
     { title: "State", cell: (drive) => stateBadge(driveState(drive, status.nodes)) },
-    hasSets && { title: "Set", numeric: true, cell: (drive) => formatCount(drive.set) },
     { title: "Used", cell: usage },
     { title: "Latency", numeric: true, cell: (drive) => formatLatency(drive.vitals?.mean_seconds) },
     { title: "To repair", numeric: true, cell: (drive) => formatCount(drive.missing_shards) },
