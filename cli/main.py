@@ -10,7 +10,7 @@ import click
 
 from cli.exits import CONFIG, fail
 from cli.target import remote_options
-from storectl import __version__
+from cluster.base.version import __version__
 from storectl._private import describe_load_error
 
 # The module and the name of each group of commands.

@@ -1,3 +1,5 @@
 """The public Python API of storectl."""
 
-__version__ = "2.0.0.dev0"
+from storectl._private import read_version
+
+__version__ = read_version()

@@ -5,6 +5,7 @@ the modules for extensions put that directory on the import path.
 """
 
 import importlib
+import importlib.util
 import sys
 from pathlib import Path
 
@@ -19,6 +20,17 @@ def find_server_directory() -> Path:
     package = Path(__file__).parent.resolve()
     installed = package / "_server"
     return installed if installed.is_dir() else package.parent
+
+
+def read_version() -> str:
+    """Returns the version of the server without importing its packages, whose names the caller may use itself."""
+    path = find_server_directory() / "cluster/base/version.py"
+    spec = importlib.util.spec_from_file_location("version", path)
+    assert spec is not None
+    assert spec.loader is not None
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return str(module.__version__)
 
 
 def claim_server_packages() -> None:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import click
 
 from cli.mc.session import McError, McOptions, say_error
-from storectl import __version__
+from cluster.base.version import __version__
 
 # The commands by their module, in which a group such as MC_HEALTH holds them.
 _MODULES = {

@@ -8,9 +8,9 @@ from cli import exits
 from cli.exits import require_linux
 from cli.serve.standard_streams import reserve_standard_streams
 from cli.target import refuse_remote
+from cluster.base.version import __version__
 from ext.minio.launch.addresses import open_port_early
 from ext.minio.launch.command_line import UsageError, parse_command_line
-from storectl import __version__
 
 _UNPARSED = {"ignore_unknown_options": True}
 

@@ -8,7 +8,7 @@ rules.
 from typing import Final
 
 from cluster.base.errors import ConfigError
-from storectl import __version__
+from cluster.base.version import __version__
 
 FIRST_LEVEL: Final = 1  # the formats of storectl 1.0
 SECOND_LEVEL: Final = 2  # the formats that storectl 1.1 adds

@@ -5,6 +5,7 @@ from functools import partial
 from pathlib import Path
 
 from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.version import __version__
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.start_plan import Plan
 from cluster.engine.local.directory_calls import call_for_directories
@@ -22,7 +23,6 @@ from cluster.state.config import Config
 from cluster.topology import agreement
 from cluster.topology.changes.code import check_requested_code
 from cluster.topology.formation import first_layout
-from storectl import __version__
 
 
 def find_layout(

@@ -13,7 +13,7 @@ from starlette.routing import Route
 from cluster.admin.api.base import API_PREFIX, AdminRequest
 from cluster.admin.api.callers import CONSOLE_HEADER
 from cluster.admin.encoding import encode_admin_response
-from storectl import __version__
+from cluster.base.version import __version__
 
 _Json = dict[str, Any]
 

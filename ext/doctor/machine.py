@@ -11,12 +11,12 @@ from cryptography import x509
 
 from cluster.admin.api.diagnosis import CheckResult, NodeSystem
 from cluster.base.listening import is_loopback_host
+from cluster.base.version import __version__
 from cluster.state.backup import judge_last_backup
 from cluster.state.config import Config
 from cluster.state.directory import CERTIFICATE_FILE, StateDirectory
 from cluster.transport.quic.udp import BUFFER_BYTES, enlarge_buffers
 from ext.doctor.mounts import InspectedDrive
-from storectl import __version__
 
 _SPARE_FILES = 1024  # for drives and peers, beside the connections of clients
 _UDP_BYTES = 2 << 20  # a smaller buffer drops datagrams of QUIC under load

@@ -14,12 +14,12 @@ from cluster.admin.api.nodes import NodeInfo
 from cluster.admin.api.status import ClusterStatus, MoveInfo, SetHealth
 from cluster.admin.api.tiers import TierScrub
 from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
+from cluster.base.version import __version__
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.layout.forks import OUTBOUND_WORK
 from cluster.node.restored_copy import find_journal_problem
 from cluster.node.running import Node
-from storectl import __version__
 
 _T = TypeVar("_T")
 

@@ -6,7 +6,7 @@ import socket
 
 from opentelemetry.sdk.resources import OTELResourceDetector, Resource
 
-from storectl import __version__
+from cluster.base.version import __version__
 
 SCOPE_NAME = "storectl"
 

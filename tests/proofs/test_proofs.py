@@ -13,7 +13,7 @@ MAKEFILE = """\
 sim chaos:
 \t@echo $@ $(CASES) >>.cache/ran; test ! -e .cache/$@-fails
 soak:
-\t@echo changed >>storectl/__init__.py
+\t@echo changed >>cluster/base/version.py
 long:
 \t@$(PYTHON) -B -m pytest --disable-plugin-autoload -p no:cacheprovider -p tests.proofs.progress
 """
@@ -57,7 +57,7 @@ def prove(checkout, *arguments):
 @pytest.fixture
 def checkout(tmp_path):
     files = {"Makefile": MAKEFILE, ".gitignore": ".cache", ".cache/ran": "", RESULTS: "{}"}
-    commit(tmp_path, files | {"storectl/__init__.py": '__version__ = "1.dev0"\n'})
+    commit(tmp_path, files | {"cluster/base/version.py": '__version__ = "1.dev0"\n'})
     return tmp_path
 
 
@@ -86,9 +86,9 @@ def test_a_test_that_has_passed_is_repeated_only_for_another_product(checkout):
 
 def test_a_result_holds_until_the_product_changes_in_more_than_its_version(checkout):
     assert prove(checkout, "sim") == (0, ["sim"])
-    commit(checkout, {"storectl/__init__.py": '__version__ = "1"\n', "CHANGELOG.md": "1"})
+    commit(checkout, {"cluster/base/version.py": '__version__ = "1"\n', "CHANGELOG.md": "1"})
     assert Record(checkout).state_of("sim") == "passed"
-    commit(checkout, {"storectl/__init__.py": '__version__ = "1"\nimport trio\n'})
+    commit(checkout, {"cluster/base/version.py": '__version__ = "1"\nimport trio\n'})
     assert Record(checkout).state_of("sim") == "outdated"
 
 

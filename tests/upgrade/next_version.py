@@ -12,7 +12,7 @@ from tests.support.checkout import ROOT
 
 NEXT_VERSION, NEXT_LEVEL = "99.0.0", SUPPORTED_LEVEL + 1
 _EDITS = (
-    ("storectl/__init__.py", f'"{__version__}"', f'"{NEXT_VERSION}"'),
+    ("cluster/base/version.py", f'"{__version__}"', f'"{NEXT_VERSION}"'),
     (
         "cluster/layout/levels.py",
         f"SUPPORTED_LEVEL: Final = {SUPPORTED_LEVEL}",

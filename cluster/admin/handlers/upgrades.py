@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from cluster.admin.api import upgrades as api
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.version import __version__
 from cluster.layout.levels import SUPPORTED_LEVEL, FeatureLevelError
 from cluster.layout.names import find_node, name_of
 from cluster.topology.changes.members import raise_feature_level
-from storectl import __version__
 
 
 async def _plan(context: AdminContext, request: api.PlanUpgrade) -> api.UpgradePlan:

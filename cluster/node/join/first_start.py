@@ -13,6 +13,7 @@ from cluster.access.master_key import master_key_made
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
+from cluster.base.version import __version__
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.layout.document import Layout
 from cluster.layout.encoding import encode_layout
@@ -63,7 +64,6 @@ from cluster.transport.tls.identity import (
     make_request,
     request_fingerprint,
 )
-from storectl import __version__
 
 
 class BootstrapWaits(msgspec.Struct, frozen=True):

@@ -9,12 +9,12 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
+from cluster.base.version import __version__
 from cluster.drive_lifecycle.mount_depths import MountDepths
 from cluster.layout.document import Layout
 from cluster.layout.levels import FOURTH_LEVEL, SECOND_LEVEL, SUPPORTED_LEVEL
 from cluster.node.core import Core
 from cluster.topology.changes.members import change_node, reverse_succession
-from storectl import __version__
 
 _FIRST_RETRY_SECONDS = 0.2
 _POLL_SECONDS = 5.0
