@@ -20,7 +20,7 @@ import msgspec
 from cli.serve.launch import Launch, console_address
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.spare_record import SpareRecord
-from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.format import COPIES
 from cluster.state.config import Config, expand_range
 from cluster.state.directory import (

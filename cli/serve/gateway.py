@@ -20,7 +20,7 @@ from cluster.admin.service import execute_in_storage
 from cluster.base.ids import NodeId
 from cluster.base.lookups import install_resolver
 from cluster.base.supervision import Background, keep_all_running
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.layout.encoding import decode_layout
 from cluster.membership.monitor import PeerChanged
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel, GatewayTransport

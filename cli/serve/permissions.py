@@ -18,8 +18,8 @@ from pathlib import Path
 import msgspec
 
 from cluster.base.errors import ConfigError
-from cluster.engine.local.directory_calls import call_for_directories
-from cluster.engine.local.file_ops import make_private
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import make_private
 from cluster.engine.local.format import COPIES
 from cluster.state.directory import NODE_FILE, SECRET_FILES
 from cluster.state.durable_files import create_directory, find_nearest_existing, write_private

@@ -15,9 +15,9 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drive_lifecycle.start_plan import NOT_NAMED, Plan, Slot, inspect_directories
 from cluster.drives.drive import DriveState
-from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.directory_lock import DriveLock
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import (
     DirectoryContent,
     Format,
@@ -27,7 +27,7 @@ from cluster.engine.local.format import (
     store_fault,
     write_format,
 )
-from cluster.engine.local.former_indexes import retire_index
+from cluster.engine.local.index_damage.former_indexes import retire_index
 from cluster.engine.local.opened_mark import mark_opened
 from cluster.state.directory import find_volume
 from cluster.state.durable_files import create_directory

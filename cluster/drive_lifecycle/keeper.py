@@ -43,13 +43,13 @@ from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
 from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.engine.index.schema import IndexVersionError
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.block_devices import name_device
 from cluster.engine.local.drive import LocalDrive, open_local_drive
 from cluster.engine.local.error_counter import ErrorCounter, classify_outage
 from cluster.engine.local.external.location import IndexUnavailableError
 from cluster.engine.local.external.move import name_place
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.block_devices import name_device
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.format import store_fault
 from cluster.engine.local.health import DriveTakenOut
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive

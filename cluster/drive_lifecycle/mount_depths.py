@@ -9,8 +9,8 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path, PurePath
 
-from cluster.engine.local.directory_calls import call_for_directories
-from cluster.engine.local.mount_table import Mount, find_mount, read_mounts
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.mount_table import Mount, find_mount, read_mounts
 from cluster.layout.members import MountDepth
 from cluster.state.locations import DriveLocation
 

@@ -28,9 +28,9 @@ from cluster.drive_lifecycle.start_plan import (
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.directory import DriveDirectory
-from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.directory_lock import DriveLock
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.state.directory import StateDirectory
 from cluster.state.locations import DriveUrl, only_directories
 

@@ -24,7 +24,7 @@ from cluster.drive_lifecycle.keeper import DriveNotOpened, SlotKeeper, describe_
 from cluster.drive_lifecycle.start_plan import Plan, Slot
 from cluster.drives.disk_errors import ErrorHistory
 from cluster.drives.drive import DriveState
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import store_fault
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.settings import DriveSettings

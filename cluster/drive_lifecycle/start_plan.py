@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveState
-from cluster.engine.local.directory_calls import call_for_directories
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import (
     DirectoryContent,
     Format,

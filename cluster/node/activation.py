@@ -6,7 +6,7 @@ import trio
 from cluster.base.errors import ConfigError, QuorumError, UnavailableError
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.start_plan import mark_formed
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import EXCLUDED
 from cluster.node.initial_layout import agree_on_layout

@@ -11,9 +11,9 @@ from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.drive_list import check_new_directory
 from cluster.drive_lifecycle.slots import DriveSlots
-from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.drive import LocalDrive
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.preparation import write_node_record
 from cluster.state.directory import StateDirectory, find_volume

@@ -26,7 +26,7 @@ from cluster.drive_lifecycle.start_plan import (
     refuse_used_directories,
 )
 from cluster.drives.drive import DriveState
-from cluster.engine.local.file_ops import FileOps, make_private
+from cluster.engine.local.file_system.file_ops import FileOps, make_private
 from cluster.engine.local.format import (
     SYSTEM_ENTRIES,
     DirectoryContent,

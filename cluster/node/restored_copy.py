@@ -26,9 +26,9 @@ from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import HeadRow
 from cluster.engine.local.drive import LocalDrive
-from cluster.engine.local.journal.copied_shards import CopiedShards
-from cluster.engine.local.journal.fallback import FALLBACKS_FILE, read_fallbacks
-from cluster.engine.local.journal_tasks import JOURNAL_PENDING
+from cluster.engine.local.index_damage.journal.copied_shards import CopiedShards
+from cluster.engine.local.index_damage.journal.fallback import FALLBACKS_FILE, read_fallbacks
+from cluster.engine.local.index_damage.journal_tasks import JOURNAL_PENDING
 from cluster.healing.settings import healing_ref
 from cluster.node.core import Core
 from cluster.objects.model import Bucket

@@ -5,8 +5,8 @@ from functools import partial
 from cluster.access.leases import LeaseSettings
 from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.throttle import BackgroundSwitch
-from cluster.engine.local.ballast import ballast_bytes
 from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.space.ballast import ballast_bytes
 from cluster.feed.model import FeedSettings
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.healing.settings import HealingSettings

@@ -19,7 +19,7 @@ from cluster.base.supervision import keep_all_running
 from cluster.drive_lifecycle.slots import DriveSlots, open_slots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.throttle import BackgroundSwitch
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.erasure.codec import codec_for
 from cluster.membership.addresses import AddressBook
 from cluster.metadata.write_locks import ProcessLocks

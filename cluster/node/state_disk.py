@@ -12,9 +12,9 @@ from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.drives.statuses import ask_statuses
-from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.drive import LocalDrive
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import COPIES
 from cluster.node.core import Core
 from cluster.node.state_scrub import StateScrub

@@ -7,7 +7,7 @@ import msgspec
 import trio
 
 from cluster.base.runtime import Runtime
-from cluster.engine.local.block_devices import name_device
+from cluster.engine.local.file_system.block_devices import name_device
 from cluster.layout.levels import THIRD_LEVEL
 from cluster.node.core import Core
 from cluster.state.durable_files import create_directory

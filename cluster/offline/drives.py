@@ -16,11 +16,11 @@ from cluster.drive_lifecycle.start_plan import inspect_directories
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import LOCK_FILE
 from cluster.engine.local.external.location import IndexUnavailableError, find_index
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import DirectoryContent
-from cluster.engine.local.former_indexes import find_former_indexes
-from cluster.engine.local.journal.entries import JOURNAL_FILE, DamagedJournalError
-from cluster.engine.local.journal.replay import build_index
+from cluster.engine.local.index_damage.former_indexes import find_former_indexes
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, DamagedJournalError
+from cluster.engine.local.index_damage.journal.replay import build_index
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.topology.agreement import read_copy

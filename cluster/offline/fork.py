@@ -26,9 +26,9 @@ from cluster.engine.local.external.location import (
     check_owner,
     find_index,
 )
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from cluster.engine.local.whereabouts import WHEREABOUTS_FILE, read_whereabouts
 from cluster.layout.document import Layout
 from cluster.offline.drives import OfflineDrive, replay_journal

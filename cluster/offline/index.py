@@ -13,12 +13,12 @@ import msgspec
 
 from cluster.base.clock import BALLOT_BYTES, Ballot
 from cluster.base.ids import DataId, RowKey
-from cluster.engine.index.damage.btree import Column
+from cluster.engine.index.file_format.btree import Column
 from cluster.engine.index.losses import LOSSES, NO_LOSSES, decode_losses
 from cluster.engine.index.rows import HeadRow, body_crc, unpack_bodies
 from cluster.engine.index.schema import SCHEMA_VERSION
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.offline.pages import RawPages
 from cluster.offline.trees import Key, PageBounds, RawTree
 from cluster.register.anti_entropy import FIRST_ROW

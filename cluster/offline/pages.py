@@ -5,15 +5,15 @@ from pathlib import Path
 
 import apsw
 
-from cluster.engine.index.damage import btree
-from cluster.engine.index.free_list import count_free_pages, follow_trunks, offset_of
-from cluster.engine.index.log_frames import offset_of_frame
-from cluster.engine.index.page_checksums import find_mismatches
+from cluster.engine.index.file_format import btree
+from cluster.engine.index.file_format.free_list import count_free_pages, follow_trunks, offset_of
+from cluster.engine.index.file_format.log_frames import offset_of_frame
+from cluster.engine.index.file_format.page_checksums import find_mismatches
 from cluster.engine.index.schema import INDEX_SCHEMA
 from cluster.engine.index.sqlite import PAGE_BYTES
 from cluster.engine.index.wal_link import find_log
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.log_check import StoredLog
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.index_damage.log_check import StoredLog
 from cluster.engine.local.scrub.direct_file import DirectFile
 
 # See section 1.3 of https://sqlite.org/fileformat2.html.

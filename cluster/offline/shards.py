@@ -11,7 +11,7 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import CorruptError
 from cluster.base.ids import RowKey
 from cluster.drives.drive import DriveError
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.files import SET_ASIDE, read_blocks, read_footer
 from cluster.engine.local.shards.stage import is_row_shard
 from cluster.erasure.geometry import Geometry

@@ -14,9 +14,9 @@ from itertools import islice, pairwise
 from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias
 
-from cluster.engine.index.damage import btree
-from cluster.engine.index.damage.btree import Cell, Column
-from cluster.engine.index.damage.shapes import fits_tree
+from cluster.engine.index.file_format import btree
+from cluster.engine.index.file_format.btree import Cell, Column
+from cluster.engine.local.index_damage.pages.shapes import fits_tree
 from cluster.offline.pages import RawPages
 
 _CACHED_PAGES = 64  # of each table

@@ -13,7 +13,7 @@ import apsw
 import attrs
 
 from cluster.base.ids import DataId
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.files import SET_ASIDE, read_shard_identity
 from cluster.erasure.shard_format import ShardFormatError, ShardHeader
 from cluster.offline.drives import OfflineDrives

@@ -9,9 +9,9 @@ import trio
 
 from cluster.admin.api.diagnosis import CheckResult
 from cluster.base.capacity import memory_bytes
-from cluster.engine.local.block_devices import is_rotational
 from cluster.engine.local.drive import LocalDrive
-from cluster.engine.local.mount_table import Mount, find_mount, read_mounts
+from cluster.engine.local.file_system.block_devices import is_rotational
+from cluster.engine.local.file_system.mount_table import Mount, find_mount, read_mounts
 from cluster.healing.rebalance.inventory import Inventory, take_inventory
 from cluster.layout.partitions import DriveRef
 from cluster.node.running import Node

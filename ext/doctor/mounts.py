@@ -7,7 +7,7 @@ from pathlib import PurePath
 import attrs
 
 from cluster.admin.api.diagnosis import CheckResult
-from cluster.engine.local.mount_table import Mount, find_mount
+from cluster.engine.local.file_system.mount_table import Mount, find_mount
 
 _IN_MEMORY = frozenset({"tmpfs", "ramfs"})
 _OVER_A_NETWORK = ("nfs", "cifs", "smb", "9p", "ceph", "glusterfs", "fuse.")

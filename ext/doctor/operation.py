@@ -15,7 +15,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.admin.space_warnings import describe_unequal, list_narrow_sets
 from cluster.admin.state_disks import warn_of_state_fault
 from cluster.drives.drive import ANSWERING, Drive
-from cluster.engine.local.mount_table import read_mounts
+from cluster.engine.local.file_system.mount_table import read_mounts
 from cluster.layout.levels import FOURTH_LEVEL
 from cluster.layout.names import name_of
 from cluster.node.preparation import find_state_directory

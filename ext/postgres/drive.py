@@ -12,7 +12,7 @@ from cluster.base.ids import SYSTEM_BUCKET, DataId, RowKey
 from cluster.drives.drive import FULL, DriveError, DriveState, ShardCorruptError, Stage
 from cluster.drives.throttle import Priority
 from cluster.engine.index.rows import ShardRow
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.periodic import Job
 from cluster.engine.local.kinds.storage import DriveOpening

@@ -9,7 +9,7 @@ import psycopg
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.storage import DriveOpening
 from cluster.state.locations import DriveUrl

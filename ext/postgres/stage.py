@@ -10,7 +10,7 @@ import trio
 from cluster.drives.drive import FULL, Blob, DriveError, DriveFullError, DriveState
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.rows import ShardRow
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.rows.shards import ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader

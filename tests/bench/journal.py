@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from tests.bench.heavy import fill_stopped
 from tests.support.disks.fill import body_of, key_of
 from tests.support.e2e.client import ask

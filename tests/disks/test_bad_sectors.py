@@ -7,7 +7,7 @@ import pytest
 
 from cluster.admin.api.drives import ListDrives
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from tests.support.disks.bucket import RequestFailedError, hashed_keys
 from tests.support.disks.disk import KIB, MIB, Disk
 from tests.support.disks.index_pages import leaf_with_keys, settle_index

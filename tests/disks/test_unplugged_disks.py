@@ -6,7 +6,7 @@ import struct
 import pytest
 
 from cluster.drives.drive import DriveState
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import Format, NodeDrive, write_format
 from tests.support.disks.disk import GIB, mounted_disk
 from tests.support.drives.index_moves import DRIVE, move, opened

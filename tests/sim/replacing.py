@@ -13,7 +13,7 @@ import trio
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import NodeId
 from cluster.drive_lifecycle.mount_depths import find_depth
-from cluster.engine.local.mount_table import parse_mounts
+from cluster.engine.local.file_system.mount_table import parse_mounts
 from cluster.erasure.profile import Profile
 from cluster.layout.encoding import decode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL

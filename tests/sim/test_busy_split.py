@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from cluster.drives.throttle import BackgroundSwitch, DriveLoad
-from cluster.engine.local.free_space import FreeSpace
-from cluster.engine.local.garbage import GarbageCollector
 from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.space.free_space import FreeSpace
+from cluster.engine.local.space.garbage import GarbageCollector
 from cluster.engine.rows import partition_cleanup
 from tests.sim.quiet_moves import moves
 from tests.support.sim.content import put_request

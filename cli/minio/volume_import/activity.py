@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cluster.base.errors import ConfigError
-from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_system.directory_calls import call_for_directories
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 
 DISCARDED_DIRECTORY = f"{MINIO_DIRECTORY}.removed"

@@ -17,7 +17,7 @@ from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.record_file import lineage_of, read_import_record
 from cli.minio.volume_import.state import ImportPhase, import_document
 from cluster.base.errors import UnavailableError
-from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.node.coordinator import Coordinator
 from cluster.state.directory import HIDDEN_HOME
 from cluster.state.durable_files import write_private

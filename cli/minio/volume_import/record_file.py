@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cli.minio.volume_import.state import ImportPhase, ImportState
-from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.layout.document import Layout
 from cluster.state.directory import HIDDEN_HOME
 from cluster.state.durable_files import write_private

@@ -18,7 +18,7 @@ from cli.minio.volume_import.state import ImportState, WalkPosition, import_docu
 from cluster.base.errors import NotFoundError
 from cluster.base.supervision import Emit
 from cluster.drives.shared_space import divide_shared_space
-from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.space.free_space import FreeSpace
 from cluster.node.running import Node
 from cluster.objects.model import Bucket
 from cluster.topology.changes.positions import next_epoch

@@ -22,7 +22,7 @@ from cli.serve.launch import Planner
 from cluster.admin.service import AdminContext, AdminOperation, AdminService
 from cluster.base.errors import UnavailableError
 from cluster.base.supervision import keep_all_running
-from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.space.free_space import FreeSpace
 from cluster.node.coordinator import Coordinator
 from cluster.node.running import RETRY_SECONDS
 from cluster.state.config import Config

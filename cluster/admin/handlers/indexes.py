@@ -25,9 +25,9 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, DriveState, IndexStatus
-from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.drive import LocalDrive
-from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.space.free_space import FreeSpace
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.levels import THIRD_LEVEL, require_level
 from cluster.layout.names import name_of

@@ -11,7 +11,7 @@ import msgspec
 
 from cluster.base.ids import DataId, RowKey
 from cluster.engine.index.key_order import MisplacedPageError, check_order
-from cluster.engine.index.queries import GONE_HEADS, OUTBOX_HEADS, SqlIndex
+from cluster.engine.index.reads.queries import GONE_HEADS, OUTBOX_HEADS, SqlIndex
 from cluster.engine.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
 from cluster.engine.index.schema import SqlConnection
 from cluster.engine.index.sqlite import Index

@@ -18,9 +18,9 @@ import apsw.sqlite_extra
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import BucketId, RowKey
 from cluster.engine.index.key_order import ROUND_TRIP, MisplacedPageError
-from cluster.engine.index.queries import ALL_HEADS, SqlIndex
+from cluster.engine.index.reads.queries import ALL_HEADS, SqlIndex
+from cluster.engine.index.reads.scans import CheckedRow, read_joined
 from cluster.engine.index.rows import ROWS_PASSED, Batch, HeadRow
-from cluster.engine.index.scans import CheckedRow, read_joined
 from cluster.engine.index.schema import INDEX_SCHEMA, SCHEMA_VERSION, IndexVersionError
 from cluster.engine.index.totals import (
     QUEUED_MOVES,

@@ -8,7 +8,7 @@ from typing import Any, TypeAlias, TypeVar
 from cluster.base.threads import loop_calls
 from cluster.engine.index.group_commit import OnCommitted
 from cluster.engine.index.group_read import Deliver, Read, Result
-from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.reads.queries import SqlIndex
 from cluster.engine.index.rows import Batch
 from cluster.engine.os_errors import ErrorClass, classify_error, describe_index_error
 from cluster.engine.running_calls import RunningCalls

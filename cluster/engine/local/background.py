@@ -14,11 +14,11 @@ from cluster.drives.drive import FULL, UNLIMITED, DriveError, DriveState
 from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.local.directory import DriveDirectory
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads
-from cluster.engine.local.free_space import FreeSpace
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
+from cluster.engine.local.space.free_space import FreeSpace
 from cluster.engine.os_errors import is_shortage
 from cluster.engine.rows.shards import ShardRows
 

@@ -14,34 +14,34 @@ import apsw
 
 from cluster.base.ids import ClusterId, DriveId, RowKey
 from cluster.engine.index.check import IndexCheck
-from cluster.engine.index.damage.page_access import PageAccess
 from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK
 from cluster.engine.index.incarnations import INCARNATIONS
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, Index
 from cluster.engine.index.whole_tables import check_totals
-from cluster.engine.local.ballast import Ballast
-from cluster.engine.local.copied_index import record_origin
 from cluster.engine.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.engine.local.external.attachment import ExternalIndex
 from cluster.engine.local.external.location import NEXT_INDEX, find_index
 from cluster.engine.local.external.move import remove_unused
-from cluster.engine.local.file_ops import FileOps, make_private
+from cluster.engine.local.file_system.file_ops import FileOps, make_private
 from cluster.engine.local.format import SYSTEM_ENTRIES
-from cluster.engine.local.free_pages import FreePages
-from cluster.engine.local.free_space import NO_JOURNAL, JournalUsage
-from cluster.engine.local.index_pages import check_roots
-from cluster.engine.local.index_repair import IndexRepair, RepairingIndex
-from cluster.engine.local.index_verification import reloaded_from_disk, verify_pages
-from cluster.engine.local.journal.fallback import VersionFallback
-from cluster.engine.local.journal.opening import RESTORED, IndexOpening
-from cluster.engine.local.journal.writer import JOURNALED, NEXT_JOURNAL, Journal
+from cluster.engine.local.index_damage.copied_index import record_origin
+from cluster.engine.local.index_damage.journal.fallback import VersionFallback
+from cluster.engine.local.index_damage.journal.opening import RESTORED, IndexOpening
+from cluster.engine.local.index_damage.journal.writer import JOURNALED, NEXT_JOURNAL, Journal
+from cluster.engine.local.index_damage.log_check import are_frames_intact, recover_index
+from cluster.engine.local.index_damage.pages.page_access import PageAccess
+from cluster.engine.local.index_damage.pages.raw_pages import check_roots
+from cluster.engine.local.index_damage.pages.repair import IndexRepair, RepairingIndex
+from cluster.engine.local.index_damage.verification import reloaded_from_disk, verify_pages
 from cluster.engine.local.kinds.storage import SCRUB, resume_commits
-from cluster.engine.local.log_check import are_frames_intact, recover_index
 from cluster.engine.local.opened_mark import was_opened
 from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.local.scrub.small_files import SmallFiles
 from cluster.engine.local.shards.files import make_directories, skip_empty_directories
+from cluster.engine.local.space.ballast import Ballast
+from cluster.engine.local.space.free_pages import FreePages
+from cluster.engine.local.space.free_space import NO_JOURNAL, JournalUsage
 from cluster.engine.os_errors import DamagedIndexError, ErrorClass, classify_error
 
 RECONCILED = "reconciled"  # control value: the next shard directory to reconcile

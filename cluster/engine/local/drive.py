@@ -22,24 +22,27 @@ from cluster.drives.drive import (
     IndexStatus,
     Stage,
 )
-from cluster.engine.index.damage.tables import FOUND_BY_SCRUB
 from cluster.engine.index.losses import Losses
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.background import DriveTasks
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.error_counter import ErrorCounter
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.format import NodeDrive
-from cluster.engine.local.former_indexes import find_former_indexes, remove_former_indexes
-from cluster.engine.local.index_recovery import IndexRecovery
-from cluster.engine.local.index_repair import is_being_filled
-from cluster.engine.local.index_trees import IndexTrees
-from cluster.engine.local.journal.copied_shards import CopiedShards
-from cluster.engine.local.journal.opening import RESTORED
-from cluster.engine.local.journal.scrub import JournalScrub
-from cluster.engine.local.journal_tasks import JournalTasks
+from cluster.engine.local.index_damage.former_indexes import (
+    find_former_indexes,
+    remove_former_indexes,
+)
+from cluster.engine.local.index_damage.journal.copied_shards import CopiedShards
+from cluster.engine.local.index_damage.journal.opening import RESTORED
+from cluster.engine.local.index_damage.journal.scrub import JournalScrub
+from cluster.engine.local.index_damage.journal_tasks import JournalTasks
+from cluster.engine.local.index_damage.pages.repair import is_being_filled
+from cluster.engine.local.index_damage.pages.tables import FOUND_BY_SCRUB
+from cluster.engine.local.index_damage.recovery import IndexRecovery
+from cluster.engine.local.index_damage.tree_scrub import IndexTrees
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.lifetime import run_drive
 from cluster.engine.local.kinds.periodic import Job

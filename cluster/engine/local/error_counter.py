@@ -12,7 +12,7 @@ from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drives.disk_errors import DiskErrorKind, DiskErrors, ErrorHistory
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.ballast import BALLAST_FILE
+from cluster.engine.local.space.ballast import BALLAST_FILE
 from cluster.engine.os_errors import INDEX_DAMAGED, INDEX_UNAVAILABLE
 from cluster.state.locations import DriveLocation
 

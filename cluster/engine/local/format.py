@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.engine.local.directory_calls import call_for_directories
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.kinds.lookup import find_drive_kind
 from cluster.engine.os_errors import is_shortage
 from cluster.state.locations import DriveLocation, DriveUrl

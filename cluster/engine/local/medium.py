@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from cluster.engine.index.sqlite import PAGE_BYTES
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import COPIES
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, DirectFile
 

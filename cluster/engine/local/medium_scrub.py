@@ -13,14 +13,13 @@ from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import ShardCorruptError, ShardMissingError
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.engine.local.ballast import BALLAST_FILE
 from cluster.engine.local.directory import DriveDirectory
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads, low_priority
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads, low_priority
 from cluster.engine.local.health import DriveHealth
-from cluster.engine.local.index_trees import IndexTrees
-from cluster.engine.local.journal.entries import JOURNAL_FILE
-from cluster.engine.local.journal.scrub import JournalScrub
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.scrub import JournalScrub
+from cluster.engine.local.index_damage.tree_scrub import IndexTrees
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, Damage, DirectFile
 from cluster.engine.local.scrub.index_files import find_bad_pages, find_log_damage
 from cluster.engine.local.scrub.small_files import SMALL_FILES
@@ -28,6 +27,7 @@ from cluster.engine.local.scrubber_interface import CheckedPiece, FileCursor
 from cluster.engine.local.shards.check import check_shard, make_check_buffer
 from cluster.engine.local.shards.extents import locate_file
 from cluster.engine.local.shards.files import shard_path
+from cluster.engine.local.space.ballast import BALLAST_FILE
 from cluster.engine.os_errors import ErrorClass, classify_error
 
 _T = TypeVar("_T")

@@ -20,8 +20,8 @@ from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.rows import ShardRow
 from cluster.engine.local.directory import RECONCILED
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.medium import is_bad_sector
 from cluster.engine.local.shards.files import (
     FANOUT,

@@ -11,7 +11,7 @@ from cluster.drives.throttle import Throttle
 from cluster.engine.index.check import SqlChecks
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.rows import ShardRow
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.engine.rows.shards import ShardRows
 from cluster.register.acceptor import Acceptor

@@ -15,7 +15,7 @@ from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
-from cluster.engine.index.pages import IndexPages
+from cluster.engine.index.reads.pages import IndexPages
 from cluster.engine.index.row_cache import Row
 from cluster.engine.index.rows import ROWS_PASSED, HeadRow, IndexReads, unpack_bodies
 from cluster.engine.rows.deleted_buckets import DeletedBuckets

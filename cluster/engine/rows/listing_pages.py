@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import BucketId, PartitionId, RowKey
 from cluster.engine.index.group_read import GroupRead
-from cluster.engine.index.pages import find_voted_rows
+from cluster.engine.index.reads.pages import find_voted_rows
 from cluster.engine.index.rows import IndexReads
 from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.engine.rows.common_prefixes import ScanPage, roll_up

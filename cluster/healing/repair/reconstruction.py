@@ -27,7 +27,7 @@ from cluster.drives.drive import ANSWERING, Blob, Drive, DriveError, DriveState,
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch, Throttle
 from cluster.drives.window import Window
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.shards.files import direct_io_buffer_size
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry

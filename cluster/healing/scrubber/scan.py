@@ -20,7 +20,7 @@ from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingErr
 from cluster.drives.throttle import Priority
 from cluster.engine.index.check import SqlChecks
 from cluster.engine.index.rows import ShardRow
-from cluster.engine.local.file_threads import low_priority
+from cluster.engine.local.file_system.file_threads import low_priority
 from cluster.engine.local.kinds.storage import SCRUB
 from cluster.engine.local.scrubber_interface import FIRST_FILE, FileCursor, ScrubMedium, ScrubTarget
 from cluster.engine.rows.shards import ROW_CORRUPT

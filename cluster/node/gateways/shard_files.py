@@ -16,8 +16,8 @@ import trio
 from cluster.base.ids import ClusterId, DataId, DriveId
 from cluster.base.supervision import Background
 from cluster.drives.drive import DriveError, LocalShard
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.shards.files import read_blocks
 from cluster.engine.local.shards.local_shard import LocalShardFile
 from cluster.engine.local.shards.page_cache import CachedFileOps

@@ -12,7 +12,7 @@ import attrs
 import msgspec
 
 from cluster.base.errors import ConfigError
-from cluster.engine.local.directory_calls import call_for_directories
+from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.format import SYSTEM_ENTRIES
 from cluster.state.config import expand_range
 from s3.errors import S3Error

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.health import DriveSpaceChanged
 from tests.support.node.node_in_process import Machine
 from tests.support.objects.local_store import ThreadRuntime

@@ -14,7 +14,7 @@ from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
 from cluster.base.ids import DataId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.extents import locate_file
 from cluster.healing.repair.giving_up import GivingUp
 from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair, rank_bodies

@@ -13,7 +13,7 @@ from cluster.drives.drive import DriveState
 from cluster.drives.throttle import BackgroundSettings
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.scrub.small_files import SMALL_FILES
 from cluster.state.durable_files import write_private
 from tests.support.drives.benches import LocalBench

@@ -12,7 +12,7 @@ from cluster.drive_lifecycle.drive_list import check_new_directory, format_added
 from cluster.drive_lifecycle.readmission import readmit_stopped
 from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.drives.drive import DriveState
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.node.preparation import prepare_drives, write_node_record
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import NODE_FILE, StateDirectory

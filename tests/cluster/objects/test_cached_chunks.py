@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveError, ShardMissingError
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.page_cache import CachedFileOps
 from tests.cluster.objects.page_cache import MI, forget_pages, open_cached
 from tests.support.objects.local_store import noise, put_request, read_all, read_range

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError
 from cluster.base.estimates import DecayingSum
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.files import shard_path
 from tests.cluster.objects.page_cache import MI, open_cached
 from tests.cluster.objects.rebuilding import lose_and_rebuild

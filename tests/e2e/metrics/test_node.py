@@ -128,7 +128,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             "node_may_be_copy",  # see tests/e2e/recovery/test_copied_stores.py
             "cluster_revoked_nodes",  # see tests/e2e/rotation/test_theft.py, also for the next one
             "cluster_exposed_secrets",
-            "shard_sync_groups_total",  # see tests/cluster/engine/local/test_group_sync.py, also for the next
+            "shard_sync_groups_total",  # see tests/cluster/engine/local/shards/test_group_sync.py, also for the next
             "shard_sync_group_files_total",
             "journal_missing",  # see tests/e2e/recovery/test_backups.py
             "key_server_up",  # see tests/cluster/node/rotation/test_key_server.py

@@ -104,7 +104,7 @@ def test_an_interrupted_start_is_finished_by_the_next(tmp_path):
         assert node.stop() == 0
     # As if the power had gone when one of three drives was formatted.
 
-    from cluster.engine.local.file_ops import FileOps
+    from cluster.engine.local.file_system.file_ops import FileOps
     from cluster.engine.local.format import inspect_directory, write_format
 
     for number in (1, 2, 3):

@@ -21,7 +21,7 @@ from cli.client import send_request
 from cluster.admin.api.buckets import SetBucketQuota
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 from cluster.engine.index.whole_tables import check_whole
-from cluster.engine.local.journal.entries import JOURNAL_FILE, SALT_BYTES
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, SALT_BYTES
 from cluster.engine.local.settings import DriveSettings
 from cluster.node.restored_copy import MISSING_OBJECTS_FILE, OLDER_OBJECTS_FILE
 from tests.support.docs.code_blocks import blocks_of

@@ -8,7 +8,7 @@ from cli.client import send_request
 from cluster.admin.api.buckets import ListBucketUsage
 from cluster.admin.api.healing import GetRepairStatus
 from cluster.admin.api.status import GetClusterStatus
-from cluster.engine.local.former_indexes import find_former_indexes
+from cluster.engine.local.index_damage.former_indexes import find_former_indexes
 from tests.support.disks.index_pages import leaf_with_keys, settle_index
 from tests.support.e2e.index_damage import KEYS, ask, damage_leaf, damage_page, fill_and_stop
 from tests.support.e2e.node import lose_directory, running_node

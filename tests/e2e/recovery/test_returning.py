@@ -7,7 +7,7 @@ import pytest
 from cli import exits
 from cli.client import send_request
 from cluster.admin.api.drives import ListDrives
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from tests.e2e.recovery.failing_disks import BODY, break_disks, fail_disks, states, write
 from tests.support.e2e.client import client_of
 from tests.support.e2e.cluster import is_ready

@@ -16,7 +16,7 @@ from awscrt.checksums import crc64nvme
 
 from cli import exits
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory, store_fault
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import NodeProcess, running_node

@@ -7,7 +7,7 @@ import pytest
 from cli.client import send_request
 from cluster.admin.api.replication import VerifyReplication
 from cluster.engine.index.sqlite import Index
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from tests.support.e2e.node import running_node
 from tests.support.migrate.stores import connect
 from tests.support.replication.sites import (

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId
-from cluster.engine.local.mount_table import parse_mounts
+from cluster.engine.local.file_system.mount_table import parse_mounts
 from cluster.state.backup import Backup, note_backup
 from cluster.state.config import Config
 from cluster.state.directory import StateDirectory

@@ -21,7 +21,7 @@ from cluster.base.ids import OpId, new_data_id
 from cluster.base.path_sizes import INLINE_LIMIT
 from cluster.engine.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.engine.index.sqlite import Index
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import block_bytes
 from cluster.erasure.shard_format import digest_root, stripe_digest

@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 
 
 class BadSectors(FileOps):

@@ -21,10 +21,10 @@ from cluster.drives.drive import Drive, DriveState
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE
-from cluster.engine.local.copied_index import record_origin
 from cluster.engine.local.drive import LocalDrive, open_local_drive
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory
+from cluster.engine.local.index_damage.copied_index import record_origin
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.shard_format import SHARD_HEADER_BYTES, ShardHeader

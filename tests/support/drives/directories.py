@@ -6,7 +6,7 @@ from cluster.drive_lifecycle.start_plan import (
     mark_formed,
     plan_drives,
 )
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.files import FANOUT, list_directory
 
 FILES = FileOps()

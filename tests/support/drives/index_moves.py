@@ -9,7 +9,7 @@ from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.external.location import find_index
 from cluster.engine.local.external.move import name_place
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.settings import DriveSettings
 
 DRIVE = DriveId(bytes(range(16)))

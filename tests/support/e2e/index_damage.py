@@ -3,7 +3,7 @@
 from contextlib import closing
 
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from tests.support.disks.index_pages import leaf_with_keys
 from tests.support.e2e.client import Client
 

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 import apsw
 
 from cluster.engine.index.check import IndexCheck
-from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.reads.queries import SqlIndex
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, load_checksums
 
 _ATTEMPTS = 20

@@ -20,7 +20,7 @@ from cluster.base.supervision import Background, TaskFailed
 from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.drive import Drive
 from cluster.engine.local.drive import LocalDrive, open_local_drive
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.settings import DriveSettings
 from cluster.erasure.profile import Profile

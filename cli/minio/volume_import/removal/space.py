@@ -20,8 +20,8 @@ from cli.output.text import format_size
 from cluster.base.path_sizes import INLINE_LIMIT, ROW_SHARD_BYTES
 from cluster.drives.drive import DriveStatus
 from cluster.engine.index.sqlite import PAGE_BYTES
-from cluster.engine.local.free_space import FreeSpace
-from cluster.engine.local.journal.entries import JOURNAL_FILE
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
+from cluster.engine.local.space.free_space import FreeSpace
 from cluster.register.records import Version
 
 KEYS_AT_ONCE = 16  # in the move

@@ -12,7 +12,7 @@ import msgspec
 
 from cluster.drives.drive import DriveError
 from cluster.engine.index.sqlite import INDEX_FILE
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.medium import OWNER_FILE, can_read
 from cluster.engine.local.opened_mark import OPENED_FILE
 from cluster.engine.local.whereabouts import Whereabouts, is_copied, observe_drive

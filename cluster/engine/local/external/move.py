@@ -18,8 +18,6 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.engine.index.wal_link import find_log
-from cluster.engine.local.ballast import BALLAST_FILE
-from cluster.engine.local.directory_calls import call_for_directories
 from cluster.engine.local.directory_lock import DriveLock
 from cluster.engine.local.external.location import (
     NEXT_INDEX,
@@ -28,9 +26,11 @@ from cluster.engine.local.external.location import (
     record_owner,
     switch_index,
 )
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.opened_mark import mark_opened
 from cluster.engine.local.scrub.direct_file import PIECE_BYTES, DirectFile, FilePiece
+from cluster.engine.local.space.ballast import BALLAST_FILE
 
 _SYNC_BYTES = 32 * PIECE_BYTES  # more dirty pages would hold up the other indexes on the disk
 _HOLE = bytes(PAGE_BYTES)

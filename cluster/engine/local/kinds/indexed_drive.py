@@ -36,9 +36,7 @@ from cluster.engine.index.prefetch import PrefetchThreads
 from cluster.engine.index.rows import Batch, ShardRow
 from cluster.engine.index.threads import ReaderThread, WriterThread
 from cluster.engine.local.error_counter import ErrorCounter
-from cluster.engine.local.file_threads import FileThreads
-from cluster.engine.local.free_space import FreeSpace
-from cluster.engine.local.garbage import GarbageCollector
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.kinds.deferred_stage import DeferredStage
 from cluster.engine.local.kinds.periodic import Job, PeriodicJobs
@@ -48,6 +46,8 @@ from cluster.engine.local.kinds.storage import (
     DriveStorage,
 )
 from cluster.engine.local.scrubber_interface import ScrubMedium, ScrubTarget, ShardCheck
+from cluster.engine.local.space.free_space import FreeSpace
+from cluster.engine.local.space.garbage import GarbageCollector
 from cluster.engine.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 import trio
 
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.engine.local.kinds.storage import DriveOpening, DriveStorage
 

@@ -10,7 +10,7 @@ from cluster.base.runtime import Runtime
 from cluster.engine.index.check import SqlChecks
 from cluster.engine.index.group_commit import COMMIT_SEQ, ROLLBACK, describe_rollback
 from cluster.engine.index.incarnations import INCARNATIONS
-from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.reads.queries import SqlIndex
 from cluster.engine.index.rows import Batch
 from cluster.engine.local.error_counter import ErrorCounter
 from cluster.engine.local.settings import DriveSettings

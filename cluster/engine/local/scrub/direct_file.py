@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from cluster.engine.index.sqlite import PAGE_BYTES
-from cluster.engine.local.file_ops import FileOps, make_direct_buffer
+from cluster.engine.local.file_system.file_ops import FileOps, make_direct_buffer
 from cluster.engine.os_errors import ErrorClass, classify_error
 
 PIECE_BYTES = 1 << 20  # bytes per read, which bounds the delay for clients

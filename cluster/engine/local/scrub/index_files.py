@@ -6,7 +6,7 @@ the file cannot change. Only a read error needs no such confirmation.
 
 from contextlib import AbstractContextManager
 
-from cluster.engine.index.page_checksums import find_mismatches
+from cluster.engine.index.file_format.page_checksums import find_mismatches
 from cluster.engine.index.sqlite import PAGE_BYTES
 from cluster.engine.local.scrub.direct_file import DIFFERS, Damage, DirectFile, FilePiece
 

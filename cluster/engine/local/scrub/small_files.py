@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TypeAlias
 
 from cluster.base.ids import DriveId
-from cluster.engine.local.directory_calls import call_for_directories
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.directory_calls import call_for_directories
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import (
     COPIES,
     FormatError,

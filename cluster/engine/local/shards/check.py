@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.base.ids import ClusterId
 from cluster.drives.drive import ShardCorruptError, ShardMissingError
 from cluster.engine.index.rows import ShardRow
-from cluster.engine.local.file_ops import FileOps, make_direct_buffer
+from cluster.engine.local.file_system.file_ops import FileOps, make_direct_buffer
 from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.shard_format import (
     CRC_BYTES,

@@ -9,7 +9,7 @@ import mmap
 from collections.abc import Sequence
 
 from cluster.drives.drive import Blob
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 
 DISK_PAGE = 4096  # a multiple of every common sector size
 DIRECT_WRITE_BYTES = 512 * 1024  # bytes per write

@@ -6,7 +6,7 @@ import struct
 from contextlib import suppress
 from pathlib import Path
 
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 
 _FS_IOC_FIEMAP = 0xC020660B
 _FIRST_BYTE = struct.pack("=QQIII60x", 0, 1, 0, 0, 1)  # a struct fiemap with space for one extent

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DataId
 from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
-from cluster.engine.local.file_ops import FileOps, make_direct_buffer
+from cluster.engine.local.file_system.file_ops import FileOps, make_direct_buffer
 from cluster.engine.local.medium import is_bad_sector, is_medium_error
 from cluster.engine.local.shards.direct_io import DISK_PAGE, WholePages
 from cluster.erasure.shard_format import (

@@ -21,8 +21,8 @@ import trio
 from cluster.base.meters import CounterMeter
 from cluster.base.threads import loop_calls
 from cluster.drives.drive import DriveError
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import THREADS, FileThreads
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import THREADS, FileThreads
 
 _MAX_FILES = 32  # in one group; this bounds its duration and its threads
 _MANY_SHARDS = 2 * THREADS + 1  # fewer are faster in two turns of the threads (measured)

@@ -8,7 +8,7 @@ import attrs
 
 from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import ShardRow
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.files import shard_path, timed_sync
 from cluster.engine.local.shards.group_sync import GroupSync
 from cluster.engine.rows.shards import ShardKey, ShardRows

@@ -7,7 +7,7 @@ import attrs
 
 from cluster.base.ids import ClusterId
 from cluster.drives.drive import DriveError
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.shards.extents import locate_file
 from cluster.engine.local.shards.files import fill_blocks, read_direct, read_footer, shard_path
 from cluster.engine.local.shards.page_cache import CachedFileOps

@@ -12,8 +12,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.mount_table import read_mounts
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.mount_table import read_mounts
 
 _OPENAT2: Final = 437  # the same on all architectures but Alpha and MIPS
 _AT_FDCWD: Final = -100

@@ -9,8 +9,8 @@ from cluster.base.ids import ClusterId, DataId
 from cluster.drives.disk_errors import DiskErrorKind
 from cluster.drives.drive import DriveError, ShardCorruptError, ShardMissingError
 from cluster.engine.index.rows import IndexReads, ShardRow
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads, low_priority
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads, low_priority
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.medium import can_read, is_medium_error
 from cluster.engine.local.shards.check import check_shard

@@ -10,8 +10,8 @@ from cluster.base.ids import ClusterId
 from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_SHARD_BYTES
 from cluster.drives.drive import FULL, STAGING, Blob, DriveError, DriveFullError, DriveState
 from cluster.engine.index.rows import ShardRow
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.shards.files import ShardWriter, shard_path
 from cluster.engine.local.shards.group_sync import GroupSync

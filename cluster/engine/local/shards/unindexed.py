@@ -13,8 +13,8 @@ import trio
 
 from cluster.base.ids import ClusterId, DriveId
 from cluster.drives.drive import DriveError, ShardCorruptError, ShardMissingError
-from cluster.engine.local.file_ops import FileOps
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.medium import is_medium_error
 from cluster.engine.local.shards.files import read_blocks, read_footer

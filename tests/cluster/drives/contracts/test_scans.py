@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import BucketId, RowKey
-from cluster.engine.index import queries
+from cluster.engine.index.reads import queries
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.changes import NO_CAUSE, Announcement, DropChanges, Subscription, add_change
 from cluster.register.keys import object_key, object_row, successor

@@ -12,7 +12,7 @@ from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import COMMIT_SEQ, MAX_BATCH_OPERATIONS, GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.losses import NO_LOSSES
-from cluster.engine.index.queries import SqlIndex
+from cluster.engine.index.reads.queries import SqlIndex
 from cluster.engine.index.threads import ReaderThread, WriterThread
 from cluster.engine.running_calls import RunningCalls
 from tests.support.waiting import until

@@ -15,7 +15,8 @@ import cluster.engine.rows.common_prefixes as roll_up_module
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.base.path_sizes import INLINE_LIMIT
-from cluster.engine.index import queries
+from cluster.engine.index.reads import queries
+from cluster.engine.index.reads.scans import MAX_JOINED_BYTES
 from cluster.engine.index.rows import (
     Batch,
     HeadRow,
@@ -23,7 +24,6 @@ from cluster.engine.index.rows import (
     pack_bodies,
     unpack_bodies,
 )
-from cluster.engine.index.scans import MAX_JOINED_BYTES
 from cluster.engine.index.schema import IndexVersionError
 from cluster.engine.index.sqlite import (
     CHECKSUM_VFS,

@@ -8,7 +8,7 @@ import trio
 
 from cluster.drive_lifecycle.slots import DriveSlots, open_slots
 from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_drives
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory
 from cluster.engine.local.settings import DriveSettings
 from tests.support.objects.local_store import ThreadRuntime

@@ -6,9 +6,9 @@ import pytest
 
 from cluster.base.ids import DriveId
 from cluster.drives.disk_errors import DiskErrorKind, ErrorHistory
-from cluster.engine.local.block_devices import name_device
 from cluster.engine.local.error_counter import DiskErrorCounted
-from cluster.engine.local.mount_table import parse_mounts
+from cluster.engine.local.file_system.block_devices import name_device
+from cluster.engine.local.file_system.mount_table import parse_mounts
 from tests.cluster.engine.local.failing_writes import fail_writes
 from tests.cluster.engine.local.slots import Machine
 

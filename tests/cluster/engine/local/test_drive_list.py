@@ -16,7 +16,7 @@ from cluster.drive_lifecycle.drive_list import (
 from cluster.drive_lifecycle.start_plan import format_drives
 from cluster.engine.index.sqlite import CHECKSUM_VFS
 from cluster.engine.local.directory import DriveDirectory
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import inspect_directory, store_fault
 from tests.support.drives.directories import FILES, form, plan_for
 

@@ -15,7 +15,7 @@ from cluster.drives.drive import DriveState
 from cluster.engine.index.rows import Batch
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.external.location import IndexUnavailableError, find_index, is_external
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from tests.cluster.engine.local.failing_writes import ALL_ACTIVE, commit
 from tests.cluster.engine.local.slots import SETTINGS, Machine, until
 from tests.support.drives.index_moves import Crash, Interrupted, move, opened

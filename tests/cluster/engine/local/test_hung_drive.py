@@ -11,7 +11,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveError, DriveState
 from cluster.engine.local.error_counter import ErrorCounter
-from cluster.engine.local.file_threads import THREADS, FileThreads
+from cluster.engine.local.file_system.file_threads import THREADS, FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards.stage import LocalStage

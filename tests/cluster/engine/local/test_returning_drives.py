@@ -12,7 +12,7 @@ from cluster.drive_lifecycle.fault_marks import FaultKind, FaultMarks
 from cluster.drive_lifecycle.keeper import DriveHeldOut
 from cluster.drives.drive import DriveState
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.running_calls import InjectedDiskFault
 from tests.cluster.engine.local.failing_writes import ALL_ACTIVE, commit, fail_writes, outcomes
 from tests.cluster.engine.local.slots import Machine, until

@@ -12,7 +12,7 @@ import trio
 
 from cluster.base.supervision import TaskFailed
 from cluster.drives.drive import DriveError, DriveState
-from cluster.engine.local.file_threads import FileThreads
+from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.os_errors import ErrorClass, classify_error
 from tests.support.drives.benches import BLOCK, LocalBench, header, stage
 from tests.support.objects.local_store import ThreadRuntime

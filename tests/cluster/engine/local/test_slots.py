@@ -16,7 +16,7 @@ from cluster.engine.index.schema import SCHEMA_VERSION
 from cluster.engine.index.sqlite import CHECKSUM_VFS, INDEX_FILE, Index
 from cluster.engine.local.directory_lock import DriveLock
 from cluster.engine.local.drive import LocalDrive
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.health import DriveTakenOut
 from cluster.register.messages import Failed, Fence
 from tests.cluster.engine.local.slots import Machine, until

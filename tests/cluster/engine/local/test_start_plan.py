@@ -12,7 +12,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.drive_lifecycle.start_plan import find_drive, format_drives, mark_formed
 from cluster.drives.drive import DriveState
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.format import (
     COPIES,
     DirectoryContent,

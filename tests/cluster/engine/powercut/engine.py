@@ -20,7 +20,7 @@ from cluster.drive_lifecycle.start_plan import format_drives, mark_formed, plan_
 from cluster.drives.drive import DriveError
 from cluster.engine.local import format as drive_format, reconciler
 from cluster.engine.local.drive import open_local_drive
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.settings import DriveSettings
 from cluster.engine.local.shards import group_sync
 from cluster.engine.local.shards.files import FANOUT

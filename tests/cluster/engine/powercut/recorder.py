@@ -18,7 +18,7 @@ import apsw
 import attrs
 import xxhash
 
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 
 # More than one, because the last may be of background work, which acknowledges nothing.
 FORGOTTEN_SYNCS = 4

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.drive_lifecycle.start_plan import Plan, format_drives, inspect_directories, plan_drives
-from cluster.engine.local.file_ops import FileOps
+from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.layout.encoding import encode_layout
 from cluster.node.initial_layout import find_layout
 from cluster.node.join.address import check_address

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.drive_lifecycle.mount_depths import describe_unmounted, find_depth
-from cluster.engine.local.mount_table import parse_mounts
+from cluster.engine.local.file_system.mount_table import parse_mounts
 from cluster.layout.members import NodeEntry
 from cluster.node.join.succession import EmptyNode, describe_refusal, find_predecessor
 from tests.cluster.node.join.bootstrap import bootstrap, joining

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import apsw
 
-from cluster.engine.index.damage.detachments import DETACHMENTS, decode_detachments
 from cluster.engine.index.sqlite import INDEX_FILE, Index
-from cluster.engine.local.former_indexes import find_former_indexes
+from cluster.engine.local.index_damage.former_indexes import find_former_indexes
+from cluster.engine.local.index_damage.pages.detachments import DETACHMENTS, decode_detachments
 from tests.support.disks.disk import Disk
 from tests.support.e2e.live_index import read_live_index
 

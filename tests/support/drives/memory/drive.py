@@ -36,7 +36,7 @@ from cluster.engine.index.group_commit import (
 )
 from cluster.engine.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.engine.index.incarnations import INCARNATIONS, Incarnations
-from cluster.engine.index.queries import SLICE_SECONDS
+from cluster.engine.index.reads.queries import SLICE_SECONDS
 from cluster.engine.index.rows import Batch, ShardRow
 from cluster.engine.rows.layout_copy import LayoutCopy, state_by_vote
 from cluster.engine.rows.outdated_rows import OutdatedRows

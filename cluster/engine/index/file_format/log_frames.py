@@ -1,0 +1,107 @@
+"""Verifies the frames of a write-ahead log, and tells the traces of a crash from damage (ADR 85). Pure.
+
+SQLite takes the first frame that fails its checksum for the end of the log. That is right after a crash, which can tear
+only the last transaction. But if another transaction has begun after that of the bad frame, the frame had been synced
+and was damaged later (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", 2018, 3.3.3).
+
+The format is in section 4 of https://sqlite.org/fileformat2.html.
+"""
+
+import struct
+from array import array
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from cluster.engine.index.file_format.page_checksums import compute_checksums
+from cluster.engine.index.sqlite import PAGE_BYTES
+
+_HEADER = struct.Struct(">I12x8sII")  # the magic number, the salt and the checksum
+_FRAME = struct.Struct(">II8sII")  # the page, the size after a commit, the salt and the checksum
+_LITTLE_ENDIAN = 0x377F0682
+_BIG_ENDIAN = 0x377F0683
+HEADER_BYTES = _HEADER.size
+FRAME_BYTES = _FRAME.size + PAGE_BYTES
+_SUMMED = (
+    0,
+    *range(_FRAME.size // 8, FRAME_BYTES // 8),
+)  # the pairs of words in a frame's checksum
+_SECTOR_BYTES = 512  # the most that every disk writes atomically
+
+
+class LogFrame(NamedTuple):
+    """What a frame says about itself."""
+
+    number: int  # from 0
+    page: int
+    is_commit: bool  # it ends a transaction
+    is_valid: bool  # its checksum continues the one that is stored before it
+
+
+class LogEnd(NamedTuple):
+    """Where SQLite's recovery stops."""
+
+    committed: int  # the number of frames that it keeps
+    valid: int  # the number of frames before the first invalid one
+    drops_commits: bool  # that frame is known to have been durable
+
+
+def offset_of_frame(number: int) -> int:
+    """Returns where a frame begins in the file."""
+    return HEADER_BYTES + number * FRAME_BYTES
+
+
+def is_valid_header(header: bytes) -> bool:
+    """Returns whether the first HEADER_BYTES of a log pass their checksum."""
+    magic, _, one, two = _HEADER.unpack(header)
+    (computed,) = compute_checksums(_order_words(header, magic), HEADER_BYTES, range(3), [0])
+    return magic in {_LITTLE_ENDIAN, _BIG_ENDIAN} and computed == two << 32 | one
+
+
+def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[LogFrame]:
+    """Yields the frames that have the header's salt. The others are damaged, or left from an earlier use of the file.
+
+    `data` begins at frame `first`. Unless that is 0, it cannot be valid, because the checksum before it is unknown.
+    """
+    magic, salt, one, two = _HEADER.unpack(header)
+    starts = range(0, len(data) - FRAME_BYTES + 1, FRAME_BYTES)
+    frames = [_FRAME.unpack_from(data, at) for at in starts]
+    while frames and frames[-1][2] != salt:
+        frames.pop()
+    if not frames:
+        return
+    stored = [two << 32 | one, *(frame[4] << 32 | frame[3] for frame in frames)]
+    words = _order_words(data[: len(frames) * FRAME_BYTES], magic)
+    computed = compute_checksums(words, FRAME_BYTES, _SUMMED, stored[:-1])
+    for at, (page, size, own_salt, _, _) in enumerate(frames):
+        if own_salt == salt:
+            is_valid = bool(page) and computed[at] == stored[at + 1]
+            # A crash can leave an old size before a new salt, if a sector ends between them.
+            may_be_torn = (offset_of_frame(first + at) + 8) % _SECTOR_BYTES == 0
+            yield LogFrame(first + at, page, bool(size) and (is_valid or not may_be_torn), is_valid)
+
+
+def find_end(frames: Iterable[LogFrame]) -> LogEnd:
+    """Judges all frames of a log, in order.
+
+    Earlier crashes may have left frames behind the end. None of them continues the checksum of a commit there, because
+    SQLite continues only a commit that it has synced or recovered.
+    """
+    committed = valid = 0
+    after_commit = -1
+    for frame in frames:
+        if frame.is_valid and frame.number == valid:
+            valid += 1
+            committed = valid if frame.is_commit else committed
+        elif frame.is_valid and frame.number == after_commit:
+            return LogEnd(committed, valid, drops_commits=True)
+        elif frame.is_commit:
+            after_commit = frame.number + 1
+    return LogEnd(committed, valid, drops_commits=False)
+
+
+def _order_words(data: bytes, magic: int) -> bytes:
+    if magic != _BIG_ENDIAN:
+        return data
+    words = array("I", data)
+    words.byteswap()
+    return words.tobytes()

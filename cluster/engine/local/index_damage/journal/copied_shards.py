@@ -1,0 +1,96 @@
+"""Compares the index of a live copy with its shard files, which were copied earlier or later. All calls block."""
+
+from contextlib import suppress
+from pathlib import Path
+
+import attrs
+
+from cluster.base.ids import ClusterId, RowKey, data_id_hlc
+from cluster.engine.index.rows import HeadRow, unpack_bodies
+from cluster.engine.index.sqlite import Index
+from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.shards.files import (
+    FANOUT,
+    is_incomplete,
+    list_directory,
+    set_aside,
+    shard_path,
+)
+from cluster.erasure.shard_format import shard_file_bytes
+from cluster.register.age_rule import MAX_PUT_MS
+from cluster.register.records import KeyState, Part, Version, decode_state, named_parts
+
+_ROWS_AT_A_TIME = 1024
+_IS_AWAITED = "SELECT count(*) FROM heal WHERE data_id=?"  # a record names it (I17)
+
+
+@attrs.frozen
+class CopiedShards:
+    """The shards of a store of one drive, which serves no clients meanwhile. Methods raise OSError or apsw.Error."""
+
+    _root: Path
+    _cluster: ClusterId
+    _files: FileOps
+    _index: Index
+
+    def find_without_data(
+        self, start: RowKey
+    ) -> tuple[list[tuple[HeadRow, Version]], RowKey | None]:
+        """Returns the versions in some rows from `start` on whose data the copy lacks, and where to go on."""
+        heads = self._index.checked_heads(start, None, _ROWS_AT_A_TIME)
+        found = [
+            (head, version)
+            for _, head in heads
+            if head
+            for version in decode_state(head.state).versions
+            if self.lacks_data(head, version)
+        ]
+        return found, RowKey(heads[-1][0] + b"\0") if len(heads) == _ROWS_AT_A_TIME else None
+
+    def list_parts(self, head: HeadRow, version: Version) -> list[Part]:
+        """Returns the parts of one of a row's versions."""
+        return named_parts(
+            KeyState((version,)),
+            lambda body: self._index.body(unpack_bodies(head.bodies).get(body, 0)),
+        )
+
+    def lacks_data(self, head: HeadRow, version: Version) -> bool:
+        """Returns whether the copy lacks data of one of a row's versions."""
+        return version.tiered is None and any(map(self.lacks, self.list_parts(head, version)))
+
+    def lacks(self, part: Part) -> bool:
+        """Returns whether the copy lacks the data of a part."""
+        if part.shared is not None:
+            head = self._index.heads([part.shared.row]).get(part.shared.row)
+            body = decode_state(head.state).live if head else None
+            return body is None or any(map(self.lacks, body.parts))
+        row = self._index.shard(part.data_id, 0)
+        if part.k + part.m != 1 or not part.size or (row is not None and row.body is not None):
+            return False
+        path = shard_path(self._root, part.data_id, 0)
+        # A file of the right size is not read, and stays if it is corrupt.
+        with suppress(FileNotFoundError):
+            if row is not None and path.stat().st_size >= shard_file_bytes(
+                row.payload_bytes, part.block, row.owner
+            ):
+                return False
+        return is_incomplete(path, self._cluster, self._files)
+
+    def set_aside_newer(self, as_of_ms: int) -> int:
+        """Moves the files that may be of objects after the index to `damaged`, and returns their number.
+
+        They would otherwise be collected as garbage.
+        """
+        count = 0
+        for number in range(FANOUT):
+            newer = [
+                (data_id, position)
+                for data_id, position, path in list_directory(self._root, number)
+                if data_id_hlc(data_id) > as_of_ms - MAX_PUT_MS
+                and self._index.shard(data_id, position) is None
+                and not is_incomplete(path, self._cluster, self._files)
+                and not self._index.connection.execute(_IS_AWAITED, (data_id,)).get
+            ]
+            set_aside(self._root, newer, self._files)
+            count += len(newer)
+        return count

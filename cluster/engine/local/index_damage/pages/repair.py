@@ -1,0 +1,461 @@
+"""Repairs an open index when a read or a commit meets a damaged page, and then repeats that work (ADR 84).
+
+SQLite does not say which page has failed. The work is therefore repeated on a connection that notes the pages it reads,
+and these lead from a root to the damage. The cost does not depend on the size of the index. Everything here blocks.
+
+A cut destroys nothing (I38). The damaged page is kept until it is readable again, or until no row needs it (ADR 108).
+"""
+
+import time
+from collections import deque
+from collections.abc import Callable, Collection, Container, Sequence
+from contextlib import AbstractContextManager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+import apsw
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId, RowKey
+from cluster.engine.index.check import IndexCheck
+from cluster.engine.index.file_format import btree
+from cluster.engine.index.file_format.free_list import offset_of, without_free_list
+from cluster.engine.index.losses import LOSSES, NO_LOSSES, decode_losses
+from cluster.engine.index.rows import Batch, HeadRow
+from cluster.engine.index.sqlite import PAGE_BYTES, Index
+from cluster.engine.index.totals import create_total_triggers
+from cluster.engine.index.writes import transaction
+from cluster.engine.local.index_damage.pages import recount, tables
+from cluster.engine.local.index_damage.pages.cuts import (
+    BadPageError,
+    Cut,
+    Fragment,
+    Step,
+    find_damage,
+    plan_cut,
+)
+from cluster.engine.local.index_damage.pages.detachments import (
+    DETACHMENTS,
+    Detachment,
+    Recovered,
+    decode_detachments,
+    has_stale_partitions,
+    list_restorable,
+    note_deletions,
+    recover_rows,
+    restore_rows,
+)
+from cluster.engine.local.index_damage.pages.page_access import PageAccess, open_page_access
+from cluster.engine.local.index_damage.pages.raw_pages import (
+    LivePages,
+    prefetch_free_list,
+    refresh_page,
+)
+from cluster.engine.local.scrub.direct_file import DirectFile
+from cluster.engine.os_errors import DamagedIndexError, is_damaged_page
+from cluster.engine.rows.layout_copy import read_layout
+from cluster.layout.document import Layout
+from cluster.layout.levels import THIRD_LEVEL
+from cluster.register.anti_entropy import FIRST_ROW
+from cluster.register.keys import AFTER_ALL
+
+_T = TypeVar("_T")
+# A disk with more damage than this, in one piece of work or waiting for its rows, is better off with a new index.
+_MAX_PAGES = _MAX_RANGES = 256
+_TRIES = 8  # of work that fails although no damage is found
+_EVICTION_SECONDS = 0.05  # between two searches for cached zeros, each of which opens a connection
+_ZEROS = bytes(PAGE_BYTES)
+FREE_LIST = "free list"
+
+
+class CutPage(NamedTuple):
+    """A page that has been cut out of a table, an SQL index or FREE_LIST."""
+
+    damage: BadPageError
+    tree: str
+
+
+class IndexRepair:
+    """The repairs of one index. Any thread may call it.
+
+    Attributes:
+        losses: It grows before a commit removes rows, and shrinks after a commit has brought them back.
+        detachments: The pages that have been cut out, and that may hold the last copy of a row.
+        cut_pages: Those that have not been reported yet. `on_cut` is called after each repair, in its thread.
+        cuts: The number of pages that have been cut out since the index was opened.
+        is_quorum: See Index.
+    """
+
+    def __init__(
+        self,
+        writer: Index,
+        drive: DriveId,
+        vfs: str,
+        file: DirectFile,
+        without_writes: Callable[[], AbstractContextManager[object]],
+        has_journal: Callable[[], bool],
+    ) -> None:
+        """`without_writes` must hold back all commits and checkpoints. Raises apsw.Error or OSError."""
+        self._writer = writer
+        self._drive = drive
+        self._file = file
+        self._without_writes = without_writes
+        self._has_journal = has_journal
+        self._open = partial(open_page_access, writer.path.parent, vfs)
+        self.cut_pages: deque[CutPage] = deque()
+        self.on_cut: Callable[[], None] = lambda: None
+        self._recounted_to: RowKey | None = None  # by `correct_totals`
+        self._evicts_from = 0.0
+        self.cuts = 0
+        self.losses = NO_LOSSES
+        self.is_quorum = False
+        self.losses = decode_losses(self.read(writer, lambda index: index.value(LOSSES)))
+        self.detachments = decode_detachments(
+            self.read(writer, lambda index: index.value(DETACHMENTS))
+        )
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether no repair is unfinished, so that only batches change the rows of the index."""
+        return not (self.losses.ranges or self.detachments) and self.losses.miscounted is None
+
+    # -- work on the index
+
+    def read(self, index: Index, work: Callable[[Index], _T]) -> _T:
+        """Returns `work(index)`, during which `index.losses` was true. Raises as `attempt`."""
+        while True:
+            index.losses = self.losses
+            index.is_quorum = self.is_quorum
+            result = self.attempt(partial(work, index), work)
+            if index.losses is self.losses:
+                return result
+
+    def commit(self, batch: Batch) -> None:
+        """Commits a batch on the writer's connection, without a repair. No other commit may be running."""
+        losses = self.losses
+        detachments = self.detachments
+        if detachments:
+            detachments = tuple(note_deletions(cut, batch, losses) for cut in detachments)
+            if detachments != self.detachments or DETACHMENTS in batch.ctl:  # from before a cut
+                batch.ctl[DETACHMENTS] = msgspec.msgpack.encode(detachments)
+        if batch.refilled:
+            losses = losses.after_refill(batch.refilled)
+            batch.ctl[LOSSES] = msgspec.msgpack.encode(losses)
+        self._writer.apply(batch)
+        self.losses = losses
+        self.detachments = detachments
+
+    def recount(self, start: RowKey, stop: RowKey, cuts: int) -> None:
+        """Counts the next rows of `losses.miscounted`, unless `cuts` is out of date. No commit may be running."""
+        span = self.losses.miscounted
+        db = self._writer.connection
+        if cuts != self.cuts or span is None:
+            return
+        self._recounted_to = None
+        if start == span[0]:
+            recount.begin(db, start)
+        recount.advance(db, stop)
+        if stop == span[1]:
+            losses = replace(self.losses, miscounted=None, lacks_totals=False)
+            with transaction(db):
+                recount.finish(db)
+                tables.store_value(db, LOSSES, losses)
+            self.losses = losses
+
+    def attempt(self, work: Callable[[], _T], probe: Callable[[PageAccess], object]) -> _T:
+        """Returns `work()`. If that meets a damaged page, it is repeated after cutting the page where `probe` fails.
+
+        Raises:
+            DamagedIndexError: The loss cannot be bounded. The message says which page it is, and why.
+            OSError, apsw.Error: The disk fails as a whole.
+        """
+        first = self.cuts
+        tries = 0
+        while True:
+            before = self.cuts
+            try:
+                return work()
+            except apsw.Error as error:
+                if not is_damaged_page(error) or tries == _TRIES or self.cuts > first + _MAX_PAGES:
+                    raise
+            self._repair(probe)
+            tries += self.cuts == before
+
+    # -- pages that have been cut out
+
+    def restore(self) -> str:
+        """Puts back some rows whose fault has passed, and returns their table, or "". Raises as `attempt`."""
+        for detachment in list_restorable(self.detachments, self.losses):
+            # A bad sector may take seconds, for which no commit should wait.
+            pages = (fragment.page for fragment in reversed(detachment.fragments))
+            if any(refresh_page(self._file, page) for page in pages) and self.attempt(
+                partial(self._restore, detachment), partial(self._restore, detachment)
+            ):
+                return detachment.tree
+        return ""
+
+    def _restore(self, detachment: Detachment, rehearsal: PageAccess | None = None) -> bool:
+        with self._without_writes():
+            if detachment not in list_restorable(self.detachments, self.losses):
+                return False
+            recovered = recover_rows(LivePages(self._writer, self._file).read, detachment)
+            if recovered == Recovered([], detachment):
+                return False
+            after = (recovered.rest if cut == detachment else cut for cut in self.detachments)
+            detachments = tuple(cut for cut in after if cut.fragments)
+            if rehearsal:
+                create_total_triggers(rehearsal.connection)
+            db = (rehearsal or self._writer).connection
+            with transaction(db, end="ROLLBACK" if rehearsal else "COMMIT"):
+                losses = restore_rows(db, recovered, self.losses)
+                tables.store_value(db, LOSSES, losses)
+                tables.store_value(db, DETACHMENTS, detachments)
+            if not rehearsal:
+                self.losses = losses
+                self.detachments = detachments
+            return True
+
+    def release(self, cuts: int) -> None:
+        """Gives up the detached pages, which no row may need, unless `cuts` is out of date. Raises as `attempt`."""
+        pages = {fragment.page for cut in self.detachments for fragment in cut.fragments}
+        self.check_free_list()
+        with self._without_writes():
+            if cuts != self.cuts:
+                return
+            self._writer.connection.execute("DELETE FROM ctl WHERE name=?", (DETACHMENTS,))
+            self.detachments = ()
+        self.rewrite(pages, are_unused=True)
+
+    # -- damage that no work has met
+
+    def rewrite(self, numbers: Collection[int], *, are_unused: bool = False) -> list[int]:
+        """Writes pages again that are damaged on the disk, and returns those that the page cache cannot supply.
+
+        With `are_unused`, those become zeros, unless they may be detached pages that are still needed. The disk
+        replaces a bad sector when the next checkpoint writes it.
+        """
+        self.check_free_list()
+        with self._without_writes(), self._open() as access:
+            access.prepare()  # this also writes page 1 again
+            pages = LivePages(access, self._file)
+            found = {one: pages.read_cached(one) for one in numbers if not pages.is_logged(one)}
+            # Zeros pass the checksum, but a passing fault may have put them into the cache.
+            found = {
+                page: None if content == _ZEROS else content for page, content in found.items()
+            }
+            if are_unused and not (self.losses.ranges or self.detachments):
+                found = {page: content or _ZEROS for page, content in found.items()}
+            with access.replacing({one: content for one, content in found.items() if content}):
+                return [one for one, content in found.items() if content is None]
+
+    def correct_totals(self, start: RowKey, stop: RowKey) -> None:
+        """Counts the next rows of a pass from FIRST_ROW to AFTER_ALL, since nothing else reveals totals that are stale.
+
+        A recount after a cut ends the pass, and so does a damaged page or a lack of space.
+        """
+        db = self._writer.connection
+        with self._without_writes(), suppress(apsw.FullError):
+            is_next = start in {FIRST_ROW, self._recounted_to}
+            self._recounted_to = None
+            if not is_next or self.losses.miscounted is not None:
+                return
+            if start == FIRST_ROW:
+                recount.begin(db, start)
+
+            def count() -> None:
+                recount.advance(db, stop)
+                if stop == AFTER_ALL:
+                    with transaction(db):
+                        recount.finish(db)
+
+            if not _meets_damage(count):
+                self._recounted_to = stop
+
+    def list_pages_read(self, work: Callable[[IndexCheck], object]) -> set[int]:
+        """Returns the pages that some work reads, and that are therefore in use. Raises as `attempt`."""
+        with self._open() as access:
+            self.attempt(partial(work, access), work)
+            return access.pages_read
+
+    def evict_zeros(self, work: Callable[[IndexCheck], object]) -> None:
+        """Evicts the zeros that a passing fault has left in the page cache, among the pages that some work reads."""
+        now = time.monotonic()  # noqa: TID251 - threads have no Trio clock
+        if now < self._evicts_from:
+            return
+        self._evicts_from = now + _EVICTION_SECONDS
+        with self._open() as access:
+            work(access)
+        for page in access.pages_read:
+            if self._file.read_cached(offset_of(page), PAGE_BYTES) == _ZEROS:
+                refresh_page(self._file, page)
+
+    def check_free_list(self) -> bool:
+        """Reads the whole free list. Returns whether it was damaged, and has been dropped."""
+        prefetch_free_list(self._file)  # so that no commit waits for a seek to each trunk
+        with self._without_writes(), self._open() as access:
+            return self._drop_damaged_free_list(
+                access, LivePages(access, self._file), range(1 << 32)
+            )
+
+    # -- cutting
+
+    def _repair(self, probe: Callable[[PageAccess], object]) -> None:
+        with self._open() as access:
+            access.losses = self.losses
+            access.is_quorum = self.is_quorum
+            if not _meets_damage(partial(probe, access)):
+                return  # another thread has repaired the page
+        among = access.pages_read
+        plan = _Plan([], [])
+        with self._without_writes():
+            # Bad sectors come in groups, so a cut may fail on a neighbour, which is then cut out along with it.
+            while len(plan.cuts) < _MAX_PAGES:
+                with self._open() as access:
+                    if not self._extend_plan(access, among, plan) or not plan.cuts:
+                        return
+                    if not _meets_damage(partial(self._carry_out, access, plan)):
+                        return
+                among = access.pages_read
+
+    def _extend_plan(self, access: PageAccess, among: Collection[int], plan: "_Plan") -> bool:
+        """Adds the cut of a damaged page among the given ones, and returns whether another attempt may succeed."""
+        pages = LivePages(access, self._file, {cut.page: cut.content for _, cut in plan.cuts})
+        if self._drop_damaged_free_list(access, pages, among):
+            return True
+        for name, root in access.list_trees().items():
+            if found := find_damage(pages.read, root, among):
+                damage, path = found
+                self._check_repairable(access, pages, damage, name)
+                plan.cuts.append((name, _choose_cut(pages, damage, name, root, path)))
+                plan.pages.append(CutPage(damage, name))
+                return True
+        return False
+
+    def _check_repairable(
+        self, access: PageAccess, pages: LivePages, damage: BadPageError, name: str
+    ) -> None:
+        if self._has_journal():
+            raise _unbounded(damage, "the index is rebuilt from the journal")
+        if name != FREE_LIST or damage.error:  # an intact page of the log may end that list
+            pages.confirm(damage)
+        if name in tables.ESSENTIAL:
+            raise _unbounded(damage, f"every row depends on its table `{name}`")
+        layout = read_layout(access.value("layout") or b"")
+        if layout is None or layout.feature_level < THIRD_LEVEL:
+            raise _unbounded(damage, "single pages are repaired only from feature level 3")
+        if max(len(self.losses.ranges), len(self.detachments)) >= _MAX_RANGES:
+            raise _unbounded(damage, "too many other pages are lost")
+        if name in tables.QUEUES_OF_MOVES and is_being_filled(layout, self._drive):
+            raise _unbounded(damage, "it lists shards that are moving to the drive")
+
+    def _carry_out(self, access: PageAccess, plan: "_Plan") -> None:
+        control = access.control()
+        before = self.losses
+        losses = before
+        detachments = self.detachments
+        deleted = None if has_stale_partitions(control.holdings) else frozenset[RowKey]()
+        for name, cut in plan.cuts:
+            first = losses.last_number + 1
+            losses = tables.add_losses(losses, name, cut, control.ceiling_ms)
+            ranges = tuple(range(first, losses.last_number + 1))
+            if cut.unread:
+                detachments += (Detachment(name, cut.unread, cut.start, cut.stop, ranges, deleted),)
+        access.prepare()
+        try:
+            with access.replacing({cut.page: cut.content for _, cut in plan.cuts}) as db:
+                tables.complete_cuts(db, plan.cuts)
+                tables.store_value(db, LOSSES, losses)
+                tables.store_value(db, DETACHMENTS, detachments)
+                self.losses = losses
+        except apsw.Error as error:
+            if isinstance(error, apsw.FullError) or is_damaged_page(error):  # certainly rolled back
+                self.losses = before
+            raise
+        self.detachments = detachments
+        self._report(plan.pages)
+
+    def _drop_damaged_free_list(
+        self, access: PageAccess, pages: LivePages, among: Container[int]
+    ) -> bool:
+        """Returns whether one of the given pages was a damaged trunk. No row is lost, only the use of free pages."""
+        first = pages.read(1)
+        if (damage := pages.find_damaged_trunk(first, among)) is None:
+            return False
+        self._check_repairable(access, pages, damage, FREE_LIST)
+        access.replace_first_page(without_free_list(first))
+        self._report([CutPage(damage, FREE_LIST)])
+        return True
+
+    def _report(self, pages: Sequence[CutPage]) -> None:
+        self.cuts += len(pages)
+        self.cut_pages.extend(pages)
+        self.on_cut()
+
+
+class RepairingIndex(IndexCheck):
+    """A reading connection whose `run` repairs the damage that it meets."""
+
+    def __init__(self, root: Path, vfs: str, repair: IndexRepair) -> None:
+        super().__init__(root, vfs=vfs)
+        self._repair = repair
+
+    def run(self, work: Callable[[Any], _T]) -> _T:
+        """See SqlIndex."""
+        return self._repair.read(self, work)
+
+    def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
+        """See IndexReads."""
+        found = super().heads(rows)
+        if not all(found.values()):
+            self._forget(partial(IndexCheck.heads, rows=rows))
+        return found
+
+    def body(self, rowid: int) -> bytes | None:
+        """See IndexReads."""
+        if (data := super().body(rowid)) is None and self._one(
+            "SELECT 1 FROM body WHERE id=?", (rowid,)
+        ):
+            self._forget(partial(IndexCheck.body, rowid=rowid))
+        return data
+
+    def _forget(self, work: Callable[[IndexCheck], object]) -> None:
+        """Makes the next read of a corrupt row reach the disk. SQLite takes zeros at its end for an intact page."""
+        self._repair.evict_zeros(work)
+        self.drop_cache()
+
+
+class _Plan(NamedTuple):
+    cuts: list[tuple[str, Cut]]  # each with the name of its tree
+    pages: list[CutPage]
+
+
+def _choose_cut(
+    pages: LivePages, damage: BadPageError, name: str, root: int, path: Sequence[Step]
+) -> Cut:
+    cut = None if name in tables.SQL_INDEXES else plan_cut(pages.read, path)
+    if cut is None and name in tables.LARGE:
+        raise _unbounded(damage, f"it is at the root of the table `{name}`")
+    unread = () if damage.page == root else (Fragment(damage.page),)
+    return cut or Cut(root, btree.TreePage(btree.INDEX_LEAF).pack(), unread=unread)
+
+
+def _unbounded(damage: BadPageError, why: str) -> DamagedIndexError:
+    return DamagedIndexError(f"{damage}, and {why}")
+
+
+def is_being_filled(layout: Layout, drive: DriveId) -> bool:
+    """Returns whether a drive has yet to receive rows or shards of one of its positions."""
+    positions = (partition.positions[at] for partition, at in layout.positions_of(drive))
+    return not all(one.is_settled for one in positions)
+
+
+def _meets_damage(work: Callable[[], object]) -> bool:
+    try:
+        work()
+    except apsw.Error as error:
+        if not is_damaged_page(error):
+            raise
+        return True
+    return False
