@@ -16,8 +16,6 @@ def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None
         columns["node"] = [row.node_name for row in rows]
     if names_machines(rows) and not is_summary:
         columns["machine"] = [row.machine.removeprefix("machine ") for row in rows]
-    if any(row.has_fixed_position for row in rows):
-        columns["set/pos"] = [_place(row) for row in rows]
     columns["state"] = [row.state for row in rows]
     if not is_summary:
         columns["size"] = [format_size(row.total_bytes) for row in rows]
@@ -34,10 +32,6 @@ def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None
     table(list(columns), zip(*columns.values(), strict=True))
 
 
-def _place(row: api.DriveInfo) -> str:
-    return "-" if row.set is None else f"{row.set}/{row.position}"
-
-
 def _count_errors(errors: api.DiskErrorCounts | None) -> str:
     return "-" if errors is None else f"{errors.read}/{errors.write}/{errors.checksum}"
 
@@ -50,12 +44,10 @@ def print_drive(drive: api.DriveInfo) -> None:
     """Prints the output of `drive info`."""
     scrub = drive.scrub
     state = drive.state + (f": {drive.reason}" if drive.reason else "")
-    position = "none" if drive.set is None else f"{drive.position} of set {drive.set}"
     rows = [
         ("node", drive.node_name),
         ("path", drive.path),
         *([("device", drive.device)] if drive.device else []),
-        *([("position", position)] if drive.has_fixed_position else []),
         ("state", state),
         ("size", format_size(drive.total_bytes)),
         ("free", format_size(drive.free_bytes)),

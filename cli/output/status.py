@@ -3,7 +3,7 @@
 from cli.output.console import paragraph, print_warning, short_id, table
 from cli.output.drives import print_drives
 from cli.output.healing import describe_scrub_age, format_tier_scrub
-from cli.output.text import format_count, format_duration, format_size, plural
+from cli.output.text import format_duration, format_size, plural
 from cli.output.topology import names_machines, print_nodes
 from cluster.admin.api.forks import ForkState
 from cluster.admin.api.status import (
@@ -15,9 +15,8 @@ from cluster.admin.api.status import (
     SetHealth,
 )
 from cluster.layout.forks import OUTBOUND_WORK
-from cluster.layout.levels import SECOND_LEVEL
 
-_LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
+_LARGEST_PUT = 5 << 30  # S3's limit: a store with this much free space accepts every PUT
 _USUAL_FREE_PAGES = 8 << 20  # bytes on a drive
 _CODE_STEPS = {
     "widening": "preparing the drives",
@@ -76,25 +75,8 @@ def _print_availability(status: ClusterStatus) -> None:
     paragraph(f"writes: {_describe_writes(status)}")
     if status.tolerates.write_zones is not None:
         paragraph(f"zones: {describe_zone_tolerance(status.tolerates)}")
-    if status.feature_level < SECOND_LEVEL:
-        print()
-        _print_sets(status)
-    elif len(status.sets) == 1:  # several sets would count the same drives
-        paragraph(f"drives up: {status.sets[0].voting} of {status.sets[0].drives}")
-
-
-def _print_sets(status: ClusterStatus) -> None:
-    sets = [
-        (
-            row.set,
-            f"{row.voting} of {row.drives}",
-            _reads(row.tolerates),
-            _writes(row),
-            _format_losses(row.tolerates),
-        )
-        for row in status.sets
-    ]
-    table(("set", "drives up", "reads", "writes", "drive losses tolerated"), sets)
+    health = status.sets[0]
+    paragraph(f"drives up: {health.voting} of {health.drives}")
 
 
 def _print_other_space(status: ClusterStatus) -> None:
@@ -132,18 +114,6 @@ def _describe_versions(status: ClusterStatus) -> str:
     return line
 
 
-def _format_losses(counts: FaultTolerance) -> str:
-    if counts.drives == -1:
-        return "-"
-    if counts.drives is None or counts.disks in {None, counts.drives}:
-        return format_count(counts.drives)
-    return f"{counts.disks} (or {_format_directories(counts.drives)} on shared disks)"
-
-
-def _format_directories(count: int, adjective: str = "") -> str:
-    return f"{count} {adjective}{'directory' if count == 1 else 'directories'}"
-
-
 def _reads(counts: FaultTolerance) -> str:
     return "NO" if counts.read_drives == -1 else "yes"
 
@@ -175,8 +145,9 @@ def _describe_reads(status: ClusterStatus) -> str:
 
 def _describe_writes(status: ClusterStatus) -> str:
     counts = status.tolerates
-    largest = min(row.largest_object_bytes for row in status.sets)
-    answer = min(map(_writes, status.sets))  # capitals sort before "yes"
+    health = status.sets[0]
+    largest = health.largest_object_bytes
+    answer = _writes(health)
     if answer == "yes" and largest < _LARGEST_PUT:
         answer = f"limited by free space, the largest object that fits is {format_size(largest)}"
     return answer + _describe_tolerance(
@@ -197,8 +168,8 @@ def _describe_tolerance(
         return f"; can tolerate the loss of {plural(drives, 'more drive')}{or_nodes}"
     if disks > 0:
         return f"; can tolerate the loss of {plural(disks, 'more disk')}{or_nodes}"
-    directories = _format_directories(drives, "more ")
-    return f"; can tolerate the loss of {directories}{or_nodes}, but not of a shared disk"
+    noun = "directory" if drives == 1 else "directories"
+    return f"; can tolerate the loss of {drives} more {noun}{or_nodes}, but not of a shared disk"
 
 
 def describe_zone_tolerance(counts: FaultTolerance) -> str:

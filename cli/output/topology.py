@@ -68,7 +68,7 @@ def _set_state(row: api.SetInfo) -> str:
         return "rebuilding"
     if row.moves:
         return f"filling drives ({row.moves:,} steps left)"
-    return "complete" if row.is_used else "unused"
+    return "complete"
 
 
 def _count_by_node(drives: Sequence[api.DriveLocation]) -> str:

@@ -68,7 +68,7 @@ class FrontEnd:
             actions=all_actions(operations),
             ignores_public_acls=any(one.ignores_public_acls for one in extensions),
             default_cors=next((one.default_cors for one in extensions if one.default_cors), None),
-            dialect=dialect if dialect and dialect.applies_to(core.layout.formed_level) else None,
+            dialect=dialect,
             keeps_raw_metadata=any(one.keeps_raw_metadata for one in extensions),
             contributions=[each for one in extensions for each in one.contributions],
             emit=runtime.emit,

@@ -11,7 +11,6 @@ from cluster.admin.service import (
 )
 from cluster.admin.table import built_in_operations
 from cluster.base.errors import ConfigError
-from cluster.layout.levels import SECOND_LEVEL, require_level
 from ext.audit.operations import FEED_OPERATIONS
 from ext.identity.join_tokens import CREATE_JOIN_TOKEN
 from ext.identity.oidc.operations import PROVIDER_OPERATIONS
@@ -23,7 +22,7 @@ from s3.authorization.admin_actions import ASSUME_ACTIONS
 from s3.authorization.validation import validate_policy
 from s3.operations import S3_OPERATIONS, S3Operation, all_actions
 from s3.policies.conditions import PolicyError
-from s3.policies.language import BUILT_IN, names_roles, uses_ldap_keys, without_effect
+from s3.policies.language import BUILT_IN, without_effect
 
 
 def node_operations(
@@ -37,15 +36,11 @@ def node_operations(
     def actions() -> list[str]:
         return [*s3_actions, *admin_actions(table), *ASSUME_ACTIONS]
 
-    def validate(name: str, document: str, level: int) -> list[str]:
+    def validate(name: str, document: str) -> list[str]:
         try:
             statements = validate_policy(document, actions())
         except PolicyError as error:
             raise ConfigError(f"policy {name}: {error}") from None
-        if names_roles(statements):
-            require_level(level, SECOND_LEVEL, "a role as the Resource of a policy")
-        if uses_ldap_keys(statements):
-            require_level(level, SECOND_LEVEL, "a condition on LDAP")
         return list(without_effect(statements, actions()))
 
     built_in = built_in_operations(PolicyHandlers(BUILT_IN, validate))

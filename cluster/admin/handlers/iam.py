@@ -248,12 +248,12 @@ class PolicyHandlers:
 
     Attributes:
         built_in: The documents of the built-in policies, by name.
-        validate: Takes the name and the document of a policy and the cluster's feature level, and returns those of
-            its actions that have no effect. It raises ConfigError for an invalid document.
+        validate: Takes the name and the document of a policy, and returns those of its actions that have no effect.
+            It raises ConfigError for an invalid document.
     """
 
     built_in: Mapping[str, str]
-    validate: Callable[[str, str, int], list[str]]
+    validate: Callable[[str, str], list[str]]
 
     def operations(self) -> list[AdminOperation[Any]]:
         """Returns the operations on policies."""
@@ -269,16 +269,11 @@ class PolicyHandlers:
             AdminOperation(inline.RemoveInlinePolicy, self._remove_inline),
         ]
 
-    def _validate(self, context: AdminContext, name: str, document: str) -> api.PolicyWarnings:
-        return api.PolicyWarnings(
-            self.validate(name, document, context.node.directory.editor.feature_level())
-        )
-
     async def _create_key(
         self, context: AdminContext, request: api.CreateAccessKey
     ) -> api.NewKeyPair:
         if request.policy:
-            self._validate(context, "of the key", request.policy)
+            self.validate("of the key", request.policy)
         refuse_self_promotion(context, request.user)
         pair = await context.node.directory.access_keys.create(
             request.user,
@@ -291,7 +286,7 @@ class PolicyHandlers:
 
     async def _limit_key(self, context: AdminContext, request: api.LimitAccessKey) -> None:
         if request.policy:
-            self._validate(context, "of the key", request.policy)
+            self.validate("of the key", request.policy)
         refuse_self_promotion(context, await _owner_of(context, request.key))
         await context.node.directory.access_keys.limit(
             request.key, expires_ms=request.expires_ms, policy=request.policy
@@ -308,7 +303,7 @@ class PolicyHandlers:
         return api.PolicyText(self.built_in.get(name) or await context.node.directory.policy(name))
 
     async def _set(self, context: AdminContext, request: api.SetPolicy) -> api.PolicyWarnings:
-        warnings = self._validate(context, request.policy, request.document)
+        warnings = api.PolicyWarnings(self.validate(request.policy, request.document))
         await context.node.directory.set_policy(
             request.policy,
             request.document,
@@ -334,7 +329,7 @@ class PolicyHandlers:
     async def _set_inline(
         self, context: AdminContext, request: inline.SetInlinePolicy
     ) -> api.PolicyWarnings:
-        warnings = self._validate(context, request.policy, request.document)
+        warnings = api.PolicyWarnings(self.validate(request.policy, request.document))
         await context.node.directory.set_inline_policy(
             _HOLDERS[request.kind], request.name, request.policy, request.document
         )

@@ -21,7 +21,7 @@ def test_the_list_of_drives_fits_80_columns(monkeypatch, is_summary):
         monkeypatch, lambda: output.print_drives([ROW, OTHER], is_summary=is_summary)
     )
     assert max(map(len, lines)) <= 80
-    assert lines[1].split()[:4] == ["79d8b4c0", "storage-12", "12/11", "rebuilding"]
+    assert lines[1].split()[:3] == ["79d8b4c0", "storage-12", "rebuilding"]
     assert lines[1].endswith("drive3")
 
 
@@ -71,12 +71,3 @@ def test_the_fault_tolerance_during_a_node_retirement_is_shown(capsys):
     assert "the affected data can lose no other drive; afterwards 2." in capsys.readouterr().out
     output.print_node_retirement("7", [replace(plan, degraded_sets=[])])
     assert "serve their data until the others have all of it" in capsys.readouterr().out
-
-
-@pytest.mark.parametrize("is_fixed", [False, True])
-def test_only_a_fixed_position_is_shown(capsys, is_fixed):
-    row = replace(ROW, has_fixed_position=is_fixed)
-    output.print_drives([row])
-    assert ("set/pos" in capsys.readouterr().out) == is_fixed
-    output.print_drive(row)
-    assert ("11 of set 12" in capsys.readouterr().out) == is_fixed
