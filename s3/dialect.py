@@ -17,10 +17,6 @@ class S3Dialect(Protocol):
 
     reveals_missing_keys: bool  # to callers who could read them, even if they may not list them
 
-    def applies_to(self, formed_level: int) -> bool:
-        """Returns whether a store with this Layout.formed_level uses the dialect at all."""
-        ...
-
     def may_differ(self, head: RequestHead, route: Route) -> bool:
         """Returns whether a request to the S3 port needs `translate`. It is called for each, and must be fast."""
         ...

@@ -161,7 +161,7 @@ class Context:
     now: Callable[[], float]  # seconds since 1970
     offload: Offload
     clock_verdict: Callable[[], ClockVerdict] = ClockVerdict  # how far `now` can be trusted
-    # Returns whether the cluster has reached a feature level.
+    # Returns whether the cluster has reached a feature level. An operation asks before it stores a newer format.
     has_level: Callable[[int], bool] = lambda _: True
     day_seconds: float = 86_400.0  # of lifecycle rules and restores; shorter in tests
     key_encryption_keys: KeySource | None = None  # None disables encryption

@@ -67,10 +67,6 @@ class MinioCall:
         """The configured region, which may be empty."""
         return self._site.context.region
 
-    def has_level(self, level: int) -> bool:
-        """Returns whether the cluster has reached a feature level."""
-        return self._site.context.has_level(level)
-
     async def has_directory(self) -> bool:
         """Returns whether an LDAP directory is connected. Raises UnavailableError."""
         return await self._site.core.directory.ldap_grants() is not None

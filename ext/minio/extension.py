@@ -42,12 +42,11 @@ class MinioSettings(msgspec.Struct, frozen=True):
     Attributes:
         cors_allow_origin: The origins whose pages may use the buckets that have no CORS rules. By default they are
             those in MINIO_API_CORS_ALLOW_ORIGIN, or else all.
-        lenient: Whether odd requests, such as keys with a leading slash, mean what they do on MinIO. By default they
-            do, unless version 1.0 or 1.1 has created the store.
+        lenient: Whether odd requests, such as keys with a leading slash, mean what they do on MinIO.
     """
 
     cors_allow_origin: tuple[str, ...] | None = None
-    lenient: bool | None = None
+    lenient: bool = True
 
 
 def setup_minio(settings: MinioSettings) -> Extension:
@@ -56,9 +55,7 @@ def setup_minio(settings: MinioSettings) -> Extension:
     origins = settings.cors_allow_origin
     if origins is None:
         origins = tuple((os.environ.get("MINIO_API_CORS_ALLOW_ORIGIN") or "*").split(","))
-    dialect = (
-        None if settings.lenient is False else MinioDialect(is_requested=bool(settings.lenient))
-    )
+    dialect = MinioDialect() if settings.lenient else None
     return Extension(
         s3_operations=[
             MINIO_LIST_BUCKETS,

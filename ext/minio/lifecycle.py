@@ -5,7 +5,6 @@ from functools import partial
 import attrs
 from msgspec.structs import replace
 
-from cluster.layout.levels import SECOND_LEVEL
 from ext.minio.dialect.answers import with_handler
 from s3.buckets.lifecycle import LifecycleRule, parse_days, parse_lifecycle, parse_rule
 from s3.buckets.settings import settings_of
@@ -68,11 +67,6 @@ parse_minio_lifecycle = partial(
 async def _put_lifecycle(context: Context, request: S3Request) -> Response:
     body = await request.body().read_all(MAX_LIFECYCLE_BYTES)
     rules = await parse_large_body(context, parse_minio_lifecycle, body)
-    is_new = any(
-        rule.all_versions is not None or rule.marker_days or rule.old_days == 0 for rule in rules
-    )
-    if is_new and not context.has_level(SECOND_LEVEL):
-        raise S3Error("InvalidRequest", "MinIO's lifecycle rules need `storectl cluster upgrade`.")
     has_lock = settings_of(await find_bucket(request)).lock.enabled
     if has_lock and any(rule.all_versions or rule.marker_days for rule in rules):
         raise S3Error(

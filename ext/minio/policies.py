@@ -13,7 +13,7 @@ from ext.minio.names import migrated_policy_name, user_name_for
 from ext.minio.translation import is_shared_policy, translate_policy
 from ext.minio.users import find_group, find_user, minio_user_names
 from s3.policies.conditions import PolicyError
-from s3.policies.language import BUILT_IN, LDAP_LEVEL, allow_everywhere
+from s3.policies.language import BUILT_IN, allow_everywhere
 
 _NO_SUCH_POLICY = "XMinioAdminNoSuchPolicy"
 # MinIO has this policy from the start. Here it is stored when it is first attached, since its name is not reserved.
@@ -54,7 +54,7 @@ async def _set_policy(call: MinioCall) -> None:
         raise AdminError(400, f"policy {name} is built in: give yours another name")
     # Anybody may get the policy later, also the people of a directory that is not connected yet.
     has_directory = await call.has_directory()
-    text = accept_policy(document, for_ldap=has_directory, is_shared=call.has_level(LDAP_LEVEL))
+    text = accept_policy(document, for_ldap=has_directory, is_shared=True)
     if has_directory:
         await _refuse_stale_copy(call, name, document)
     await call.run(iam.SetPolicy(name, text))

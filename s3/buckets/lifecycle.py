@@ -58,7 +58,7 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     has_prefix: bool = False
     transitions: tuple[Transition, ...] = ()
     old_transitions: tuple[Transition, ...] = ()  # of noncurrent versions
-    # These remove a key with all its versions, and belong to feature level 2. Only ext.minio sets them.
+    # These remove a key with all its versions. Only ext.minio sets them.
     all_versions: bool | None = None  # when its current version has the age `days`
     marker_days: int | None = None  # when that is a delete marker of this age
 

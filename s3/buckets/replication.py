@@ -33,9 +33,8 @@ class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
         wrappers: The elements around the filter, outermost first, so that the rule reads back as it was written.
         since: The hybrid time after which all writes were announced to the rule. It is None for the moment between
             the two changes of the bucket that add a rule.
-        account: The account that must own the destination bucket. It is set only from feature level 2.
-        since_wall_ms: The same moment as `since` by the wall clock, which dates the changes of tags. It is set only
-            from feature level 3.
+        account: The account that must own the destination bucket.
+        since_wall_ms: The same moment as `since` by the wall clock, which dates the changes of tags.
     """
 
     rule_id: str
@@ -73,8 +72,7 @@ class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     Attributes:
         remote: The name of the server that has all destination buckets.
         rules: In the order in which they were written.
-        former: For each destination, the rules that were in force before the present ones. It is set only from feature
-            level 2.
+        former: For each destination, the rules that were in force before the present ones.
     """
 
     remote: str

@@ -32,7 +32,7 @@ class CauseName(enum.StrEnum):
     RESTORED = "restored"
     RESTORE_EXPIRED = "restore-expired"
     REPLICA = "replica"
-    GET = "get"  # this and the following are reads, which belong to feature level 2
+    GET = "get"  # this and the following are reads
     HEAD = "head"
     GET_ATTRIBUTES = "get-attributes"
     GET_RETENTION = "get-retention"

@@ -31,9 +31,7 @@ IMPORTED_VERSION = "x-amz-storectl-version"
 REPLICA = "x-amz-storectl-replica"
 CHANGED = "x-amz-storectl-changed"
 TAKES_IMPORTS = "x-amz-storectl-imports"  # in the response to HeadBucket
-WITH_IDS = (
-    "2"  # its value from feature level 4 on, where the header IMPORTED_VERSION has more forms
-)
+WITH_IDS = "2"  # its value if the server accepts all forms of the header IMPORTED_VERSION
 CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the request is unsigned
 # "keep" or "drop", there and in CreateBucket (ADR 116). A server that always keeps them ignores it.
 SLASHES_HEADER = "x-storectl-leading-slashes"

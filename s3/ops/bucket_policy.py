@@ -7,7 +7,6 @@ from s3.buckets.settings import BucketSettings, PublicBlock, bucket_statements, 
 from s3.errors import S3Error
 from s3.ops.updates import write_settings
 from s3.policies.conditions import PolicyError
-from s3.policies.language import LDAP_LEVEL, uses_ldap_keys
 from s3.policies.principals import named_principals, with_removed_as_ids
 from s3.policies.public import is_public
 from s3.protocol.documents import parse_boolean, parse_document
@@ -70,10 +69,6 @@ async def write_bucket_policy(context: Context, request: S3Request, text: str) -
         statements = validate_policy(text, context.actions, of_bucket=request.bucket)
     except PolicyError as error:
         raise S3Error("MalformedPolicy", str(error)) from None
-    if uses_ldap_keys(statements) and not context.has_level(LDAP_LEVEL):
-        raise S3Error(
-            "MalformedPolicy", "The condition keys of LDAP need `storectl cluster upgrade` first."
-        )
     ids = []
     for name in named_principals(text):
         found = await context.find_id(*name)

@@ -8,7 +8,7 @@ from functools import partial
 from msgspec.structs import astuple, replace
 
 from cluster.base.errors import BucketDeletedError, ExistsError
-from cluster.objects.model import FOURTH_LEVEL, Bucket, Versioning
+from cluster.objects.model import Bucket, Versioning
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.ownership import ENFORCED, OWNERSHIPS, bucket_owner_id, find_grantees, private_acl
 from s3.buckets.settings import BucketSettings, PublicBlock, encode_settings, settings_of
@@ -247,7 +247,7 @@ async def head_bucket(context: Context, request: S3Request) -> Response:
     headers = [
         (b"x-amz-bucket-region", _region_of(context, request, bucket).encode()),
         (b"x-amz-access-point-alias", b"false"),
-        (TAKES_IMPORTS.encode(), WITH_IDS.encode() if context.has_level(FOURTH_LEVEL) else b"1"),
+        (TAKES_IMPORTS.encode(), WITH_IDS.encode()),
         XML_TYPE,
     ]
     if request.identity.access_key:

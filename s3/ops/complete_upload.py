@@ -142,7 +142,7 @@ async def complete_multipart_upload(
     origin = opened.origin
     opened = replace(opened, origin=None)
     imported, imported_etag = (None, "") if origin is None else (origin.imported, origin.etag)
-    check_importable(context, origin, bucket)
+    check_importable(origin, bucket)
     opened = with_default_retention(context, request, opened, bucket, origin)
     codec = await codec_to_write(context, bucket, encryption, imported_etag)
 

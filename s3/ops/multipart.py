@@ -141,7 +141,7 @@ async def create_multipart_upload(
             "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.",
         )
     bucket = await find_bucket(request)
-    check_importable(context, meta.origin, bucket)
+    check_importable(meta.origin, bucket)
     meta = await in_bucket(context, request, meta, bucket)
     meta = msgspec.structs.replace(meta, initiator=request.identity.owner or "anonymous")
     if parsed.expect:

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from cluster.objects.model import FOURTH_LEVEL, Bucket, Precondition, Versioning
+from cluster.objects.model import Bucket, Precondition, Versioning
 from s3.authorization.arguments import (
     acl_arguments,
     condition_arguments,
@@ -127,7 +127,7 @@ async def in_bucket(
     return await with_owner(context, meta, bucket, request.identity)
 
 
-def check_importable(context: Context, origin: Origin | None, bucket: Bucket) -> None:
+def check_importable(origin: Origin | None, bucket: Bucket) -> None:
     """Raises S3Error if a version that keeps its id cannot be stored in the bucket."""
     if origin is None or not (imported := origin.imported).is_inserted:
         return
@@ -135,10 +135,6 @@ def check_importable(context: Context, origin: Origin | None, bucket: Bucket) ->
     if not (bucket.names_versions or is_migrated):
         raise S3Error(
             "InvalidRequest", "A version keeps its id only in a bucket with versioning enabled."
-        )
-    if (imported.foreign_id or imported.is_appended) and not context.has_level(FOURTH_LEVEL):
-        raise S3Error(
-            "InvalidRequest", "A version keeps such an id only after `storectl cluster upgrade`."
         )
 
 

@@ -124,7 +124,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
 
     bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
-    check_importable(context, origin, bucket)
+    check_importable(origin, bucket)
     meta = with_default_retention(context, request, meta, bucket, origin)
     if expect:
         expect = await stored_conditions(context, bucket, request.key, expect)
@@ -405,7 +405,7 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
         and (bucket.names_versions or parsed.origin.imported.is_inserted)
         and not parsed.expect
     ):
-        check_importable(context, parsed.origin, bucket)
+        check_importable(parsed.origin, bucket)
         done = await context.objects.delete(
             bucket,
             request.key,

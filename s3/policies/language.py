@@ -105,7 +105,6 @@ KEYS = frozenset(
 )
 # Those of a person of the LDAP directory, as in MinIO.
 LDAP_KEYS = frozenset({"ldap:groups", "ldap:user", "ldap:username"})
-LDAP_LEVEL = 2  # the feature level from which all nodes can read a policy with such a condition
 REQUEST_TAG = "s3:requestobjecttag/"  # followed by the key of a tag
 EXISTING_TAG = "s3:existingobjecttag/"
 
@@ -312,12 +311,12 @@ def read_statements(text: str, known: frozenset[str]) -> Iterator[tuple[str, Map
 
 
 def names_roles(statements: Sequence[Statement]) -> bool:
-    """Returns whether a policy has a role among its resources, which storectl 1.0 cannot parse."""
+    """Returns whether a policy has a role among its resources."""
     return any(pattern.text.startswith(IAM_ARN) for s in statements for pattern in s.resources)
 
 
 def uses_ldap_keys(statements: Sequence[Statement]) -> bool:
-    """Returns whether a policy has a condition on a person of the directory, which storectl 1.0 cannot parse."""
+    """Returns whether a policy has a condition on a person of the directory."""
     return any(condition.key in LDAP_KEYS for s in statements for condition in s.conditions)
 
 
@@ -331,7 +330,7 @@ def _cost_of(statements: Sequence[Statement], *, with_lists: bool) -> int:
 def check_cost(statements: Sequence[Statement], *, with_lists: bool = False) -> None:
     """Raises PolicyError if a policy that a tenant has written costs more than MAX_COST.
 
-    `with_lists` takes into account that a key may have many values. Policies stored by version 1.1 may exceed that.
+    `with_lists` takes into account that a key may have many values.
     """
     cost = _cost_of(statements, with_lists=with_lists)
     if cost > MAX_COST:

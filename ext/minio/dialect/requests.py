@@ -6,7 +6,6 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.objects.model import Bucket, Objects
 from ext.minio.dialect.documents import repair_minio_document
 from ext.minio.dialect.slashes import keeps_slashes
@@ -34,13 +33,6 @@ class MinioDialect:
     """See S3Dialect. A missing bucket or a malformed argument is left to the operation, which authorizes first."""
 
     reveals_missing_keys = True
-
-    def __init__(self, *, is_requested: bool) -> None:
-        self._is_requested = is_requested
-
-    def applies_to(self, formed_level: int) -> bool:
-        """See S3Dialect. An upgrade must not change what the requests of a store's clients mean."""
-        return self._is_requested or formed_level >= THIRD_LEVEL
 
     def may_differ(self, head: RequestHead, route: Route) -> bool:
         """See S3Dialect."""

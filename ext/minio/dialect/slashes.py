@@ -62,7 +62,7 @@ async def set_bucket_slashes(
     dialect: S3Dialect | None, context: AdminContext, request: SetBucketSlashes
 ) -> None:
     """Handles SetBucketSlashes on a node with this dialect. Raises ClusterError."""
-    if dialect is None or not dialect.applies_to(context.node.layout.formed_level):
+    if dialect is None:
         raise ConfigError("all buckets keep leading slashes until [ext.minio] has lenient = true")
     store = context.node.store
     bucket = await store.get_bucket(request.bucket)

@@ -1,6 +1,5 @@
 """MinIO's additions to lifecycle rules: how they are read, and what they remove."""
 
-import attrs
 import pytest
 
 from cli.declared.bucket_settings import BUCKET_SETTINGS
@@ -113,11 +112,3 @@ async def test_a_key_that_is_written_during_its_removal_keeps_the_rest(client, a
 def test_a_rule_that_makes_no_sense_is_refused(written):
     with pytest.raises(S3Error):
         parse_minio_lifecycle(document(written))
-
-
-@pytest.mark.parametrize("action", [ALL, OF_MARKER, COUNTED])
-async def test_a_cluster_that_may_have_nodes_of_version_1_0_refuses_them(client, action):
-    client.context = attrs.evolve(client.context, has_level=lambda level: level < 2)
-    await client("PUT", "/bkt", "lifecycle", body=document(rule()))
-    with pytest.raises(S3Error, match="cluster upgrade"):
-        await client("PUT", "/bkt", "lifecycle", body=document(rule(action)))

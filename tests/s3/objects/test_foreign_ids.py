@@ -3,10 +3,8 @@
 import json
 from uuid import UUID
 
-import attrs
 import pytest
 
-from cluster.layout.levels import FOURTH_LEVEL
 from cluster.objects.spill.aliases import read_version_aliases
 from cluster.objects.spill.registers import finish_move
 from ext.doctor.buckets import check_buckets
@@ -138,15 +136,6 @@ async def test_in_a_suspended_bucket_a_deletion_frees_only_the_null_version(clie
     assert await listed(client) == [IDS[1], "null", IDS[0]]
     await client("DELETE", "/bkt/k")
     assert (await client("GET", "/bkt", "versions")).texts("Version/VersionId") == IDS[1::-1]
-
-
-async def test_the_new_forms_wait_for_their_feature_level(client):
-    client.context = attrs.evolve(client.context, has_level=lambda level: level < FOURTH_LEVEL)
-    assert (await client("HEAD", "/bkt")).headers["x-amz-storectl-imports"] == "1"
-    for method, query in ("PUT", ""), ("POST", "uploads"), ("DELETE", ""):
-        for header in "null", f"{IDS[0]}:{ORDER}":
-            refused = await client.refused(method, "/bkt/k", query, headers=keeping(header))
-            assert "cluster upgrade" in refused.message
 
 
 async def test_the_doctor_names_a_suspended_bucket_whose_imports_got_new_ids(client):

@@ -7,7 +7,6 @@ from collections.abc import Callable
 import trio
 
 from cluster.base.errors import UnavailableError
-from cluster.layout.levels import SUPPORTED_LEVEL
 from ext.access_log.configuration import LOGGING_OPERATIONS
 from ext.website.configuration import WEBSITE_OPERATIONS
 from ext.website.extension import website_claim
@@ -59,7 +58,8 @@ class WebStore:
         async def find_id(account, _user):
             return account
 
-        self.objects, self.events, self.level = Outages(), [], SUPPORTED_LEVEL
+        self.objects = Outages()
+        self.events = []
         self.consume: Callable[[object], None] = lambda _: None
         self.context = Context(
             objects=self.objects,
@@ -67,7 +67,6 @@ class WebStore:
             now=lambda: NOW,
             offload=trio.to_thread.run_sync,
             find_id=find_id,
-            has_level=lambda level: self.level >= level,
         )
         self._service = S3Service(
             self.context,
