@@ -36,21 +36,24 @@ class LogBatches:
 
     def add(self, source: Bucket, target: LogTarget, event_time: float, line: bytes) -> bool:
         """Adds a record. Returns False if there is no space for it."""
-        name = source.bucket_id, target, event_time // _DAY_SECONDS
-        size = len(line) + (0 if name in self._open else _BATCH_OVERHEAD_BYTES)
+        batch_key = source.bucket_id, target, event_time // _DAY_SECONDS
+        is_new_batch = batch_key not in self._open
+        size = len(line)
+        if is_new_batch:
+            size += _BATCH_OVERHEAD_BYTES
         if (
             self.buffered_bytes + size > MAX_BUFFERED_BYTES
             or self._bucket_bytes[source.name] + size > MAX_BUCKET_BYTES
         ):
             return False
-        if name not in self._open:
-            self._open[name] = LogBatch(source, target, event_time)
-        batch = self._open[name]
+        if is_new_batch:
+            self._open[batch_key] = LogBatch(source, target, event_time)
+        batch = self._open[batch_key]
         batch.data += line
         batch.records += 1
         self._charge(source.name, size)
         if len(batch.data) >= BATCH_BYTES:
-            self.ready.append(self._open.pop(name))
+            self.ready.append(self._open.pop(batch_key))
         return True
 
     def close_all(self) -> None:

@@ -64,14 +64,16 @@ async def _parse_put(context: Context, request: S3Request) -> _PutLogging:
 
 
 async def _put(context: Context, request: S3Request, parsed: _PutLogging) -> Response:
-    target = parsed.target and await _bind_target(context, request, parsed.target)
+    target = None
+    if parsed.target is not None:
+        target = await _bind_target(context, request, parsed.target)
     return await write_settings(context, request, LOGGING.set_to(target), 200)
 
 
 async def _bind_target(context: Context, request: S3Request, target: LogTarget) -> LogTarget:
     """Returns the target with the id of its owner. Raises S3Error unless the log could be written now."""
     try:
-        found = await request.access.bucket(target.bucket)
+        target_bucket = await request.access.bucket(target.bucket)
     except NotFoundError:
         raise S3Error("InvalidTargetBucketForLogging", TargetBucket=target.bucket) from None
     bucket = await find_bucket(request)
@@ -87,10 +89,11 @@ async def _bind_target(context: Context, request: S3Request, target: LogTarget) 
         now=now,
     )
     need = _need_to_write(context, bucket, target)
-    if not await RequestAccess(context, BucketLookup(context.objects), facts, need).may(need):
+    writer_access = RequestAccess(context, BucketLookup(context.objects), facts, need)
+    if not await writer_access.may(need):
         message = f"The target bucket does not allow s3:PutObject to the account {bucket.owner}."
         raise S3Error("InvalidTargetBucketForLogging", message, TargetBucket=target.bucket)
-    return replace(target, owner_id=bucket_owner_id(found))
+    return replace(target, owner_id=bucket_owner_id(target_bucket))
 
 
 def _need_to_write(context: Context, bucket: Bucket, target: LogTarget) -> Need:

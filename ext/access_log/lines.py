@@ -83,7 +83,11 @@ def _operation_of(event: Answered) -> str:
 
 def _line(event: Answered, details: RequestDetails, owner: str, operation: str) -> bytes:
     when = datetime.fromtimestamp(event.started, UTC)
-    version = details.signature_version
+    signature = None
+    authentication = None
+    if details.signature_version:
+        signature = f"SigV{details.signature_version}"
+        authentication = "QueryString" if details.is_presigned else "AuthHeader"
     target = details.target[: _MAX_FIELD_CHARACTERS - 32]  # leaves space for the other two words
     request = f"{event.method} {target} HTTP/{details.http_version}"
     size = None
@@ -98,7 +102,7 @@ def _line(event: Answered, details: RequestDetails, owner: str, operation: str) 
         event.request_id,
         operation,
         quote(event.key or "-"),
-        _quoted(details.target and request),
+        _quoted(request if details.target else None),
         event.status,
         event.code,
         event.sent_bytes or None,
@@ -109,9 +113,9 @@ def _line(event: Answered, details: RequestDetails, owner: str, operation: str) 
         _quoted(event.user_agent),
         _word(event.version_id),
         event.request_id,  # x-amz-id-2
-        version and f"SigV{version}",
+        signature,
         None,  # the cipher suite
-        version and ("QueryString" if details.is_presigned else "AuthHeader"),
+        authentication,
         _word(event.host),
         f"TLSv{details.tls}" if details.tls else None,
         None,  # the access point

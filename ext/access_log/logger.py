@@ -27,7 +27,8 @@ from s3.protocol.messages import BytesBody, Headers
 from s3.protocol.xml import parse_xml  # noqa: TID251 - a response of this process
 from s3.request import EXPECTED_OWNER, Context, Identity
 
-_RETRY_SECONDS, _LAST_RETRY_SECONDS = 5.0, 0.5  # the latter while the process stops
+_RETRY_SECONDS = 5.0
+_LAST_RETRY_SECONDS = 0.5  # while the process stops
 _CONCURRENT_WRITES = 4
 _FLUSH_SECONDS = 5.0  # for which the records of a process may delay the stop of any node
 _RECORDS = CounterMeter(
@@ -68,14 +69,19 @@ class AccessLogger:
         """Adds a request to the log of its bucket, if that has one. The writes of logs are not logged themselves."""
         if event.access_key == LOG_WRITER or event.code == "NoSuchBucket":
             return
-        if found := self._find_log(event.bucket):
-            self._add(*found, event.started, request_lines(event, found[0].owner))
-        if (
-            event.copy_source
-            and (read := read_by_copy(event))
-            and (found := self._find_log(read.bucket))
-        ):
-            self._add(*found, event.started, [copy_source_line(read, found[0].owner)])
+        if log := self._find_log(event.bucket):
+            bucket, target = log
+            self._add(bucket, target, event.started, request_lines(event, bucket.owner))
+        if event.copy_source:
+            self._record_copy_source(event)
+
+    def _record_copy_source(self, copy: Answered) -> None:
+        read = read_by_copy(copy)
+        if read is None:
+            return
+        if log := self._find_log(read.bucket):
+            bucket, target = log
+            self._add(bucket, target, copy.started, [copy_source_line(read, bucket.owner)])
 
     async def run(self, has_stopped: trio.Event, notices: StopNotices) -> None:
         """Delivers batches until `has_stopped` is set and nothing is left. Reports what is left if it is cancelled.
@@ -126,10 +132,13 @@ class AccessLogger:
 
     def _find_log(self, name: str | None) -> tuple[Bucket, LogTarget] | None:
         """Reads nothing: a request that got past authentication has just looked its bucket up."""
-        bucket = None if name is None else self._context.objects.known_bucket(name)
-        if bucket is None or (target := LOGGING.of(bucket)) is None:
+        if name is None:
             return None
-        return bucket, target
+        bucket = self._context.objects.known_bucket(name)
+        if bucket is None:
+            return None
+        target = LOGGING.of(bucket)
+        return None if target is None else (bucket, target)
 
     def _add(self, bucket: Bucket, target: LogTarget, time: float, lines: Iterable[bytes]) -> None:
         batches = self._batches
@@ -164,18 +173,18 @@ class AccessLogger:
 
     async def _deliver_ready(self) -> bool:
         """Tries each ready batch once. Returns False if one of them must be tried again."""
-        failed = set[str]()
+        failed_buckets = set[str]()
 
         async def write_some(waiting: Iterator[LogBatch]) -> None:
             for batch in waiting:
-                if batch.target.bucket not in failed and not await self._deliver(batch):
-                    failed.add(batch.target.bucket)
+                if batch.target.bucket not in failed_buckets and not await self._deliver(batch):
+                    failed_buckets.add(batch.target.bucket)
 
         async with self._delivering, trio.open_nursery() as nursery:
             ready = iter(list(self._batches.ready))
             for _ in range(_CONCURRENT_WRITES):
                 nursery.start_soon(write_some, ready)
-        return not failed
+        return not failed_buckets
 
     async def _deliver(self, batch: LogBatch) -> bool:
         """Writes a batch, or drops it if it is refused. Returns False after a failure that may pass."""
@@ -189,8 +198,8 @@ class AccessLogger:
             return True
         except ClusterError:
             return False
-        agreed = {batch.target.owner_id, bucket_owner_id(batch.source)}
-        if bucket_owner_id(target) not in agreed:
+        accepted_owners = {batch.target.owner_id, bucket_owner_id(batch.source)}
+        if bucket_owner_id(target) not in accepted_owners:
             reason = (
                 f"the target bucket {target.name} belongs to the account {target.owner}, which is not known to have "
                 "owned it when the log was enabled: enable the log again if that account should get the records"
@@ -217,12 +226,13 @@ class AccessLogger:
 
     async def _put(self, batch: LogBatch, owner: str) -> tuple[int, str | None]:
         """Runs the PutObject of a batch to a bucket of this account, and returns its status and its error code."""
-        batch.key = batch.key or batch.target.key(
-            log_partition(self._context, batch.source),
-            event_time=batch.event_time,
-            now=self._context.now(),
-            unique=f"{self._rng.getrandbits(64):016X}",
-        )
+        if not batch.key:
+            batch.key = batch.target.key(
+                log_partition(self._context, batch.source),
+                event_time=batch.event_time,
+                now=self._context.now(),
+                unique=f"{self._rng.getrandbits(64):016X}",
+            )
 
         async def identify() -> Identity:
             return log_writer(batch.source)

@@ -42,7 +42,7 @@ def parse_logging(body: bytes) -> LogTarget | None:
     bucket = node.get("TargetBucket")
     prefix = node.child("TargetPrefix").text
     formats = node.child("TargetObjectKeyFormat").children
-    if not bucket or len(formats) > 1 or any(one.text.strip() for one in formats):
+    if not bucket or len(formats) > 1 or any(key_format.text.strip() for key_format in formats):
         raise S3Error("MalformedXML")
     if len(prefix.encode()) > _MAX_PREFIX_BYTES:
         message = f"The prefix may have at most {_MAX_PREFIX_BYTES} bytes."
