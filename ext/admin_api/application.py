@@ -74,11 +74,12 @@ async def _answer(app: ASGIApp, scope: Scope, receive: Receive, send: Send) -> N
         await send(message)
 
     try:
-        head = scope[_HEAD] = _resolve_head(scope)
+        head = _resolve_head(scope)
     except HeadError as error:
         app = json_response({"error": str(error)}, error.status)
     else:
-        others = [header for header in scope["headers"] if header[0] != b"host"]
+        scope[_HEAD] = head
+        others = [(name, value) for name, value in scope["headers"] if name != b"host"]
         headers = [(b"host", head.host.encode()), *others]
         scope.update(scheme=head.scheme, client=(head.remote, 0), headers=headers)
     await app(scope, receive, send_with_headers)

@@ -42,7 +42,8 @@ def publishing_calls(app: ASGIApp, emit: Emit) -> ASGIApp:
 
 
 async def _answer(app: ASGIApp, emit: Emit, scope: Scope, receive: Receive, send: Send) -> None:
-    audit = scope[_AUDIT] = CallAudit(scope["method"] not in {"GET", "HEAD"})
+    audit = CallAudit(is_change=scope["method"] not in {"GET", "HEAD"})
+    scope[_AUDIT] = audit
     status = NO_RESPONSE
     began = trio.current_time()
 
@@ -55,9 +56,9 @@ async def _answer(app: ASGIApp, emit: Emit, scope: Scope, receive: Receive, send
         await app(scope, receive, send_and_note)
     finally:
         is_s3 = audit.caller is not None and scope["path"] == f"{API_PREFIX}/s3"
-        if (audit.caller or audit.action or status in _REFUSALS) and not (
-            audit.is_published or is_s3
-        ):
+        has_own_event = audit.is_published or is_s3
+        needed_credential = audit.caller or audit.action or status in _REFUSALS
+        if needed_credential and not has_own_event:
             remote, _ = scope.get("client") or ("", 0)
             # The client's spelling of the path could disguise the call, and would multiply the labels of a metric.
             route = getattr(scope.get("route"), "path", "")

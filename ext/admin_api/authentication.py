@@ -1,6 +1,7 @@
 """Finds the caller of a request to the admin listener, from its signature, its bearer token or its cookie."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 
 from starlette.requests import Request
@@ -62,10 +63,9 @@ class WebAuthenticator:
         if not bearer:
             raise AdminError(401, "sign in, or send a bearer token or a signature")
         credential, has_quorum = await self._find(
-            partial(self.credentials.find_bearer, bearer),
-            partial(self.credentials.find_bearer_without_quorum, bearer)
-            if without_quorum
-            else None,
+            by_quorum=partial(self.credentials.find_bearer, bearer),
+            from_memory=partial(self.credentials.find_bearer_without_quorum, bearer),
+            without_quorum=without_quorum,
         )
         if credential is None:
             raise AdminError(401, "the token or session is invalid, has expired, or was revoked")
@@ -78,10 +78,11 @@ class WebAuthenticator:
         head = head_of(request)
         signed = sigv4.parse(head)
         assert signed is not None
-        key = signed.access_key, head.headers.get(b"x-amz-security-token") or ""
+        token = head.headers.get(b"x-amz-security-token") or ""
         credential, has_quorum = await self._find(
-            partial(self.credentials.find, *key),
-            partial(self.credentials.find_without_quorum, *key) if without_quorum else None,
+            by_quorum=partial(self.credentials.find, signed.access_key, token),
+            from_memory=partial(self.credentials.find_without_quorum, signed.access_key, token),
+            without_quorum=without_quorum,
         )
         secret = None if credential is None else credential.secret
         received = request.scope.setdefault(_RECEIVED, self._now())  # a body may take hours
@@ -91,8 +92,10 @@ class WebAuthenticator:
 
     async def _find(
         self,
+        *,
         by_quorum: Callable[[], Awaitable[NodeCredential | None]],
-        alone: Callable[[], NodeCredential | None] | None,
+        from_memory: Callable[[], NodeCredential | None],
+        without_quorum: bool,
     ) -> tuple[NodeCredential | None, bool]:
         """Looks a credential up, and returns whether a quorum has answered. Raises AdminError (503)."""
         problem = self._node.describe_refusal()
@@ -103,9 +106,7 @@ class WebAuthenticator:
             raise AdminError(503, str(error)) from error
         except UnavailableError as error:
             problem = str(error)
-        try:
-            if alone is not None:
-                return alone(), False
-        except UnavailableError:
-            pass
+        if without_quorum:
+            with suppress(UnavailableError):
+                return from_memory(), False
         raise AdminError(503, f"{problem}. {_WITHOUT_QUORUM}")

@@ -114,23 +114,28 @@ class _Exchange:
         self._connection = connection
         self._receive = receive
         self._send = send
-        self._waited, self._received = 0.0, 0  # since the client last met the minimum rate
+        # Both count from the moment at which the client last met the minimum rate.
+        self._waited_seconds = 0.0
+        self._received_bytes = 0
         self.has_whole_body = False
         self.has_ended = False
 
     async def receive(self) -> Message:
         settings = self._connection.settings
         began = trio.current_time()
-        left = math.inf if self.has_whole_body else settings.upload_pause_seconds - self._waited
-        with trio.move_on_after(max(0, left)):
+        if self.has_whole_body:
+            seconds_left = math.inf
+        else:
+            seconds_left = max(0, settings.upload_pause_seconds - self._waited_seconds)
+        with trio.move_on_after(seconds_left):
             try:
                 message = await self._take()
             finally:  # the store cancels and repeats its reads of a slow upload
-                self._waited += trio.current_time() - began
-            self._received += len(message.get("body", b""))
-            if self._received >= settings.rate_bytes:
-                self._waited = 0.0
-                self._received = 0
+                self._waited_seconds += trio.current_time() - began
+            self._received_bytes += len(message.get("body", b""))
+            if self._received_bytes >= settings.rate_bytes:
+                self._waited_seconds = 0.0
+                self._received_bytes = 0
             return message
         self._connection.abort()
         raise ClientDisconnect
@@ -153,7 +158,8 @@ class _Exchange:
 
     async def _take(self) -> Message:
         message = await self._receive()
-        self.has_whole_body |= message["type"] == "http.request" and not message.get("more_body")
+        if message["type"] == "http.request" and not message.get("more_body"):
+            self.has_whole_body = True
         return message
 
 

@@ -75,14 +75,17 @@ def describe_api(kinds: Sequence[type[AdminRequest[Any]]]) -> _Json:
         ref_template="#/components/schemas/{name}",
     )
     paths: dict[str, _Json] = {}
-    for kind, request, response in zip(kinds, schemas, schemas[len(kinds) :], strict=False):
+    requests = schemas[: len(kinds)]
+    responses = schemas[len(kinds) :]
+    for kind, request, response in zip(kinds, requests, responses, strict=True):
         method, path = kind.route.split()
         operation = _describe_operation(kind, response)
         if method == "POST":
             is_required = any(field.required for field in msgspec.structs.fields(kind))
             operation["requestBody"] = {"required": is_required, **_content(request)}
         else:
-            operation["parameters"] = _parameters(components.pop(request["$ref"].split("/")[-1]))
+            component_name = request["$ref"].split("/")[-1]
+            operation["parameters"] = _parameters(components.pop(component_name))
         if kind.audience == "public":
             operation |= {"security": [], "parameters": [_CONSOLE_PARAMETER]}
         paths.setdefault(API_PREFIX + path, {})[method.lower()] = operation
@@ -127,7 +130,8 @@ def _parameters(request: _Json) -> list[_Json]:
     parameters = []
     for name, field in request["properties"].items():
         schema = field
-        if choices := [one for one in field.get("anyOf", ()) if one != {"type": "null"}]:
+        choices = [choice for choice in field.get("anyOf", ()) if choice != {"type": "null"}]
+        if choices:
             schema = choices[0] if len(choices) == 1 else {"anyOf": choices}
         is_required = name in request["required"]
         parameters.append({"name": name, "in": "query", "required": is_required, "schema": schema})

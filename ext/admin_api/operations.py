@@ -34,7 +34,8 @@ async def _execute(
 ) -> Response:
     kind = kinds["GET" if request.method == "HEAD" else request.method]
     audit = audit_of(request)
-    audit.action, audit.is_change = kind.action(), kind.is_change()
+    audit.action = kind.action()
+    audit.is_change = kind.is_change()
     caller = await _authorize(site, kind, request)
     body = await read_limited_body(request)
     if kind.has_body():  # the client may have held its body back until after a revocation

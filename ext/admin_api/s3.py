@@ -92,12 +92,13 @@ class _AsgiBody:
 async def _run(site: AdminSite, request: Request, send: Send) -> None:
     caller = await site.authenticate(request)
     head = caller.head
-    body = _AsgiBody(request, caller.head)
+    body = _AsgiBody(request, head)
     response = await site.s3.handle(head, body, _s3_caller(site, request, caller))
-    headers = [one for one in response.headers if one[0] != b"Date"]  # Hypercorn adds its own
+    # Hypercorn adds its own Date.
+    headers = [(name, value) for name, value in response.headers if name != b"Date"]
     if response.status not in {204, 304}:
-        length = len(response.body) if isinstance(response.body, bytes) else None
-        headers.append((b"Content-Length", b"%d" % (response.length or length or 0)))
+        body_bytes = len(response.body) if isinstance(response.body, bytes) else 0
+        headers.append((b"Content-Length", b"%d" % (response.length or body_bytes)))
     stream = _ResponseStream(send, response.status, headers)
     # A browser reports a network error, and not the response, if it cannot send its whole body.
     if response.status >= 400 and b"origin" in head.headers:
@@ -140,8 +141,9 @@ async def _open_archive(
             query.get("prefix", ""),
             query.get("account", ""),
         )
+        selected = [value for key, value in caller.head.parameters if key == "only"]
         try:
-            for name in [value for key, value in caller.head.parameters if key == "only"] or [""]:
+            for name in selected or [""]:  # the empty name stands for the whole prefix
                 await archive.add(name)
         except S3Error as error:
             raise AdminError(error.status, error.message) from error
@@ -153,11 +155,15 @@ async def _open_archive(
 def _s3_caller(site: AdminSite, request: Request, caller: WebCaller) -> S3Caller:
     """Returns a caller that is authenticated again at each later use, so that a revocation ends its work."""
     may_act_as_account = caller.may(ACT_AS_ACCOUNT)
-    unused = [caller]
+    is_first_use = True
 
     async def identify() -> Identity:
+        nonlocal is_first_use
+        if is_first_use:
+            is_first_use = False
+            return caller.identity
         try:
-            current = unused.pop() if unused else await site.authenticate(request)
+            current = await site.authenticate(request)
         except AdminError as error:
             code = "ServiceUnavailable" if error.status == 503 else "InvalidAccessKeyId"
             raise S3Error(code, str(error), reason=str(error)) from error

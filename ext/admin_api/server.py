@@ -72,8 +72,11 @@ class WebServer:
     async def _drain(self) -> None:
         for connection in list(self._connections):
             await connection.close_when_idle()
-        while any(one.is_protected for one in self._connections):  # noqa: ASYNC110 - only at a stop
+        while self._has_protected_request():  # noqa: ASYNC110 - only at a stop
             await trio.sleep(0.02)
+
+    def _has_protected_request(self) -> bool:
+        return any(connection.is_protected for connection in self._connections)
 
     async def _keep_accepting(self, listener: trio.SocketListener, nursery: trio.Nursery) -> None:
         async def accept() -> None:
@@ -103,8 +106,8 @@ class WebServer:
                 by_address.setdefault(connection.group, []).append(connection)
         if not by_address:
             return False
-        most = max(by_address.values(), key=len)
-        oldest = min(most, key=lambda one: one.since)
+        largest_group = max(by_address.values(), key=len)
+        oldest = min(largest_group, key=lambda connection: connection.since)
         self._connections.remove(oldest)
         oldest.abort()
         return True

@@ -48,7 +48,9 @@ class SessionRoutes:
 
     async def _change_session(self, request: Request) -> Response:
         require_same_origin(request)
-        return await (self._sign_in if request.method == "POST" else self._sign_out)(request)
+        if request.method == "POST":
+            return await self._sign_in(request)
+        return await self._sign_out(request)
 
     async def _sign_in(self, request: Request) -> Response:
         head = head_of(request)
@@ -83,7 +85,9 @@ class SessionRoutes:
 
     async def _verify(self, form: StartSession, remote: str) -> NodeCredential | None:
         credentials = self._authenticator.credentials
-        if (form.user or form.password or form.is_ldap) and (form.access_key or form.secret_key):
+        is_by_password = form.user or form.password or form.is_ldap
+        is_by_key = form.access_key or form.secret_key
+        if is_by_password and is_by_key:
             raise AdminError(400, "give a user and a password, or a key pair, but not both")
         if form.access_key:
             return await credentials.sign_in_with_key(form.access_key, form.secret_key)
@@ -111,7 +115,8 @@ class SessionRoutes:
     def _describe(self, caller: WebCaller) -> CallerInfo:
         operations = self._service.operations
         credential = _credential_of(caller)
-        actions = {one.request.action() for one in operations if not caller.refusal_of(one.request)}
+        kinds = [operation.request for operation in operations]
+        actions = {kind.action() for kind in kinds if not caller.refusal_of(kind)}
         actions.update(filter(caller.may, ROUTE_ACTIONS))
         if credential.holder.ldap is not None:
             actions.discard(ChangeOwnPassword.action())

@@ -55,13 +55,16 @@ class AdminListener:
         self._limits = limits
         self._authenticator = WebAuthenticator(service, now)
         self.authenticate = self._authenticator.authenticate
+        kinds = [operation.request for operation in service.operations]
         routes: list[BaseRoute] = [
             *operation_routes(self),
             *s3_routes(self),
             *SessionRoutes(service, self._authenticator).routes(),
-            openapi_route([*(one.request for one in service.operations), *SESSION_REQUESTS]),
+            openapi_route([*kinds, *SESSION_REQUESTS]),
         ]
-        routes += [route for one in extensions if one.routes for route in one.routes(self)]
+        for extension in extensions:
+            if extension.routes is not None:
+                routes += extension.routes(self)
         application = publishing_calls(build_application(routes), self.emit)
         self._server = WebServer(application, limits(config), certificate, self.emit)
         self.serve = self._server.serve
