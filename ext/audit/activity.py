@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Iterable
+from typing import NamedTuple
 
 import msgspec
 
@@ -15,6 +16,14 @@ _OTHERS = ("(others)", "")
 
 # The requests, the errors, and the received and sent bytes, by name and address.
 _Totals = dict[tuple[str, str], list[float]]
+
+
+class _Second(NamedTuple):
+    """The totals of one second of the steady clock."""
+
+    second: int
+    clients: _Totals
+    buckets: _Totals
 
 
 class ProcessActivity(msgspec.Struct, frozen=True):
@@ -34,8 +43,9 @@ class ActivityCounter:
     """Totals for each of the last seconds, which are kept only while someone polls them."""
 
     def __init__(self) -> None:
-        self._seconds = deque[tuple[int, _Totals, _Totals]](maxlen=_WINDOW_SECONDS + 1)
-        self._watched_since = self._watched_until = 0
+        self._seconds = deque[_Second](maxlen=_WINDOW_SECONDS + 1)
+        self._watched_since = 0
+        self._watched_until = 0
 
     def is_wanted(self, now_ms: int) -> bool:
         """Returns whether requests are counted now."""
@@ -43,12 +53,12 @@ class ActivityCounter:
 
     def add(self, record: RequestRecord, now_ms: int) -> None:
         """Counts a request in the second in which it has ended."""
-        if not self._seconds or self._seconds[-1][0] != now_ms // 1000:
-            self._seconds.append((now_ms // 1000, {}, {}))
+        second = now_ms // 1000
+        if not self._seconds or self._seconds[-1].second != second:
+            self._seconds.append(_Second(second, clients={}, buckets={}))
         _, clients, buckets = self._seconds[-1]
         amounts = 1, record.status >= 400, record.received_bytes, record.sent_bytes
-        name = record.user or (f"root of {record.account}" if record.account else "anonymous")
-        _add(clients, (name, record.remote), amounts)
+        _add(clients, (_name_client(record), record.remote), amounts)
         if record.bucket is not None:
             _add(buckets, (record.bucket, ""), amounts)
 
@@ -58,14 +68,15 @@ class ActivityCounter:
             self._watched_since = query.now_ms
             self._seconds.clear()
         self._watched_until = query.now_ms + WATCH_MS
-        first = query.now_ms // 1000 - _WINDOW_SECONDS
-        seconds = max(1, (query.now_ms - max(self._watched_since, first * 1000)) / 1000)
+        first_second = query.now_ms // 1000 - _WINDOW_SECONDS
+        counted_since_ms = max(self._watched_since, first_second * 1000)
+        seconds = max(1, (query.now_ms - counted_since_ms) / 1000)
         clients: _Totals = {}
         buckets: _Totals = {}
-        for second, of_clients, of_buckets in self._seconds:
-            for totals, some in ((clients, of_clients), (buckets, of_buckets)):
-                for name, amounts in some.items() if second >= first else ():
-                    _add(totals, name, [amount / seconds for amount in amounts])
+        for counted in self._seconds:
+            if counted.second >= first_second:
+                _add_as_rates(clients, counted.clients, seconds)
+                _add_as_rates(buckets, counted.buckets, seconds)
         return ProcessActivity(_list_shares(clients), _list_shares(buckets))
 
 
@@ -77,6 +88,17 @@ def merge_shares(answers: Iterable[Iterable[ActiveShare]]) -> list[ActiveShare]:
             name, remote, *rates = msgspec.structs.astuple(share)
             _add(totals, (name, remote), rates)
     return _list_shares(totals)
+
+
+def _name_client(record: RequestRecord) -> str:
+    if record.user:
+        return record.user
+    return f"root of {record.account}" if record.account else "anonymous"
+
+
+def _add_as_rates(rates: _Totals, totals: _Totals, seconds: float) -> None:
+    for name, amounts in totals.items():
+        _add(rates, name, [amount / seconds for amount in amounts])
 
 
 def _add(totals: _Totals, name: tuple[str, str], amounts: Iterable[float]) -> None:

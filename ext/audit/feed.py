@@ -7,6 +7,7 @@ which all processes of a node share, so one number describes what a reader has s
 import math
 from collections import deque
 from collections.abc import Iterable
+from typing import NamedTuple
 
 import msgspec
 
@@ -68,22 +69,25 @@ class RecentRecords:
 
     def find(self, query: FindRecords) -> FoundRecords:
         """Answers a poll, and keeps the kinds that it asks for during the next WATCH_MS."""
-        found = list[FeedRecord]()
+        records = list[FeedRecord]()
         overflows = 0
         for kind in set(query.request.kinds or _DEFAULT_KINDS):
             if kind in _KEPT_WHILE_WATCHED:
-                self.is_wanted(kind, query.until_ms)
+                self.is_wanted(kind, query.until_ms)  # frees the records of a watch that has ended
                 self._watched_until[kind] = query.until_ms + WATCH_MS
             ring = self._rings[kind].copy()  # another thread may be logging
-            overflows += len(ring) == ring.maxlen and 0 < query.after_ms < ring[0][0]
+            if len(ring) == ring.maxlen:
+                oldest_ms, _ = ring[0]
+                if 0 < query.after_ms < oldest_ms:
+                    overflows += 1
             newest_first = []
             for made_ms, record in reversed(ring):
                 if made_ms <= query.after_ms:
                     break
                 if made_ms <= query.until_ms and is_match(record, query.request):
                     newest_first.append(record)
-            found += reversed(newest_first)
-        return keep_newest([FoundRecords(found, overflows)], query.request.limit)
+            records += reversed(newest_first)
+        return keep_newest([FoundRecords(records, overflows)], query.request.limit)
 
 
 def keep_newest(answers: Iterable[FoundRecords], limit: int) -> FoundRecords:
@@ -104,50 +108,59 @@ def keep_newest(answers: Iterable[FoundRecords], limit: int) -> FoundRecords:
 
 def is_match(record: FeedRecord, wanted: GetFeed) -> bool:
     """Returns whether a record passes all filters of a request, except for those of the kind and the node."""
-    operation, callers, bucket, key, seconds, is_error = _describe(record)
-    if isinstance(record, LogRecord) and LOG_LEVELS.index(record.level) < LOG_LEVELS.index(
-        wanted.level
-    ):
-        return False
+    if isinstance(record, LogRecord):
+        is_severe_enough = LOG_LEVELS.index(record.level) >= LOG_LEVELS.index(wanted.level)
+        if not is_severe_enough:
+            return False
+    facts = _describe(record)
+    operation = wanted.operation.lower().removeprefix("admin:")
     return (
-        (not wanted.bucket or wanted.bucket == bucket)
-        and key.startswith(wanted.prefix)
-        and (
-            not wanted.operation
-            or wanted.operation.lower().removeprefix("admin:") == operation.lower()
-        )
-        and (not wanted.caller or wanted.caller in callers)
-        and (not wanted.errors or is_error)
-        and seconds >= wanted.min_seconds
+        (not wanted.bucket or wanted.bucket == facts.bucket)
+        and facts.key.startswith(wanted.prefix)
+        and (not wanted.operation or operation == facts.operation.lower())
+        and (not wanted.caller or wanted.caller in facts.callers)
+        and (not wanted.errors or facts.is_error)
+        and facts.seconds >= wanted.min_seconds
         and (not wanted.text or wanted.text.lower() in _text_of(record).lower())
     )
 
 
-def _describe(
-    record: FeedRecord,
-) -> tuple[str, tuple[str | None, ...], str | None, str, float, bool]:
-    """Returns the operation, the names of the caller, the bucket, the key, the duration, and whether it is an error."""
-    callers: tuple[str | None, ...]
+class _Facts(NamedTuple):
+    """What the filters compare, in the same form for all kinds of records."""
+
+    operation: str
+    is_error: bool
+    callers: tuple[str | None, ...] = ()  # all names by which a filter can select the caller
+    bucket: str | None = None
+    key: str = ""
+    seconds: float = 0
+
+
+def _describe(record: FeedRecord) -> _Facts:
     match record:
         case RequestRecord():
-            callers = record.user, record.account, record.access_key, record.remote
-            is_error = record.status >= 400 or not record.is_complete
-            return (
-                record.operation,
-                callers,
-                record.bucket,
-                record.key or "",
-                record.seconds,
-                is_error,
+            return _Facts(
+                operation=record.operation,
+                is_error=record.status >= 400 or not record.is_complete,
+                callers=(record.user, record.account, record.access_key, record.remote),
+                bucket=record.bucket,
+                key=record.key or "",
+                seconds=record.seconds,
             )
         case AdminRecord():
             name = record.caller.partition(":")[2].removeprefix("user/")
-            callers = record.caller, name, record.access_key, record.remote
-            action = record.action.removeprefix("admin:")
-            return action, callers, None, "", record.seconds, record.status >= 400
+            return _Facts(
+                operation=record.action.removeprefix("admin:"),
+                is_error=record.status >= 400,
+                callers=(record.caller, name, record.access_key, record.remote),
+                seconds=record.seconds,
+            )
         case LogRecord():
-            is_error = record.level in {"warning", "error"}
-            return record.event, (), record.fields.get("bucket"), "", 0, is_error
+            return _Facts(
+                operation=record.event,
+                is_error=record.level in {"warning", "error"},
+                bucket=record.fields.get("bucket"),
+            )
 
 
 def _text_of(record: FeedRecord) -> str:

@@ -87,7 +87,9 @@ class AuditQueue:
         self._lock = threading.Lock()
         self._waiting: list[bytes] = []  # including the batch that is being written
         self._size = 0
-        self._lost_in_log = self._lost_in_target = 0  # how much of `lost` each has been told
+        # How many of the lost records have been reported to the node's log, and to the target.
+        self._lost_in_log = 0
+        self._lost_in_target = 0
         self._has_work = threading.Event()
         self._is_closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="audit", daemon=True)
@@ -151,15 +153,15 @@ class AuditQueue:
                     if self._is_closing.is_set():
                         self._has_work.set()
                     return
-            note = (
-                self._loss_line(lost - self._lost_in_target) if lost > self._lost_in_target else b""
-            )
+            unreported = lost - self._lost_in_target
+            note = self._loss_line(unreported) if unreported > 0 else b""
             try:
                 target.write(b"".join(batch) + note)
             except BatchRefusedError as error:
                 self._emit(AuditTargetFails(target.name, str(error)))
                 self._remove(batch, is_lost=True)
-                self._lost_in_target = self._lost_in_target if batch else lost
+                if not batch:  # the note itself was refused, so it must not be repeated
+                    self._lost_in_target = lost
             else:
                 self._remove(batch, is_lost=False)
                 self._lost_in_target = lost

@@ -20,25 +20,25 @@ async def _read_feed(context: AdminContext, request: api.GetFeed) -> api.FeedPag
         if after_ms > until_ms:  # the node has restarted with an earlier clock
             after_ms = 0
         answers = await core.ask_processes(FindRecords(request, after_ms, until_ms))
-        found = keep_newest(answers.values(), request.limit)
+        newest = keep_newest(answers.values(), request.limit)
         name = name_of(core.layout, core.me)
         return api.FeedPage(
-            records=[replace(record, node_name=name) for record in found.records],
+            records=[replace(record, node_name=name) for record in newest.records],
             cursor=format_cursor(context, {core.me: until_ms}),
-            skipped=found.skipped if after_ms else 0,
+            skipped=newest.skipped if after_ms else 0,
             unreachable=[],
         )
 
     pages, unreachable = await context.ask_nodes(request, read_here, only=request.node)
     for page in pages.values():
         positions |= parse_cursor(page.cursor)
-    found = keep_newest(
+    newest = keep_newest(
         (FoundRecords(page.records, page.skipped) for page in pages.values()), request.limit
     )
     return api.FeedPage(
-        records=found.records,
+        records=newest.records,
         cursor=format_cursor(context, positions),
-        skipped=found.skipped if request.cursor else 0,
+        skipped=newest.skipped if request.cursor else 0,
         unreachable=unreachable,
     )
 

@@ -72,12 +72,14 @@ class Recorder:
             return
         now_ms = self._runtime.steady_ms()
         is_counted = self.activity.is_wanted(now_ms)
-        if not (self.recent.is_wanted("request", now_ms) or is_counted or self._audit.is_on):
+        is_watched = self.recent.is_wanted("request", now_ms)
+        if not (is_watched or is_counted or self._audit.is_on):
             return
         record = _describe_request(event, self._now(), self._node_name)
         self._audit.put(record)
-        for key, version_id in event.deleted if self._audit.is_on else ():
-            self._audit.put_deletion(record, key, version_id)
+        if self._audit.is_on:
+            for key, version_id in event.deleted:
+                self._audit.put_deletion(record, key, version_id)
         self.recent.add("request", record, now_ms)
         if is_counted:
             self.activity.add(record, now_ms)
@@ -139,6 +141,8 @@ def _describe_request(event: Answered, time: datetime, node_name: str) -> Reques
 
 def _clean(text: str | None) -> str | None:
     """Shortens a client's text, and escapes lone surrogates, which would make the record impossible to encode."""
-    if text is None or text.isascii():
-        return text and text[:_MAX_TEXT]
+    if text is None:
+        return None
+    if text.isascii():
+        return text[:_MAX_TEXT]
     return text[:_MAX_TEXT].encode(errors="backslashreplace").decode()

@@ -92,7 +92,7 @@ class AuditFile:
         if 0 < self._rotate_bytes <= status.st_size:
             self._rotate(fd)
             fd = self._open()
-        data = b"\n" * self._is_torn + lines
+        data = b"\n" + lines if self._is_torn else lines
         sent = 0
         while sent < len(data):
             end = len(data) if stat.S_ISREG(status.st_mode) else end_of_piece(data, sent)
@@ -156,7 +156,8 @@ class AuditWebhook:
         if self._token_file:
             headers["authorization"] = _read_authorization(self._token_file)
         try:
-            self._client = self._client or httpx2.Client(timeout=_WEBHOOK_SECONDS)
+            if self._client is None:
+                self._client = httpx2.Client(timeout=_WEBHOOK_SECONDS)
         except (ValueError, ImportError, httpx2.InvalidURL) as error:
             # The error may quote the proxy's URL, with its password.
             raise OSError(f"{host}: the proxy that the environment names cannot be used") from error
