@@ -50,13 +50,11 @@ class ServedFile:
 
 def console_routes() -> list[BaseRoute]:
     """Reads the files, and returns the routes `/` and `/static/…`. Blocking."""
-    files = {
-        path.relative_to(STATIC_DIRECTORY).as_posix(): ServedFile(
-            path.read_bytes(), _MEDIA_TYPES[path.suffix]
-        )
-        for path in STATIC_DIRECTORY.rglob("*")
-        if path.suffix in _MEDIA_TYPES
-    }
+    files: dict[str, ServedFile] = {}
+    for path in STATIC_DIRECTORY.rglob("*"):
+        if path.suffix in _MEDIA_TYPES:
+            name = path.relative_to(STATIC_DIRECTORY).as_posix()
+            files[name] = ServedFile(path.read_bytes(), _MEDIA_TYPES[path.suffix])
     document = files.pop("index.html")
 
     async def serve(request: Request) -> Response:

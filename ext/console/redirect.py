@@ -34,7 +34,8 @@ def redirect_to_listener(
     browsed = find_browsed_host(head)
     if not browsed or not port or head.scheme != scheme:
         return None
-    names = {host, browsed.strip("[]")}
-    if host in _ANY_HOST or len(names) == 1 or names <= _LOOPBACK:
+    browsed_host = browsed.strip("[]")
+    are_both_loopback = host in _LOOPBACK and browsed_host in _LOOPBACK
+    if host in _ANY_HOST or host == browsed_host or are_both_loopback:
         return redirect_to(f"{scheme}://{browsed}:{port}", head)
     return None
