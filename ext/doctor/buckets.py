@@ -1,5 +1,6 @@
 """Names the buckets that need a decision because of what version 1.2, or a node without MinIO's dialect, has stored."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 import trio
@@ -40,42 +41,59 @@ async def check_buckets(
         has_dialect: The node applies the setting for leading slashes.
         has_old_imports: The store was formed below feature level 4, where imports renamed null versions.
     """
-    problems: list[str] = []
-    searches: dict[str, VersionPosition] = {}
-
-    async def check_slashes(bucket: Bucket) -> None:
-        with suppress(NotFoundError):
-            if problem := await _find_slash_problem(objects, bucket):
-                problems.append(f"bucket {bucket.name}: {problem.format(bucket.name)}")
-
-    async def search_next_page(bucket: Bucket) -> None:
-        with suppress(NotFoundError):
-            page = await objects.list_versions(
-                bucket, prefix=b"", delimiter=b"", start=searches[bucket.name], limit=_PAGE
-            )
-            if any(entry.version and _was_renamed(entry.version) for entry in page.entries):
-                problems.append(f"bucket {bucket.name}: {_RENAMED}")
-            elif page.resume is not None:
-                searches[bucket.name] = page.resume
-                return
-        del searches[bucket.name]
-
+    if not (has_dialect or has_old_imports):
+        return []
+    examination = _Examination(objects)
     notes = []
     try:
         with trio.fail_after(_READ_SECONDS):
-            buckets = await objects.list_buckets() if has_dialect or has_old_imports else []
-            await run_for_each(buckets if has_dialect else [], check_slashes, _BUCKETS_AT_ONCE)
-            for bucket in filter(_keeps_old_versions, buckets if has_old_imports else []):
-                searches[bucket.name] = VersionPosition(b"")
-            # The buckets take turns, so that a large one does not use up the time.
-            while left := [bucket for bucket in buckets if bucket.name in searches]:
-                await run_for_each(left, search_next_page, _BUCKETS_AT_ONCE)
+            buckets = await objects.list_buckets()
+            if has_dialect:
+                await run_for_each(buckets, examination.check_slashes, _BUCKETS_AT_ONCE)
+            if has_old_imports:
+                await examination.search_renamed_versions(buckets)
     except ClusterError:
-        problems.append("they cannot be read now, and were not all checked")
+        examination.problems.append("they cannot be read now, and were not all checked")
     except trio.TooSlowError:
-        rest = f"versions of {', '.join(searches)}" if searches else "buckets"
+        unfinished = ", ".join(examination.searches)
+        rest = f"versions of {unfinished}" if unfinished else "buckets"
         notes.append(CheckResult("buckets", "ok", f"there was only time to check the first {rest}"))
-    return [CheckResult("buckets", "warning", problem) for problem in sorted(problems)] + notes
+    problems = sorted(examination.problems)
+    return [CheckResult("buckets", "warning", problem) for problem in problems] + notes
+
+
+class _Examination:
+    """The results so far, which remain valid if the examination is cancelled. Deleted buckets are skipped."""
+
+    def __init__(self, objects: Objects) -> None:
+        self._objects = objects
+        self.problems: list[str] = []
+        self.searches: dict[str, VersionPosition] = {}  # the unfinished ones, by bucket
+
+    async def check_slashes(self, bucket: Bucket) -> None:
+        with suppress(NotFoundError):
+            if problem := await _find_slash_problem(self._objects, bucket):
+                self.problems.append(f"bucket {bucket.name}: {problem.format(bucket.name)}")
+
+    async def search_renamed_versions(self, buckets: Sequence[Bucket]) -> None:
+        """Reads one page of each bucket in turn, so that a large one does not use up the time."""
+        unfinished = [bucket for bucket in buckets if _keeps_old_versions(bucket)]
+        self.searches = {bucket.name: VersionPosition(b"") for bucket in unfinished}
+        while unfinished:
+            await run_for_each(unfinished, self._search_next_page, _BUCKETS_AT_ONCE)
+            unfinished = [bucket for bucket in unfinished if bucket.name in self.searches]
+
+    async def _search_next_page(self, bucket: Bucket) -> None:
+        with suppress(NotFoundError):
+            page = await self._objects.list_versions(
+                bucket, prefix=b"", delimiter=b"", start=self.searches[bucket.name], limit=_PAGE
+            )
+            if any(entry.version and _was_renamed(entry.version) for entry in page.entries):
+                self.problems.append(f"bucket {bucket.name}: {_RENAMED}")
+            elif page.resume is not None:
+                self.searches[bucket.name] = page.resume
+                return
+        del self.searches[bucket.name]
 
 
 async def _find_slash_problem(objects: Objects, bucket: Bucket) -> str:
@@ -89,12 +107,14 @@ async def _find_slash_problem(objects: Objects, bucket: Bucket) -> str:
 
 def _keeps_old_versions(bucket: Bucket) -> bool:
     """Returns whether versioning is suspended, and no lifecycle rule removes all noncurrent versions."""
-    return bucket.versioning is Versioning.SUSPENDED and not any(
-        rule.enabled
-        and rule.old_days is not None
-        and not (rule.old_kept or rule.prefix or rule.tags or rule.above or rule.below)
-        for rule in settings_of(bucket).lifecycle
-    )
+    if bucket.versioning is not Versioning.SUSPENDED:
+        return False
+    for rule in settings_of(bucket).lifecycle:
+        expires_old_versions = rule.enabled and rule.old_days is not None
+        has_exceptions = rule.old_kept or rule.prefix or rule.tags or rule.above or rule.below
+        if expires_old_versions and not has_exceptions:
+            return False
+    return True
 
 
 def _was_renamed(version: Version) -> bool:

@@ -25,11 +25,10 @@ _SECONDS = 1.5  # the node that was asked waits five seconds for all checks
 async def examine_disks(node: Node) -> list[CheckResult]:
     """Returns the findings about the node's hardware, and about the file systems of its external indexes."""
     core = node.core
-    drives = [one for one in node.drives if isinstance(one, LocalDrive)]
+    drives = [drive for drive in node.drives if isinstance(drive, LocalDrive)]
+    refs = [DriveRef(drive.drive_id, core.me) for drive in drives]
     with trio.move_on_after(_SECONDS), suppress(OSError):  # the check "health" reports such a disk
-        inventory = await take_inventory(
-            core.registers, core.layout_drives, [DriveRef(one.drive_id, core.me) for one in drives]
-        )
+        inventory = await take_inventory(core.registers, core.layout_drives, refs)
         work = partial(_examine, drives, inventory, node.slots.settings.index_directories)
         return await trio.to_thread.run_sync(work, abandon_on_cancel=True)
     return [CheckResult("hardware", "ok", "it was not checked, because a disk is busy or fails")]
@@ -39,9 +38,10 @@ def _examine(
     drives: Sequence[LocalDrive], inventory: Inventory, directories: Sequence[Path]
 ) -> list[CheckResult]:
     mounts = read_mounts()
-    described = [_describe(one, inventory, mounts) for one in drives]
+    described = [_describe(drive, inventory, mounts) for drive in drives]
     findings = list(check_hardware(described, memory_bytes(), list(map(str, directories))))
-    for directory in sorted({one.index_directory for one in described} - {""}):
+    external_directories = {drive.index_directory for drive in described if drive.index_directory}
+    for directory in sorted(external_directories):
         findings += check_mounts(mounts, [inspect_drive_directory(directory)])
     return findings
 

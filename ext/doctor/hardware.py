@@ -14,11 +14,8 @@ CACHE_BYTES_PER_ROW = 30  # of page cache, with which a lookup takes two reads (
 CACHE_SHARE = 0.5  # of a node's memory; the rest is for processes and file systems
 # Of one hard disk in a single node, by the size of the objects.
 REBUILD_MB_PER_SECOND = {"16 MiB": 67.0, "1 MiB": 27.0}
-SMALL_PUT_KIB = {
-    "xfs": 42,
-    "ext4": 44,
-    "btrfs": 148,
-}  # written to each index for a lone PUT of 4 KiB
+# Written to each index for a lone PUT of 4 KiB.
+SMALL_PUT_KIB = {"xfs": 42, "ext4": 44, "btrfs": 148}
 PUTS_PER_SECOND = 10  # the load for which wear is stated
 FILE_SYSTEM_ADVICE = (
     f"Prefer XFS or ext4. For small objects, Btrfs writes {SMALL_PUT_KIB['btrfs'] / SMALL_PUT_KIB['xfs']:.1f} times as "
@@ -55,18 +52,18 @@ def check_hardware(
     drives: Sequence[DriveHardware], memory_bytes: int, index_directories: Sequence[str]
 ) -> Iterator[CheckResult]:
     """Yields the warnings and the estimates for one node."""
-    rows = sum(one.rows for one in drives if one.is_index_rotational)
-    if (needed := rows * CACHE_BYTES_PER_ROW / CACHE_SHARE) > memory_bytes:
+    rows = sum(drive.rows for drive in drives if drive.is_index_rotational)
+    needed = rows * CACHE_BYTES_PER_ROW / CACHE_SHARE
+    if needed > memory_bytes:
         problem = (
             f"the indexes on hard disks have {rows:,} rows, for which the node should have {needed / 1e9:.1f} GB of "
             f"memory instead of {memory_bytes / 1e9:.1f}: add memory, or move them to SSDs"
         )
         yield CheckResult("hardware", "warning", problem)
-    if index_directories and (
-        count := sum(one.is_rotational and not one.index_directory for one in drives)
-    ):
+    unmoved = sum(drive.is_rotational and not drive.index_directory for drive in drives)
+    if index_directories and unmoved:
         problem = (
-            f"node.index_directories is set, but {count} of the node's hard disks hold their own index: run "
+            f"node.index_directories is set, but {unmoved} of the node's hard disks hold their own index: run "
             "`storectl drive move-index`"
         )
         yield CheckResult("hardware", "warning", problem)
@@ -75,18 +72,22 @@ def check_hardware(
 
 
 def _advise(drives: Sequence[DriveHardware]) -> Iterator[str]:
-    if kinds := sorted({one.file_system for one in drives} & {"btrfs", "zfs"}):
-        yield f"some indexes are on {' and '.join(kinds)}. {FILE_SYSTEM_ADVICE}"
-    if fullest := max((one.stored_bytes for one in drives if one.is_rotational), default=0):
+    discouraged = {drive.file_system for drive in drives} & {"btrfs", "zfs"}
+    if discouraged:
+        yield f"some indexes are on {' and '.join(sorted(discouraged))}. {FILE_SYSTEM_ADVICE}"
+    fullest_bytes = max((drive.stored_bytes for drive in drives if drive.is_rotational), default=0)
+    if fullest_bytes:
         times = (
-            f"{estimate_rebuild(fullest, size)} with objects of {size}"
+            f"{estimate_rebuild(fullest_bytes, size)} with objects of {size}"
             for size in REBUILD_MB_PER_SECOND
         )
         yield f"a rebuild of the fullest hard disk takes about {' or '.join(times)}, according to model disks"
-    for directory in sorted({one.index_directory for one in drives} - {""}):
-        kinds = [one.file_system for one in drives if one.index_directory == directory]
-        if kinds[0] in SMALL_PUT_KIB:
+    for directory in sorted({drive.index_directory for drive in drives if drive.index_directory}):
+        sharing = [drive for drive in drives if drive.index_directory == directory]
+        file_system = sharing[0].file_system
+        if file_system in SMALL_PUT_KIB:
+            terabytes = estimate_wear(file_system, len(sharing))
             yield (
-                f"{PUTS_PER_SECOND} small PUTs a second write up to {estimate_wear(kinds[0], len(kinds)):.0f} TB a "
-                f"year to {directory}: compare that with the rated endurance of its SSD"
+                f"{PUTS_PER_SECOND} small PUTs a second write up to {terabytes:.0f} TB a year to {directory}: "
+                "compare that with the rated endurance of its SSD"
             )

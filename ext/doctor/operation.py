@@ -77,8 +77,10 @@ def diagnosis_operation(
         )
         ordered = []
         for check in get_args(CheckName):
-            found = [finding for finding in findings if finding.check == check]
-            ordered += found or [CheckResult(check, "ok", _ALL_IS_WELL[check])]
+            results = [finding for finding in findings if finding.check == check]
+            if not results:
+                results.append(CheckResult(check, "ok", _ALL_IS_WELL[check]))
+            ordered += results
         return Diagnosis(ordered, systems)
 
     return AdminOperation(GetDiagnosis, diagnose)
@@ -100,10 +102,13 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
         ]
         return Diagnosis(findings, [system])
 
-    found = await trio.to_thread.run_sync(examine_machine, abandon_on_cancel=True)
+    machine = await trio.to_thread.run_sync(examine_machine, abandon_on_cancel=True)
     answers = (await core.ask_processes(CheckAuditLog())).values()
     problems = dict.fromkeys(problem for answer in answers for problem in answer)
-    findings = [*found.findings, *(CheckResult("audit", "error", problem) for problem in problems)]
+    findings = [
+        *machine.findings,
+        *(CheckResult("audit", "error", problem) for problem in problems),
+    ]
     findings += await examine_disks(node)
     if fault := warn_of_state_fault(node):
         findings.append(CheckResult("health", "warning", fault))
@@ -111,24 +116,24 @@ async def _examine(node: Node, config: Config) -> Diagnosis:
         findings.append(CheckResult("backup", "error", outdated))
     elif unchecked := node.describe_unchecked_key():
         findings.append(CheckResult("backup", "warning", unchecked))
-    return Diagnosis([replace(finding, node_name=name) for finding in findings], found.nodes)
+    return Diagnosis([replace(finding, node_name=name) for finding in findings], machine.nodes)
 
 
 async def _inspect_drives(node: Node) -> list[InspectedDrive]:
     """Inspects the drives in service. One that hangs or fails is left out, because the check "health" reports it."""
-    found: list[InspectedDrive] = []
+    inspected: list[InspectedDrive] = []
 
     async def inspect(drive: Drive) -> None:
         with suppress(OSError):
             work = partial(inspect_drive_directory, (await drive.status()).path)
-            found.append(await trio.to_thread.run_sync(work, abandon_on_cancel=True))
+            inspected.append(await trio.to_thread.run_sync(work, abandon_on_cancel=True))
 
     with trio.move_on_after(_DISK_SECONDS):
         async with trio.open_nursery() as nursery:
             for drive in node.drives:
                 if drive.state in ANSWERING:
                     nursery.start_soon(inspect, drive)
-    return sorted(found, key=lambda directory: directory.path)
+    return sorted(inspected, key=lambda directory: directory.path)
 
 
 def compare_systems(systems: Sequence[NodeSystem], silent: Sequence[str]) -> Iterator[CheckResult]:
@@ -153,23 +158,20 @@ def compare_systems(systems: Sequence[NodeSystem], silent: Sequence[str]) -> Ite
 
 async def _examine_cluster(node: Node) -> list[CheckResult]:
     """Sorts the warnings of the cluster's status into the checks, and adds those about clocks."""
-    drives = await node.core.drive_statuses()
+    drives = {drive.drive: drive for drive in await node.core.drive_statuses()}
     status = await describe_cluster(node)
-    by_id = {one.drive: one for one in drives}
-    sets = [
-        [by_id[one.drive] for one in some.positions if one.drive in by_id]
-        for some in list_narrow_sets(node.layout)
-    ]
-    findings = [
-        CheckResult("drives", "warning", text) for text in map(describe_unequal, sets) if text
-    ]
+    findings = []
+    for partition in list_narrow_sets(node.layout):
+        members = [drives[ref.drive] for ref in partition.positions if ref.drive in drives]
+        if problem := describe_unequal(members):
+            findings.append(CheckResult("drives", "warning", problem))
+    clock_problems = node.core.clock_watch.problems().values()
+    findings += [CheckResult("clocks", "error", problem) for problem in clock_problems]
+    reported = {finding.message for finding in findings}
+    # The node reports these two when it examines itself.
+    reported |= {node.describe_outdated_secrets(), warn_of_state_fault(node)}
     findings += [
-        CheckResult("clocks", "error", text) for text in node.core.clock_watch.problems().values()
-    ]
-    sorted_out = {finding.message for finding in findings} | {node.describe_outdated_secrets()}
-    sorted_out.add(warn_of_state_fault(node))
-    findings += [
-        CheckResult("health", "warning", text) for text in status.warnings if text not in sorted_out
+        CheckResult("health", "warning", text) for text in status.warnings if text not in reported
     ]
     return [*check_service(status), *findings]
 
@@ -186,9 +188,12 @@ def check_service(status: ClusterStatus) -> Iterator[CheckResult]:
         yield CheckResult(
             "health", "error", "copies on a tier are lost: `storectl heal status` lists them"
         )
-    asked = next((one.name for one in status.nodes if one.is_asked), "the node that was asked")
+    asked = next(
+        (member.name for member in status.nodes if member.is_asked), "the node that was asked"
+    )
     for member in status.nodes:
-        if abs(ahead_ms := member.clock_ahead_ms or 0) > _SKEW_MS:
+        ahead_ms = member.clock_ahead_ms or 0
+        if abs(ahead_ms) > _SKEW_MS:
             offset = f"{abs(ahead_ms) / 1000:.1f} s {'ahead of' if ahead_ms > 0 else 'behind'}"
             problem = f"its clock is {offset} that of {asked}: synchronize the machines with NTP"
             yield CheckResult("clocks", "warning", problem, member.name)

@@ -27,7 +27,8 @@ async def check_policies(node: Node, actions: Sequence[str]) -> list[CheckResult
     except (ClusterError, trio.TooSlowError):
         return [CheckResult("policies", "warning", "they cannot be read now, and were not checked")]
     problems = await node.directory.editor.runtime.offload(partial(_list_problems, checks))
-    if (more := len(problems) - _MAX_FINDINGS) > 0:
+    more = len(problems) - _MAX_FINDINGS
+    if more > 0:
         problems[_MAX_FINDINGS:] = [f"{more} more will be named when these have been corrected"]
     return [CheckResult("policies", "warning", problem) for problem in problems]
 
@@ -35,9 +36,9 @@ async def check_policies(node: Node, actions: Sequence[str]) -> list[CheckResult
 async def _collect(node: Node, actions: Sequence[str]) -> _Checks:
     directory = node.directory
     validate = partial(validate_policy, actions=actions)
-    checks: _Checks = {
-        f"policy {one.name}": partial(validate, one.document) for one in await directory.policies()
-    }
+    checks: _Checks = {}
+    for policy in await directory.policies():
+        checks[f"policy {policy.name}"] = partial(validate, policy.document)
     roles = await directory.roles.list()
     holders: dict[str, Sequence[WithPolicies]] = {
         "user": await directory.users(),
@@ -45,9 +46,11 @@ async def _collect(node: Node, actions: Sequence[str]) -> _Checks:
         "role": roles,
     }
     for kind, records in holders.items():
-        for one in records:
-            for name, document in one.inline_policies:
-                checks[f"inline policy {name} of {kind} {one.name}"] = partial(validate, document)
+        for holder in records:
+            for name, document in holder.inline_policies:
+                checks[f"inline policy {name} of {kind} {holder.name}"] = partial(
+                    validate, document
+                )
     for role in roles:
         checks[f"trust policy of role {role.name}"] = partial(
             validate_trust_policy, role.trust_policy
