@@ -41,7 +41,9 @@ class GrpcCall:
 
     def __init__(self, context: grpc.ServicerContext, token: trio.lowlevel.TrioToken) -> None:
         # The peer looks like "ipv4:10.0.0.5:4711" or "ipv6:%5B::1%5D:4711".
-        self.remote = unquote(context.peer()).partition(":")[2].rpartition(":")[0].strip("[]")
+        _, _, address = unquote(context.peer()).partition(":")
+        host, _, _ = address.rpartition(":")
+        self.remote = host.strip("[]")
         self.headers = Headers(
             (name.encode(), value.encode(errors="replace"))
             for name, value in context.invocation_metadata()
@@ -59,7 +61,10 @@ class GrpcCall:
         """Performs the steps that the task asks for, until `finish`. It yields the messages to send. Blocking."""
         if not self._context.add_callback(self._report_end):
             self._report_end()
-        while not isinstance(step := self._steps.get(), CallStatus):
+        while True:
+            step = self._steps.get()
+            if isinstance(step, CallStatus):
+                break
             received = None
             if step is _Step.READ:
                 received = next(requests, None)

@@ -113,11 +113,14 @@ class GrpcExchange:
             for name, value in self.call.headers.items
             if name.startswith(b"x-amz-") or name in _PASSED_ON
         ]
-        for name in _RESERVED.intersection(name for name, _ in items):
-            raise S3Error("InvalidArgument", f"The metadata {name.decode()} cannot be used here.")
+        for name, _ in items:
+            if name in _RESERVED:
+                problem = f"The metadata {name.decode()} cannot be used here."
+                raise S3Error("InvalidArgument", problem)
         items += [(name.lower().encode(), text.encode()) for name, text in (headers or {}).items()]
         query = tuple(query)
-        if sum(map(len, chain((bucket or "", key or ""), *query, *items))) > MAX_HEAD_BYTES:
+        fields = chain((bucket or "", key or ""), *query, *items)
+        if sum(map(len, fields)) > MAX_HEAD_BYTES:
             raise S3Error("InvalidArgument", "The fields of the request are too long.")
         for name, value in items:
             if not is_header(name, value):

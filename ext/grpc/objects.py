@@ -55,11 +55,14 @@ async def _get(exchange: GrpcExchange, request: Any) -> None:
         )
     )
     size = len(response.body) if isinstance(response.body, bytes) else response.length
-    unsent = [PROTO.GetResponse(object=_describe(request.key, headers_of(response), size))]
+    description = PROTO.GetResponse(object=_describe(request.key, headers_of(response), size))
+    has_begun = False
 
     async def send(data: bytes) -> None:
-        if unsent:
-            await exchange.send(unsent.pop())
+        nonlocal has_begun
+        if not has_begun:
+            has_begun = True
+            await exchange.send(description)
         if data:
             await exchange.send(PROTO.GetResponse(data=data))
 
@@ -119,7 +122,9 @@ async def _list(exchange: GrpcExchange, request: Any) -> Any:
         )
         for entry in page.iterfind("{*}Contents")
     ]
-    prefixes = [unquote(one.text or "") for one in page.iterfind("{*}CommonPrefixes/{*}Prefix")]
+    prefixes = [
+        unquote(prefix.text or "") for prefix in page.iterfind("{*}CommonPrefixes/{*}Prefix")
+    ]
     token = page.findtext("{*}NextContinuationToken")
     return PROTO.ListResponse(objects=objects, prefixes=prefixes, next_page_token=token)
 
@@ -152,8 +157,9 @@ def _range_header(offset: int, length: int) -> dict[str, str]:
         if length:
             raise S3Error("InvalidArgument", "A negative offset cannot be combined with a length.")
         return {"range": f"bytes={offset}"}
-    last = offset + length - 1 if length else ""
-    return {"range": f"bytes={offset}-{last}"} if offset or length else {}
+    if length:
+        return {"range": f"bytes={offset}-{offset + length - 1}"}
+    return {"range": f"bytes={offset}-"} if offset else {}
 
 
 def _describe(key: str, headers: Mapping[str, str], length: int | None) -> Any:

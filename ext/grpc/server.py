@@ -68,7 +68,9 @@ class GrpcServer:
         self._server = grpc.server(
             self._threads, options=_options(config), maximum_concurrent_rpcs=threads
         )
-        paths = [f"/{OBJECTS_SERVICE.full_name}/{one.name}" for one in OBJECTS_SERVICE.methods]
+        paths = [
+            f"/{OBJECTS_SERVICE.full_name}/{method.name}" for method in OBJECTS_SERVICE.methods
+        ]
         for path in (*paths, *self._standard.methods):
             # All methods look alike on the wire. For a unary one, the library would wait for the request before the
             # token is checked, and without a time limit.
@@ -98,9 +100,10 @@ class GrpcServer:
 
     def _open_port(self, config: Config) -> str:
         assert config.grpc_address is not None
-        (host, port) = config.grpc_address
+        host, port = config.grpc_address
         certificate = self._site.certificate
-        address = f"[{host or '::'}]:{port}" if ":" in host or not host else f"{host}:{port}"
+        bound_host = host or "::"
+        address = f"[{bound_host}]:{port}" if ":" in bound_host else f"{bound_host}:{port}"
         try:
             if certificate is None:
                 port = self._server.add_insecure_port(address)
@@ -166,8 +169,9 @@ class GrpcServer:
         self._count_open(1)
         try:
             kind = getattr(PROTO, OBJECTS_SERVICE.methods_by_name[name].input_type.name)
-            request = decode_message(kind, await call.receive(exchange.limits.upload_pause_seconds))
-            if (response := await OBJECT_METHODS[name](exchange, request)) is not None:
+            data = await call.receive(exchange.limits.upload_pause_seconds)
+            response = await OBJECT_METHODS[name](exchange, decode_message(kind, data))
+            if response is not None:
                 await exchange.send(response)
         finally:
             self._count_open(-1)
@@ -180,7 +184,7 @@ class GrpcServer:
     async def _authenticate(self, call: GrpcCall) -> GrpcExchange:
         """Checks the token before any message is read. Raises S3Error, HeadError or ClusterError."""
         site = self._site
-        limits = self._site.limits()
+        limits = site.limits()
         s3 = site.port.find_s3()
         head = limits.proxies.resolve(
             RequestHead(
@@ -244,7 +248,8 @@ def _credentials(certificate: Certificate) -> grpc.ServerCredentials:
         pem = certificate.pem
         if pem == in_use:
             return None
-        chain, key = in_use = pem
+        in_use = pem
+        chain, key = pem
         return grpc.ssl_server_certificate_configuration([(key, chain)])
 
     initial = fetch_if_changed()

@@ -73,7 +73,8 @@ class StandardServices:
             is_last = False
             while not (call.has_ended or is_last):
                 is_last = self._site.is_stopping.is_set()
-                if (health := await self._health_of(request.service)) != sent:
+                health = await self._health_of(request.service)
+                if health != sent:
                     await call.send(health.SerializeToString(), self._seconds)
                     sent = health
                 with trio.move_on_after(_POLL_SECONDS):
@@ -83,7 +84,9 @@ class StandardServices:
     async def _health_of(self, service: str) -> HealthCheckResponse:
         if service not in {"", OBJECTS_SERVICE.full_name}:
             return HealthCheckResponse(status="SERVICE_UNKNOWN")
-        is_ready = not self._site.is_stopping.is_set() and (await self._site.port.health.ready())[0]
+        if self._site.is_stopping.is_set():
+            return HealthCheckResponse(status="NOT_SERVING")
+        is_ready, _ = await self._site.port.health.ready()
         return HealthCheckResponse(status="SERVING" if is_ready else "NOT_SERVING")
 
     async def _reflect(self, call: GrpcCall) -> CallStatus:

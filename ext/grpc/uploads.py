@@ -30,8 +30,12 @@ _OF_EVERY_REQUEST = (
 
 def condition_headers(if_match: str, *, if_absent: bool = False) -> dict[str, str]:
     """Returns the headers for the fields of these names."""
-    headers = {"if-match": f'"{if_match}"'} if if_match else {}
-    return headers | ({"if-none-match": "*"} if if_absent else {})
+    headers = {}
+    if if_match:
+        headers["if-match"] = f'"{if_match}"'
+    if if_absent:
+        headers["if-none-match"] = "*"
+    return headers
 
 
 async def put_from_stream(exchange: GrpcExchange, first: Any) -> Any:
@@ -79,10 +83,11 @@ class _PutStream:
         """Waits for data or for the end, and loses nothing if it is cancelled. Raises S3Error or BodyError."""
         while not self._pending and not self._has_ended:
             self._accept(await self._receive())
-        if self.size is not None and (
-            self.received > self.size or (self._has_last and self.received < self.size)
-        ):
-            raise S3Error("IncompleteBody", f"The data does not have the size {self.size}.")
+        if self.size is not None:
+            is_too_long = self.received > self.size
+            is_too_short = self._has_last and self.received < self.size
+            if is_too_long or is_too_short:
+                raise S3Error("IncompleteBody", f"The data does not have the size {self.size}.")
         return bool(self._pending)
 
     def take(self, buffer: memoryview) -> int:
@@ -153,7 +158,7 @@ async def _put_in_parts(
     upload = ("uploadId", created.findtext("{*}UploadId", ""))
 
     def of_upload(method: str, *query: tuple[str, str], kept: tuple[bytes, ...]) -> S3Call:
-        headers = Headers(item for item in conditional if item[0].startswith(kept))
+        headers = Headers((name, value) for name, value in conditional if name.startswith(kept))
         return S3Call(method, *address, query=(upload, *query), headers=headers)
 
     try:
@@ -161,12 +166,7 @@ async def _put_in_parts(
         for number in count(1):
             call = of_upload("PUT", ("partNumber", str(number)), kept=_OF_EVERY_REQUEST)
             headers, _ = await exchange.ask(call, _StreamBody(stream, limit=part_size))
-            fields = element("PartNumber", number) + element("ETag", headers["etag"])
-            for algorithm in ALGORITHMS.values():
-                fields += element(
-                    f"Checksum{algorithm.name}", headers.get(algorithm.header.decode())
-                )
-            parts.append(f"<Part>{fields}</Part>")
+            parts.append(_part_xml(number, headers))
             if not await stream.has_more():
                 break
         body = BytesBody(document("CompleteMultipartUpload", "".join(parts)))
@@ -179,3 +179,11 @@ async def _put_in_parts(
             read_document(await exchange.s3.run(abort, exchange.caller))
         raise
     return result.findtext("{*}ETag", ""), headers
+
+
+def _part_xml(number: int, headers: dict[str, str]) -> str:
+    """Returns the Part of a CompleteMultipartUpload, given the headers of the response to its UploadPart."""
+    fields = element("PartNumber", number) + element("ETag", headers["etag"])
+    for algorithm in ALGORITHMS.values():
+        fields += element(f"Checksum{algorithm.name}", headers.get(algorithm.header.decode()))
+    return f"<Part>{fields}</Part>"

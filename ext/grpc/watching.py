@@ -13,9 +13,9 @@ from s3.errors import S3Error
 
 async def watch_for_call(exchange: GrpcExchange, request: Any) -> None:
     """Implements Watch; see ext.grpc.objects. It ends with an error when the caller loses its permission."""
-    for unknown in sorted(set(request.events) - EVENT_PATTERNS):
-        known = ", ".join(sorted(one for one in EVENT_PATTERNS if one.endswith("*")))
-        raise S3Error("InvalidArgument", f"{unknown} is not an event. Try one of {known}.")
+    if unknown := set(request.events) - EVENT_PATTERNS:
+        groups = ", ".join(sorted(pattern for pattern in EVENT_PATTERNS if pattern.endswith("*")))
+        raise S3Error("InvalidArgument", f"{min(unknown)} is not an event. Try one of {groups}.")
     query = [("events", name) for name in sorted(set(request.events) or EVENT_PATTERNS)]
     query += [("prefix", request.prefix), ("suffix", request.suffix)]
     headers = {"x-amz-security-token": exchange.session_token}
