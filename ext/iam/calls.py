@@ -81,8 +81,11 @@ class IamCall:
 
     async def read(self, kind: type[_E], name: str) -> _E | None:
         """Returns a record, or None if it is missing or belongs to another account."""
-        found = await read_record(self.directory.editor.registers, register_of(kind, name), kind)
-        return found[0] if found is not None and self.is_own(found[0]) else None
+        stored = await read_record(self.directory.editor.registers, register_of(kind, name), kind)
+        if stored is None:
+            return None
+        record, _ = stored
+        return record if self.is_own(record) else None
 
     def is_own(self, record: IamEntity) -> bool:
         """Returns whether a record is in the caller's account. Groups and policies belong to no account."""
@@ -106,8 +109,8 @@ class IamCall:
     async def names(self, kind: type[_E]) -> list[str]:
         """Lists the names of all records of a kind, in any account."""
         prefix = register_of(kind, "")
-        found = await list_names(self.directory.editor.registers, prefix)
-        return [name.removeprefix(prefix).decode() for name in found]
+        register_names = await list_names(self.directory.editor.registers, prefix)
+        return [name.removeprefix(prefix).decode() for name in register_names]
 
     def has_path(self, record: IamEntity) -> bool:
         """Returns whether the parameter PathPrefix selects a record."""
@@ -128,14 +131,14 @@ class IamCall:
         self, list_name: str, names: Iterable[str], describe: Callable[[str], Awaitable[str]]
     ) -> str:
         """Returns the page that Marker and MaxItems select. It describes only as many names as the page needs."""
-        found = dict[str, str]()
+        contents = dict[str, str]()
         marker = self.given.optional("Marker") or ""
         for name in sorted(name for name in names if name > marker):
             if content := await describe(name):
-                found[name] = content
-            if len(found) > self._page_size():
+                contents[name] = content
+            if len(contents) > self._page_size():
                 break
-        return self.page(list_name, found)
+        return self.page(list_name, contents)
 
     def page(self, list_name: str, contents: dict[str, str]) -> str:
         """Returns the page that Marker and MaxItems select from the contents of a list's members, by their names."""
@@ -147,7 +150,9 @@ class IamCall:
         marker = self.given.optional("Marker") or ""
         size = self._page_size()
         rest = sorted(name for name in names if name > marker)
-        return rest[:size], page_end(rest[size - 1] if len(rest) > size else None)
+        page = rest[:size]
+        next_marker = page[-1] if len(rest) > size else None
+        return page, page_end(next_marker)
 
     def _page_size(self) -> int:
         return min(self.given.number("MaxItems", _DEFAULT_ITEMS), _MAX_ITEMS)

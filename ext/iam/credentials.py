@@ -54,7 +54,10 @@ async def _list_keys(call: IamCall) -> str:
 async def _update_key(call: IamCall) -> None:
     is_active = call.given.choice("Status", "Active", "Inactive") == "Active"
     key = await _find_key(call, await call.find_user_or_caller(), call.given.text("AccessKeyId"))
-    await call.run((iam.EnableAccessKey if is_active else iam.DisableAccessKey)(key.key_id))
+    if is_active:
+        await call.run(iam.EnableAccessKey(key.key_id))
+    else:
+        await call.run(iam.DisableAccessKey(key.key_id))
 
 
 async def _delete_key(call: IamCall) -> None:

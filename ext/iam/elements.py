@@ -24,7 +24,8 @@ def derived_id(prefix: str, *parts: object) -> str:
 
 def members(name: str, contents: Iterable[str]) -> str:
     """Returns a list, given the content of each member in XML."""
-    return f"<{name}>{''.join(f'<member>{content}</member>' for content in contents)}</{name}>"
+    elements = "".join(f"<member>{content}</member>" for content in contents)
+    return f"<{name}>{elements}</{name}>"
 
 
 def page_end(marker: str | None) -> str:
@@ -45,7 +46,9 @@ def tag_fields(tags: Iterable[tuple[str, str]]) -> dict[str, str]:
 def detail_fields(details: Details) -> str:
     """Returns the path, and the description and the tags if there are any."""
     fields = element("Path", details.path) + element("Description", details.description or None)
-    return fields + (members("Tags", tag_fields(details.tags).values()) if details.tags else "")
+    if details.tags:
+        fields += members("Tags", tag_fields(details.tags).values())
+    return fields
 
 
 def user_fields(user: User) -> str:

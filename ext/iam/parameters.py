@@ -10,7 +10,9 @@ from s3.query_protocol import QueryError
 
 PAGING = "Marker MaxItems"
 _LISTS = frozenset({"ClientIDList", "TagKeys", "Tags", "ThumbprintList"})
-_MEMBER = re.compile(r"(\w+)\.member\.([1-9][0-9]{0,2})(?:\.(Key|Value))?")
+_MEMBER = re.compile(
+    r"(?P<list>\w+)\.member\.(?P<number>[1-9][0-9]{0,2})(?:\.(?P<part>Key|Value))?"
+)
 _NAME = re.compile(r"[!-.0-~]{1,128}")  # wider than new names, to reach all that exist
 
 
@@ -23,16 +25,24 @@ class IamParameters:
         self._lists: dict[str, dict[int, dict[str, str]]] = {}
         for field, value in fields.items():
             member = _MEMBER.fullmatch(field)
-            name = member[1] if member else field
+            name = member["list"] if member else field
             if name not in accepted:
                 raise _invalid(f"storectl does not support the parameter {field:.64}")
-            if member and name in _LISTS and bool(member[3]) == (name == "Tags"):
-                entry = self._lists.setdefault(name, {}).setdefault(int(member[2]), {})
-                entry[member[3] or ""] = value
-            elif member or (value and name in _LISTS):  # an empty list is a field without a value
+            if member:
+                self._add_member(member, value)
+            elif value and name in _LISTS:  # only an empty list is a plain field, without a value
                 raise _invalid(f"the parameter {field} is malformed")
             else:
                 self._texts[name] = value
+
+    def _add_member(self, field: re.Match[str], value: str) -> None:
+        name = field["list"]
+        part = field["part"] or ""
+        needs_part = name == "Tags"  # the members of the other lists are plain texts
+        if name not in _LISTS or bool(part) != needs_part:
+            raise _invalid(f"the parameter {field.string} is malformed")
+        members = self._lists.setdefault(name, {})
+        members.setdefault(int(field["number"]), {})[part] = value
 
     def optional(self, name: str) -> str | None:
         """Returns the value of a parameter, or None if it is not given."""
@@ -46,7 +56,8 @@ class IamParameters:
 
     def name(self, name: str) -> str:
         """Returns a required parameter that names something."""
-        if not _NAME.fullmatch(value := self.text(name)):
+        value = self.text(name)
+        if not _NAME.fullmatch(value):
             raise _invalid(f"the parameter {name} is not a valid name")
         return value
 
@@ -70,13 +81,13 @@ class IamParameters:
 
     def texts(self, name: str) -> tuple[str, ...]:
         """Returns a list of texts."""
-        return tuple(entry[""] for _, entry in sorted(self._lists.get(name, {}).items()))
+        return tuple(member[""] for _, member in sorted(self._lists.get(name, {}).items()))
 
     def tags(self) -> dict[str, str]:
         """Returns the list Tags."""
-        entries = self._lists.get("Tags", {}).values()
-        tags = {entry.get("Key", ""): entry.get("Value", "") for entry in entries}
-        if len(tags) < len(entries):
+        members = self._lists.get("Tags", {}).values()
+        tags = {member.get("Key", ""): member.get("Value", "") for member in members}
+        if len(tags) < len(members):
             raise QueryError("InvalidInput", "two tags have the same key")
         return tags
 

@@ -96,8 +96,11 @@ async def _list(call: IamCall) -> str:
             "InvalidInput", "storectl does not support OnlyAttached: use ListEntitiesForPolicy"
         )
     scope = call.given.choice("Scope", "All", "AWS", "Local", default="All")
-    names = [] if scope == "AWS" else await call.names(Policy)
-    names += () if scope == "Local" else BUILT_IN
+    names: list[str] = []
+    if scope != "AWS":
+        names += await call.names(Policy)
+    if scope != "Local":
+        names += BUILT_IN
     return await call.list_lazily("Policies", names, describe)
 
 
@@ -114,14 +117,15 @@ async def _list_holders(call: IamCall) -> str:
         *await directory.groups(),
         *await directory.roles.list(),
     ]
-    holders = [
-        f"{IAM_NOUNS[type(one)]}/{one.name}"
-        for one in everyone
-        if policy.name in one.policies and call.is_own(one) and call.has_path(one)
+    # The three lists share one marker, so they are paged as one, with names such as "User/ann".
+    labels = [
+        f"{IAM_NOUNS[type(holder)]}/{holder.name}"
+        for holder in everyone
+        if policy.name in holder.policies and call.is_own(holder) and call.has_path(holder)
     ]
-    page, result = call.select(one for one in holders if one.startswith(wanted))
+    page, result = call.select(label for label in labels if label.startswith(wanted))
     for noun in ("User", "Group", "Role"):
-        names = [one.partition("/")[2] for one in page if one.startswith(noun)]
+        names = [label.partition("/")[2] for label in page if label.startswith(noun)]
         result += members(f"Policy{noun}s", (element(f"{noun}Name", name) for name in names))
     return result
 

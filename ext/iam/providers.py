@@ -24,28 +24,27 @@ def _arn_of(issuer: str) -> str:
     return entity_arn(f"oidc-provider/{short_issuer(issuer)}")
 
 
-async def _own(call: IamCall) -> list[Provider]:
-    return [
-        one for one in await call.directory.providers() if one.account == call.caller.identity.owner
-    ]
+async def _list_own(call: IamCall) -> list[Provider]:
+    providers = await call.directory.providers()
+    return [provider for provider in providers if provider.account == call.caller.identity.owner]
 
 
 async def _find(call: IamCall) -> Provider:
     arn = call.given.text(_ARN)
-    found = [one for one in await _own(call) if _arn_of(one.issuer) == arn]
-    if not found:
+    matching = [provider for provider in await _list_own(call) if _arn_of(provider.issuer) == arn]
+    if not matching:
         raise no_such_entity(f"provider: {arn:.700}")
-    if len(found) > 1:
-        names = ", ".join(one.name for one in found)
+    if len(matching) > 1:
+        names = ", ".join(provider.name for provider in matching)
         raise QueryError(
             "InvalidInput", f"the providers {names} have this issuer: use `storectl oidc`"
         )
-    return found[0]
+    return matching[0]
 
 
 async def _create(call: IamCall) -> str:
-    issuer = call.given.text("Url")
     given = call.given
+    issuer = given.text("Url")
     if given.texts("ThumbprintList"):
         raise QueryError(
             "InvalidInput",
@@ -55,9 +54,10 @@ async def _create(call: IamCall) -> str:
     name = re.sub(r"[^A-Za-z0-9.]+", "-", short_issuer(issuer))[-64:]
     arn = _arn_of(issuer)
     owner = call.caller.identity.owner
-    for one in await call.directory.providers():
-        if one.name == name or (one.account, _arn_of(one.issuer)) == (owner, arn):
-            raise QueryError("EntityAlreadyExists", f"provider {one.name} exists", 409)
+    for other in await call.directory.providers():
+        has_same_issuer = other.account == owner and _arn_of(other.issuer) == arn
+        if other.name == name or has_same_issuer:
+            raise QueryError("EntityAlreadyExists", f"provider {other.name} exists", 409)
     settings = ProviderSettings(
         issuer, given.texts("ClientIDList"), account=owner, tags=given.tags() or UNSET
     )
@@ -76,7 +76,7 @@ async def _get(call: IamCall) -> str:
 
 
 async def _list(call: IamCall) -> str:
-    arns = sorted({_arn_of(one.issuer) for one in await _own(call)})
+    arns = sorted({_arn_of(provider.issuer) for provider in await _list_own(call)})
     return members("OpenIDConnectProviderList", (element("Arn", arn) for arn in arns))
 
 
@@ -101,7 +101,8 @@ async def _add_client(call: IamCall) -> None:
 async def _remove_client(call: IamCall) -> None:
     provider = await _find(call)
     removed = call.given.text("ClientID")
-    if not (audiences := tuple(one for one in audiences_of(provider) if one != removed)):
+    audiences = tuple(audience for audience in audiences_of(provider) if audience != removed)
+    if not audiences:
         raise QueryError("InvalidInput", "a provider needs a client id: add the new one first")
     await _change(call, provider, audiences=audiences)
 

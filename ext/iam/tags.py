@@ -32,7 +32,9 @@ class _Tagged:
         }
 
     async def _find(self, call: IamCall) -> IamEntity:
-        return await (find_policy(call) if self._kind is Policy else call.find(self._kind))
+        if self._kind is Policy:
+            return await find_policy(call)
+        return await call.find(self._kind)
 
     async def _change(self, call: IamCall) -> None:
         name = (await self._find(call)).name
