@@ -29,12 +29,14 @@ class SignInAttempts:
         """Counts an attempt as a failure and returns 0, or returns the seconds until one is allowed."""
         slots = self._slots(name, address)
         times = self._table.times
+        # A slot holds the time at which all its failures are forgotten. A burst may run ahead of that.
         wait = max(times[slot] - now - (burst - 1) * SECONDS_PER_ATTEMPT for slot, burst in slots)
         if wait > 0:
             return wait
         for slot, _ in slots:
             times[slot] = max(times[slot], now) + SECONDS_PER_ATTEMPT
-        if (pair := _pair(name, address)) not in self._familiar:
+        pair = _pair(name, address)
+        if pair not in self._familiar:
             _put_last(self._counted, pair, self._counted.get(pair, 0) + 1)
         return 0.0
 

@@ -112,10 +112,10 @@ class Authenticator:
     async def root(self) -> NodeCredential:
         """Returns the credential of the root key pair, on whose behalf a local operator acts."""
         pair = await self._core.credentials.find_record(ROOT)
-        found = await self.find(pair.access_key) if isinstance(pair, KeyPair) else None
-        if found is None:
+        credential = await self.find(pair.access_key) if isinstance(pair, KeyPair) else None
+        if credential is None:
             raise UnavailableError("the root key pair is being created or replaced: try again")
-        return found
+        return credential
 
     # -- issuing
 
@@ -125,9 +125,9 @@ class Authenticator:
         Raises OverloadedError if too many are being checked, and ConfigError if the node lacks the memory for that.
         """
         user = await self._core.passwords.verify(name, password)
-        return (
-            None if user is None else await self.start_session(user_origin(user, by_password=True))
-        )
+        if user is None:
+            return None
+        return await self.start_session(user_origin(user, by_password=True))
 
     async def sign_in_with_key(self, access_key: str, secret: str) -> NodeCredential | None:
         """Returns a new session for a key pair.
@@ -136,14 +136,15 @@ class Authenticator:
         the session is verified like that of any other, so a revoked key gains only the outage actions.
         """
         try:
-            found = await self.find(access_key)
+            credential = await self.find(access_key)
         except UnavailableError:
-            found = self.find_without_quorum(access_key)
-        if not _equal(secret, DUMMY_SECRET if found is None else found.secret) or found is None:
+            credential = self.find_without_quorum(access_key)
+        # The comparison runs for an unknown key, too, so that the time does not reveal which keys exist.
+        is_right = _equal(secret, DUMMY_SECRET if credential is None else credential.secret)
+        if credential is None or not is_right:
             return None
-        return self._issue(
-            found.holder, self._draft("sign-in", found.holder.origin, SIGN_IN_SECONDS)
-        )
+        session = self._draft("sign-in", credential.holder.origin, SIGN_IN_SECONDS)
+        return self._issue(credential.holder, session)
 
     async def start_session(
         self,
@@ -264,7 +265,9 @@ class Authenticator:
     def _issue(self, holder: Holder, session: Session, key: bytes = b"") -> NodeCredential:
         identity = session_credential(session, "", "", holder).identity
         if session.kind != "derived":
-            allowed = [one for one in self._outage_actions if may_always_administer(identity, one)]
+            allowed = [
+                action for action in self._outage_actions if may_always_administer(identity, action)
+            ]
             session = replace(session, outage_actions=tuple(allowed))
         key = key or self._master_keys()[0]
         token = seal_session(session, key, self._core.runtime.rng)
@@ -295,24 +298,21 @@ class Authenticator:
     ) -> NodeCredential | None:
         if holder is None or holder.has_expired(self._now_ms()):
             return None
-        found = self._known.get(access_key)
-        if found is not None and found.holder is holder and found.token == token:
-            return found
+        cached = self._known.get(access_key)
+        if cached is not None and cached.holder is holder and cached.token == token:
+            return cached
         if has_lost_role(holder):
             return None
         if session is None:
-            found = key_credential(access_key, holder)
+            credential = key_credential(access_key, holder)
         else:
             opened, key = self._open(token)
             if opened is None:  # a rotation has dropped its key during the lookup
                 return None
-            found = session_credential(session, token, session_secret(token, key), holder)
-        self._known.put(
-            access_key,
-            found,
-            _CREDENTIAL_BYTES + _PARSED_FACTOR * (len(token) + len(holder.key_policy)),
-        )
-        return found
+            credential = session_credential(session, token, session_secret(token, key), holder)
+        size = _CREDENTIAL_BYTES + _PARSED_FACTOR * (len(token) + len(holder.key_policy))
+        self._known.put(access_key, credential, size)
+        return credential
 
     def _open(self, token: str) -> tuple[Session | None, bytes]:
         """Returns the session of a token and the master key that has issued it, or None and b""."""
@@ -323,7 +323,10 @@ class Authenticator:
 
     def _master_key_of(self, parent: NodeCredential) -> bytes:
         """Returns the master key that has issued a session, or the current one for an access key."""
-        key = self._open(parent.token)[1] if parent.token else self._master_keys()[0]
+        if parent.token:
+            _, key = self._open(parent.token)
+        else:
+            key = self._master_keys()[0]
         if not key:
             raise ConfigError(_OUTGOING)
         return key
@@ -332,7 +335,9 @@ class Authenticator:
         """Returns MasterKeys.all, or the saved key until a quorum has confirmed it. Raises SealedError."""
         vault = self._core.vault
         saved = self._core.credentials.saved_keys
-        return vault.keys.all if vault.is_open or saved is None else (saved[0],)
+        if vault.is_open or saved is None:
+            return vault.keys.all
+        return (saved[0],)
 
     def _now_ms(self) -> int:
         return self._core.runtime.wall_ms()

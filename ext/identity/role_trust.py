@@ -30,14 +30,14 @@ def has_lost_role(holder: Holder) -> bool:
         return False
     record, caller = holder.assumed
     role = trusting_role(record)
-    then = origin.assumption
+    assumption = origin.assumption
     request = RoleRequest(
         arn=role.arn,
         session_name=origin.session_name,
-        external_id=then.external_id,
-        remote=then.remote,
-        is_secure=then.is_secure,
-        now=then.time_ms / 1000,
+        external_id=assumption.external_id,
+        remote=assumption.remote,
+        is_secure=assumption.is_secure,
+        now=assumption.time_ms / 1000,
     )
     if isinstance(caller.origin, WebOrigin):  # neither its claims nor the trust can have changed
         return denies_web_identity(role, identity_of(caller), request)

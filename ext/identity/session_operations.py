@@ -105,7 +105,9 @@ async def _list_keys(context: AdminContext, _: api.ListOwnAccessKeys) -> list[Ac
 
 async def _create_key(context: AdminContext, request: api.CreateOwnAccessKey) -> NewKeyPair:
     credential = _own_credential(context)
-    policy = request.policy and check_limit(request.policy, admin_actions(context.operations))
+    policy = request.policy
+    if policy:
+        policy = check_limit(policy, admin_actions(context.operations))
     if len(await _own_keys(context, credential)) >= MAX_OWN_KEYS:
         raise ConfigError(f"you have {MAX_OWN_KEYS} access keys: remove one first")
     pair = await context.node.directory.access_keys.create(

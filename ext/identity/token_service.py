@@ -25,8 +25,11 @@ from s3.request import Credential
 from s3.sts import IssuedSession, StsError
 
 # By the status of AuthenticateLdapUser. MinIO answers every refusal with InvalidParameterValue.
-_LDAP_ERRORS = dict.fromkeys((400, 401, 403), ("InvalidParameterValue", 400)) | {
-    429: ("Throttling", 429)
+_LDAP_ERRORS = {
+    400: ("InvalidParameterValue", 400),
+    401: ("InvalidParameterValue", 400),
+    403: ("InvalidParameterValue", 400),
+    429: ("Throttling", 429),
 }
 
 
@@ -45,9 +48,10 @@ class NodeSessionIssuer:
         """See SessionIssuer."""
         assert isinstance(parent, NodeCredential)
         with _translate_errors():
-            if session := await self._roles.assume_with_key(
+            session = await self._roles.assume_with_key(
                 parent, role, seconds=seconds, policy=policy
-            ):
+            )
+            if session is not None:
                 return _issued(session)
             _refuse_denied(parent, ASSUME_ROLE, role)
             return _issued(self._authenticator.derive(parent, seconds=seconds, policy=policy))
@@ -61,9 +65,10 @@ class NodeSessionIssuer:
             provider = await self._web.find_provider(token, name, self._roles.meant_account(role))
             client = await self._web.client_of(provider)
             claims = await client.verify(token, audiences_of(provider))
-            if session := await self._roles.assume_with_claims(
+            session = await self._roles.assume_with_claims(
                 provider, claims, role, seconds=seconds, policy=policy
-            ):
+            )
+            if session is not None:
                 return _issued(session)
             credential = await self._authenticator.start_session(
                 await self._web.origin_of(provider, claims),

@@ -92,9 +92,9 @@ class LdapClient:
             raise DirectoryDownError(
                 "its password cannot be decrypted: run `storectl ldap set` again"
             )
-        urls = access.settings.urls
+        last_good_first = sorted(access.settings.urls, key=lambda url: url != self._last_good)
         problems = []
-        for url in sorted(urls, key=lambda one: one != self._last_good):
+        for url in last_good_first:
             connect = partial(_connect, url, access.settings)
             try:
                 with closing(connect()) as connection:

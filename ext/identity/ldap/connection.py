@@ -129,16 +129,17 @@ class LdapConnection:
                 attributes=list(attributes),
                 size_limit=most,
             )
-        if (code := self._connection.result["result"]) != results.RESULT_SUCCESS:
+        code = self._connection.result["result"]
+        if code != results.RESULT_SUCCESS:
             kind = _SEARCH_ERRORS.get(code, DirectoryError)
             raise kind(f"{self.url} answers a search in {base} with {self._describe_result()}")
         return [
             LdapEntry(
-                one["dn"],
-                {name.lower(): values or () for name, values in one["raw_attributes"].items()},
+                answer["dn"],
+                {name.lower(): values or () for name, values in answer["raw_attributes"].items()},
             )
-            for one in self._connection.response
-            if one["type"] == "searchResEntry"
+            for answer in self._connection.response
+            if answer["type"] == "searchResEntry"
         ]
 
     def _describe_result(self) -> str:

@@ -45,7 +45,7 @@ def id_attributes(settings: LdapSettings) -> list[str]:
 
 def person_attributes(settings: LdapSettings) -> list[str]:
     """Returns the attributes that the functions of this module need of a person."""
-    names = [one.attribute for one in name_attributes(settings.user_filter)]
+    names = [name.attribute for name in name_attributes(settings.user_filter)]
     return [*id_attributes(settings), *names, *_STATE_ATTRIBUTES, *_PASSWORD_TIMES]
 
 
@@ -54,7 +54,8 @@ def entry_id(entry: LdapEntry, settings: LdapSettings) -> str:
     if settings.id_attribute == BY_DN:
         return f"{BY_DN}:{normalize_dn(entry.dn).encode().hex()}"
     for attribute in id_attributes(settings):
-        if len(values := entry.attributes.get(attribute, ())) == 1:
+        values = entry.attributes.get(attribute, ())
+        if len(values) == 1:
             return f"{attribute}:{values[0].hex()}"
     raise DirectoryError(
         f"{entry.dn} shows no {' or '.join(id_attributes(settings))}: let the account that searches read it, "
@@ -68,12 +69,13 @@ def username_of(entry: LdapEntry, settings: LdapSettings) -> str:
     It comes from the first attribute of the user filter that the entry has. Of several values, that in the entry's own
     name is preferred.
     """
-    own = normalize_dn(entry.dn).partition(",")[0].partition("=")[2]
+    first_component, _, _ = normalize_dn(entry.dn).partition(",")
+    _, _, own_name = first_component.partition("=")
     for attribute, prefix, suffix in name_attributes(settings.user_filter):
-        values = [
-            one.decode(errors="replace") for one in entry.attributes.get(attribute.lower(), ())
-        ]
-        for value in sorted(values, key=lambda one: (fold_case(one) != own, one)):
+        raw_values = entry.attributes.get(attribute.lower(), ())
+        values = [raw.decode(errors="replace") for raw in raw_values]
+        values.sort(key=lambda value: (fold_case(value) != own_name, value))
+        for value in values:
             name = value[len(prefix) : len(value) - len(suffix)]
             if f"{prefix}{name}{suffix}".lower() == value.lower() and is_username(name):
                 return name
@@ -90,30 +92,36 @@ def is_disabled(entry: LdapEntry, now_ms: int) -> bool:
 
     A lockout after wrong passwords does not count, because any stranger could then stop a person's access keys.
     """
-    flags, expires = (_number(entry.text(one)) for one in ("useraccountcontrol", "accountexpires"))
+    flags = _number(entry.text("useraccountcontrol"))
+    # Active Directory counts in units of 100 ns since 1601.
+    now = (now_ms + _MS_FROM_1601_TO_1970) * 10_000
+    has_expired = 0 < _number(entry.text("accountexpires")) <= now
     return (
         bool(flags & _ACCOUNT_DISABLE)
-        or 0 < expires <= (now_ms + _MS_FROM_1601_TO_1970) * 10_000  # in units of 100 ns
-        or "true"
-        in {entry.text(one).lower() for one in ("nsaccountlock", "msds-useraccountdisabled")}
+        or has_expired
+        or entry.text("nsaccountlock").lower() == "true"
+        or entry.text("msds-useraccountdisabled").lower() == "true"
         or entry.text("pwdaccountlockedtime") == _LOCKED_FOR_GOOD
     )
 
 
 def password_set(entry: LdapEntry) -> str:
     """Returns when the password was set, as a text that sorts by time, or "" if the directory does not say."""
-    return next(filter(None, map(entry.text, _PASSWORD_TIMES)), "")[:32]
+    for attribute in _PASSWORD_TIMES:
+        if time := entry.text(attribute):
+            return time[:32]
+    return ""
 
 
-def latest_password_set(known: str, found: str) -> str:
+def latest_password_set(known: str, reported: str) -> str:
     """Returns the value of `password_set` to store. It never goes back, because a replica may lag.
 
     Active Directory shows no time after a reset that makes the person choose a new password. The result then sorts
     after the known time, and before any later one.
     """
-    if found == _MUST_CHANGE and known != _MUST_CHANGE:
+    if reported == _MUST_CHANGE and known != _MUST_CHANGE:
         known = f"{known.removesuffix('+')}+"
-    return max(known, found)
+    return max(known, reported)
 
 
 def _number(text: str) -> int:

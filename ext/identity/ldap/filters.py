@@ -24,7 +24,7 @@ def escape(value: bytes) -> str:
 def fill(template: str, *, name: str, dn: str = "") -> str:
     """Puts a person's name in the place of %s, and a distinguished name in that of %d."""
     values = {"%s": name, "%d": dn}
-    return _PLACEHOLDER.sub(lambda found: escape(values[found[0]].encode()), template)
+    return _PLACEHOLDER.sub(lambda placeholder: escape(values[placeholder[0]].encode()), template)
 
 
 def any_of(filters: Iterable[str]) -> str:
@@ -34,4 +34,4 @@ def any_of(filters: Iterable[str]) -> str:
 
 def name_attributes(user_filter: str) -> list[NameAttribute]:
     """Returns the attributes that a filter compares with the name, in their order."""
-    return [NameAttribute(*found) for found in _NAME_ASSERTION.findall(user_filter)]
+    return [NameAttribute(*groups) for groups in _NAME_ASSERTION.findall(user_filter)]

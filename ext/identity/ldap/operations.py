@@ -106,7 +106,7 @@ class LdapHandlers:
     ) -> api.LdapGroupInfo:
         group = await self._require_group(context, request.group)
         grants = (await LdapUsers(context.node).grants()).grants
-        held = [one.policies for one in grants if one.group.entry_id == group.entry_id]
+        held = [grant.policies for grant in grants if grant.group.entry_id == group.entry_id]
         return api.LdapGroupInfo(group.dn, held[0] if held else (), is_missing=False)
 
     async def _set_group(self, context: AdminContext, request: api.SetLdapGroup) -> None:
@@ -122,15 +122,15 @@ class LdapHandlers:
             if old is None:
                 raise ConfigError(NO_DIRECTORY)
             if group is None:
-                grants = [one for one in old.grants if one.group.dn != dn]
+                grants = [grant for grant in old.grants if grant.group.dn != dn]
                 if len(grants) == len(old.grants):
                     raise NotFoundError("group with policies", dn)
             else:
-                grants = [one for one in old.grants if not _is_replaced(one, group)]
+                grants = [grant for grant in old.grants if not _is_replaced(grant, group)]
                 grants.append(LdapGrant(group, policies))
             if len(msgspec.msgpack.encode(grants)) > MAX_GRANTS_BYTES:
                 raise ConfigError(f"all groups together may have {MAX_GRANTS_BYTES} bytes")
-            return replace(old, grants=tuple(sorted(grants, key=lambda one: one.group.dn)))
+            return replace(old, grants=tuple(sorted(grants, key=lambda grant: grant.group.dn)))
 
         await directory.editor.put(LDAP_GRANTS, LdapGrants, with_group)
 
@@ -181,15 +181,15 @@ async def _get(context: AdminContext, _: api.GetLdap) -> api.LdapInfo | None:
     entry = (await core.registries.of(DIRECTORIES).read()).get(ENTRY_NAME)
     if entry is None:
         return None
-    grants = await core.directory.ldap_grants()
+    grants = await core.directory.ldap_grants() or LdapGrants(DEFAULT_ACCOUNT)
     stored = (await core.registries.of(SYNC_STATUS).read()).get(ENTRY_NAME)
     status = LdapSyncStatus() if stored is None else stored.settings
     groups = [
-        api.LdapGroupInfo(one.group.dn, one.policies, one.is_missing)
-        for one in (grants.grants if grants else ())
+        api.LdapGroupInfo(grant.group.dn, grant.policies, grant.is_missing)
+        for grant in grants.grants
     ]
     people = [user.ldap for user in await LdapUsers(context.node).all() if user.ldap]
-    untimed = sum(one.state == "active" and not one.password_set for one in people)
+    untimed = sum(person.state == "active" and not person.password_set for person in people)
     return api.LdapInfo(
         entry.settings, groups, status.synced_ms or None, status.problem or None, untimed
     )
@@ -208,10 +208,12 @@ async def _remove(context: AdminContext, request: api.RemoveLdap) -> None:
     core = context.node.core
     users = LdapUsers(context.node)
     await core.registries.of(DIRECTORIES).find(ENTRY_NAME)
-    if not request.force and (count := len(await users.all())):
-        raise NotEmptyError(
-            f"the directory has {count} users: use force to remove them with their access keys"
-        )
+    if not request.force:
+        count = len(await users.all())
+        if count:
+            raise NotEmptyError(
+                f"the directory has {count} users: use force to remove them with their access keys"
+            )
     with suppress(NotFoundError):
         await core.directory.editor.remove(LDAP_GRANTS, LdapGrants)
     for user in await users.all():
@@ -244,7 +246,10 @@ def _group_names(person: LdapPerson) -> tuple[str, ...]:
 
 
 def _policies(grants: LdapGrants, person: LdapPerson, user: User | None) -> tuple[str, ...]:
-    return tuple(sorted({*grants.policies_of(person), *(user.policies if user else ())}))
+    policies = set(grants.policies_of(person))
+    if user is not None:
+        policies.update(user.policies)
+    return tuple(sorted(policies))
 
 
 def _is_replaced(grant: LdapGrant, group: LdapGroup) -> bool:
@@ -274,10 +279,9 @@ async def _check_change(context: AdminContext, new: api.LdapSettings) -> None:
     """Raises ConfigError for a change that the existing users and groups cannot follow."""
     core = context.node.core
     old = (await core.registries.of(DIRECTORIES).read()).get(ENTRY_NAME)
-    if old is None or (old.settings.account, old.settings.id_attribute) == (
-        new.account,
-        new.id_attribute,
-    ):
+    if old is None:
+        return
+    if old.settings.account == new.account and old.settings.id_attribute == new.id_attribute:
         return
     grants = await core.directory.ldap_grants()
     if (grants is not None and grants.grants) or await LdapUsers(context.node).all():

@@ -44,7 +44,8 @@ class DirectorySearch:
     def check_bases(self) -> None:
         """Verifies that all bases of the settings can be read, and have ids."""
         for base in (*self._settings.user_bases, *self._settings.group_bases):
-            if (entry := self._read(base, entries.id_attributes(self._settings))) is None:
+            entry = self._read(base, entries.id_attributes(self._settings))
+            if entry is None:
                 raise DirectoryError(
                     f"{base} does not exist, or the account that searches may not read it"
                 )
@@ -81,25 +82,29 @@ class DirectorySearch:
 
     def refresh_person(self, known: LdapPerson) -> LdapPerson:
         """Returns what has become of a person. It keeps its name and its groups while it has no access."""
-        found = []
-        with suppress(TooManyEntriesError):
-            found = [
-                one for one in self._find_all(known.username) if self._id_of(one) == known.entry_id
-            ]
-        attributes = entries.person_attributes(self._settings)
-        entry = (
-            found[0] if found else self._find_by_id(known.entry_id, self._search_people, attributes)
-        )
+        found_as = known.username
+        entry = self._find_by_former_name(known)
+        if entry is None:
+            found_as = ""
+            attributes = entries.person_attributes(self._settings)
+            entry = self._find_by_id(known.entry_id, self._search_people, attributes)
         try:
-            found_as = known.username if found else ""
             person = None if entry is None else self._describe(entry, found_as=found_as)
         except ConfigError:  # its DN cannot be used; an error would let the person keep its access
             return replace(known, state="unresolved")
         if person is None:
             return replace(known, state="left")
-        return (
-            person if person.state == "active" else replace(known, dn=person.dn, state=person.state)
-        )
+        if person.state != "active":
+            return replace(known, dn=person.dn, state=person.state)
+        return person
+
+    def _find_by_former_name(self, known: LdapPerson) -> LdapEntry | None:
+        with suppress(TooManyEntriesError):
+            namesakes = self._find_all(known.username)
+            matching = [entry for entry in namesakes if self._id_of(entry) == known.entry_id]
+            if matching:
+                return matching[0]
+        return None
 
     def _describe(self, entry: LdapEntry, *, found_as: str) -> LdapPerson | None:
         """Returns a person, or None if the user filter does not find it by its own name.
@@ -121,11 +126,10 @@ class DirectorySearch:
         if found_as and not name:
             return person
         with suppress(TooManyEntriesError, ConfigError):  # the latter for the DN of a group
-            ids = (
-                [person.entry_id]
-                if name and name == found_as
-                else [*map(self._id_of, self._find_all(name))]
-            )
+            if name and name == found_as:
+                ids = [person.entry_id]
+            else:
+                ids = [self._id_of(namesake) for namesake in self._find_all(name)]
             if person.entry_id not in ids:
                 return None
             if entries.is_disabled(entry, self._now_ms):
@@ -136,8 +140,9 @@ class DirectorySearch:
 
     def _find_one(self, name: str) -> LdapEntry | None:
         with suppress(TooManyEntriesError):
-            if len(found := self._find_all(name)) == 1:
-                return found[0]
+            namesakes = self._find_all(name)
+            if len(namesakes) == 1:
+                return namesakes[0]
         return None
 
     def _find_all(self, name: str) -> list[LdapEntry]:
@@ -148,7 +153,7 @@ class DirectorySearch:
 
     def _search_people(self, search_filter: str, attributes: Sequence[str]) -> list[LdapEntry]:
         """A base that was deleted has no people. If all are missing, the settings or the permissions are wrong."""
-        found = {}
+        by_dn = {}
         bases = self._settings.user_bases
         missing = 0
         for base in bases:
@@ -156,11 +161,12 @@ class DirectorySearch:
                 for entry in self._connection.search(
                     base, search_filter, attributes, most=_MAX_NAMESAKES
                 ):
-                    found[entry.dn] = entry  # bases may overlap
+                    by_dn[entry.dn] = entry  # bases may overlap
             except NoSuchBaseError:
-                if (missing := missing + 1) == len(bases):
+                missing += 1
+                if missing == len(bases):
                     raise
-        return [*found.values()]
+        return [*by_dn.values()]
 
     # -- groups
 
@@ -183,14 +189,19 @@ class DirectorySearch:
         while members:
             batch = members[:_MEMBERS_PER_SEARCH]
             members = members[_MEMBERS_PER_SEARCH:]
-            each = (filters.fill(self._settings.group_filter, name=name, dn=one) for one in batch)
-            for entry in self._search_groups(filters.any_of(each), attributes):
-                if (group := self._as_group(entry)).entry_id not in groups:
-                    groups[group.entry_id] = group
-                    members += [entry.dn] if self._settings.nested_groups else []
+            search_filter = filters.any_of(
+                filters.fill(self._settings.group_filter, name=name, dn=member) for member in batch
+            )
+            for entry in self._search_groups(search_filter, attributes):
+                group = self._as_group(entry)
+                if group.entry_id in groups:
+                    continue
+                groups[group.entry_id] = group
+                if self._settings.nested_groups:
+                    members.append(entry.dn)
             if len(groups) > MAX_LDAP_GROUPS:
                 raise TooManyEntriesError(f"{dn} is in more than {MAX_LDAP_GROUPS} groups")
-        return tuple(groups[one] for one in sorted(groups))
+        return tuple(groups[entry_id] for entry_id in sorted(groups))
 
     def _search_groups(self, search_filter: str, attributes: Sequence[str]) -> list[LdapEntry]:
         """Every base must exist, because a group that is hidden may have a Deny."""
@@ -216,9 +227,9 @@ class DirectorySearch:
         exact = exact_dn(entry.dn)
         normalized = normalize_dn(entry.dn)
         is_only_lowered = exact.lower() == normalized
-        if exact == normalized or (
-            is_only_lowered and exact.isascii() and _USUAL_NAME.fullmatch(exact)
-        ):
+        if exact == normalized:
+            return True
+        if is_only_lowered and exact.isascii() and _USUAL_NAME.fullmatch(exact):
             return True
         meant = self._read(normalized, entries.id_attributes(self._settings))
         # Directories disagree with Unicode on the lower case of some ordinary letters, such as the Turkish dotted I.
@@ -233,8 +244,8 @@ class DirectorySearch:
         attribute, _, value = entry_id.partition(":")
         if attribute == entries.BY_DN:
             return self._read(bytes.fromhex(value).decode(), attributes)
-        found = search(f"({attribute}={filters.escape(bytes.fromhex(value))})", attributes)
-        return next((one for one in found if self._id_of(one) == entry_id), None)
+        candidates = search(f"({attribute}={filters.escape(bytes.fromhex(value))})", attributes)
+        return next((entry for entry in candidates if self._id_of(entry) == entry_id), None)
 
     def _read(self, dn: str, attributes: Sequence[str]) -> LdapEntry | None:
         with suppress(NoSuchBaseError):

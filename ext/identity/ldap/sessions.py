@@ -31,12 +31,12 @@ class LdapSessions:
             raise AdminError(400, f"a name has at most {MAX_USERNAME_LENGTH} characters")
         stranger = AdminCaller("anonymous", f"ldap/{username}", remote=remote)
         try:
-            found = await self._execute(AuthenticateLdapUser(username, password), stranger)
+            signed_in = await self._execute(AuthenticateLdapUser(username, password), stranger)
         except AdminError as error:
             if error.status == 404:
                 raise AdminError(400, f"nobody can sign in through LDAP here: {error}") from error
             raise
-        user = await self._core.credentials.find_record(user_name(found.user))
-        if not isinstance(user, User) or principal_id(user.name, user.user_id) != found.id:
-            raise UnavailableError(f"user {found.user} has just been changed")
+        user = await self._core.credentials.find_record(user_name(signed_in.user))
+        if not isinstance(user, User) or principal_id(user.name, user.user_id) != signed_in.id:
+            raise UnavailableError(f"user {signed_in.user} has just been changed")
         return user_origin(user, by_password=True)

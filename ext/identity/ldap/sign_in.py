@@ -6,7 +6,7 @@ from contextlib import suppress
 import msgspec
 import trio
 
-from cluster.access.records import LdapPerson
+from cluster.access.records import LdapPerson, User
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.ldap import AuthenticateLdapUser, LdapSignIn
 from cluster.admin.service import AdminContext
@@ -56,11 +56,11 @@ class PasswordCheck:
             reason = f"{person.dn} {UNRESOLVED}"
             emit(LdapSignInFailed(request.username, reason))
             raise AdminError(403, "the directory's answer is ambiguous: ask an administrator")
-        has_policy = (await users.grants()).policies_of(person)
+        group_policies = (await users.grants()).policies_of(person)
         user = await users.find(person)
-        if has_policy or user is not None:
+        if group_policies or user is not None:
             user = await users.admit(person)
-        if user is None or not (has_policy or user.policies or user.inline_policies or user.groups):
+        if user is None or not (group_policies or _has_own_policies(user)):
             raise AdminError(403, f"no policy is attached to {person.dn}, or to any of its groups")
         if user.disabled:
             raise AdminError(401, _REFUSAL)
@@ -112,6 +112,11 @@ class PasswordCheck:
         for attempts, key in counted.items():
             attempts.succeed(key, address)
         return person
+
+
+def _has_own_policies(user: User) -> bool:
+    """Returns whether a user may have policies apart from those of its groups in the directory."""
+    return bool(user.policies or user.inline_policies or user.groups)
 
 
 def _is_password(text: str) -> bool:

@@ -128,7 +128,10 @@ class Synchronizer:
 
         def record(problem: str, old: LdapSyncStatus | None) -> LdapSyncStatus:
             status = replace(old or LdapSyncStatus(), problem=problem[:1024])
-            return _publish(status if problem else replace(status, synced_ms=runtime.wall_ms()))
+            if not problem:
+                status = replace(status, synced_ms=runtime.wall_ms())
+            _publish(status)
+            return status
 
         try:
             result = await self._sync_all(node, access)
@@ -157,7 +160,8 @@ class Synchronizer:
                     continue
                 try:
                     updated = await LdapUsers(node).update(user, answer)
-                    changed += updated.ldap != user.ldap
+                    if updated.ldap != user.ldap:
+                        changed += 1
                 except NotFoundError:
                     continue  # an operator has just removed it
                 except ClusterError as error:
@@ -170,28 +174,29 @@ class Synchronizer:
     async def _sync_groups(self, node: Node, access: LdapAccess) -> None:
         known = (await LdapUsers(node).grants()).grants
         runtime = node.core.runtime
-        found, problems = await self._client.run(
+        current, problems = await self._client.run(
             access,
-            partial(_refresh_groups, [one.group for one in known]),
+            partial(_refresh_groups, [grant.group for grant in known]),
             now_ms=runtime.wall_ms(),
             seconds=_BATCH_SECONDS,
         )
 
         def refreshed(grant: LdapGrant) -> LdapGrant:
-            if grant.group not in found:  # its lookup has failed, or it was just changed
+            if grant.group not in current:  # its lookup has failed, or it was just changed
                 return grant
-            group = found[grant.group]
+            group = current[grant.group]
             return replace(grant, group=group or grant.group, is_missing=group is None)
 
         def with_names(old: LdapGrants | None) -> LdapGrants:
             if old is None:
                 raise NotFoundError("directory", ENTRY_NAME)
-            grants = sorted(map(refreshed, old.grants), key=lambda one: one.group.dn)
+            grants = sorted(map(refreshed, old.grants), key=lambda grant: grant.group.dn)
             return replace(old, grants=tuple(grants))
 
         await node.directory.editor.put(LDAP_GRANTS, LdapGrants, with_names)
         for grant in known:
-            if found.get(grant.group, grant.group) is None and not grant.is_missing:
+            is_gone = grant.group in current and current[grant.group] is None
+            if is_gone and not grant.is_missing:
                 runtime.emit(LdapGroupMissing(grant.group.dn))
         if problems:
             raise DirectoryError(f"{problems[0]} ({len(problems)} of {len(known)} groups)")
@@ -201,16 +206,16 @@ def _refresh_groups(
     groups: Sequence[LdapGroup], search: DirectorySearch
 ) -> tuple[dict[LdapGroup, LdapGroup | None], list[str]]:
     """Returns what has become of the groups that can be looked up, and why the others cannot. It blocks."""
-    found = dict[LdapGroup, LdapGroup | None]()
+    current = dict[LdapGroup, LdapGroup | None]()
     problems = list[str]()
     for group in groups:
         try:
-            found[group] = search.refresh_group(group)
+            current[group] = search.refresh_group(group)
         except DirectoryDownError:
             raise
         except (DirectoryError, ConfigError) as error:
             problems.append(f"group {group.dn}: {error}")
-    return found, problems
+    return current, problems
 
 
 def _refresh_people(users: Sequence[User], search: DirectorySearch) -> list[LdapPerson | str]:
@@ -227,7 +232,6 @@ def _refresh_people(users: Sequence[User], search: DirectorySearch) -> list[Ldap
     return answers
 
 
-def _publish(status: LdapSyncStatus) -> LdapSyncStatus:
+def _publish(status: LdapSyncStatus) -> None:
     _SYNCED.set(status.synced_ms / 1000)
     _FAILING.set(bool(status.problem))
-    return status

@@ -72,7 +72,10 @@ class LdapUsers:
 
     async def admit(self, person: LdapPerson) -> User:
         """Returns the user of a person, which is created or updated if that is necessary."""
-        return await self.update(await self.find(person) or await self._create(person), person)
+        user = await self.find(person)
+        if user is None:
+            user = await self._create(person)
+        return await self.update(user, person)
 
     async def update(self, user: User, person: LdapPerson) -> User:
         """Stores what the directory says of a user's person, if that is new, and returns the user.
@@ -142,7 +145,8 @@ class LdapUsers:
         return user
 
     def _report(self, name: str, old: LdapPerson, new: LdapPerson) -> None:
-        before, after = ({group.dn for group in one.groups} for one in (old, new))
+        before = {group.dn for group in old.groups}
+        after = {group.dn for group in new.groups}
         joined = tuple(sorted(after - before))
         left = tuple(sorted(before - after))
         change = UpdateLdapUser(name, new.dn, new.state, joined, left)

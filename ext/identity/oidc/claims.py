@@ -17,10 +17,11 @@ def claim_values(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
     """
     if name == "email" and claims.get("email_verified") in (False, "false"):
         return ()
-    found = _find(claims, name)
+    claim = _find(claims, name)
+    values = claim if isinstance(claim, list) else [claim]
     return tuple(
         str(value).lower() if isinstance(value, bool) else str(value)
-        for value in (found if isinstance(found, list) else [found])
+        for value in values
         if isinstance(value, str | int) and value != ""
     )
 

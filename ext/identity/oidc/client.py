@@ -55,7 +55,9 @@ class ProviderClient:
         self._runtime = runtime
         self._discovery: Discovery | None = None
         self._keys: Sequence[SigningKey] = ()
-        self._fetched_at = self._began_at = self._tried_at = -math.inf
+        self._fetched_at = -math.inf  # when the last successful attempt ended
+        self._began_at = -math.inf  # when the last attempt began
+        self._tried_at = -math.inf  # when the last attempt ended
         self._problem = ""  # why the last attempt has failed
         self._fetching = trio.Lock()
         self._tls = trust_authorities(provider.ca_certificates)
@@ -98,10 +100,14 @@ class ProviderClient:
     async def discover(self) -> Discovery:
         """Returns the discovery document of a provider that signs people in."""
         await self.require_keys()
-        found = self._discovery
-        if found is None or not found.authorization_endpoint or not found.token_endpoint:
+        discovery = self._discovery
+        if (
+            discovery is None
+            or not discovery.authorization_endpoint
+            or not discovery.token_endpoint
+        ):
             raise ProviderError("the provider has no authorization endpoint or no token endpoint")
-        return found
+        return discovery
 
     async def redeem(self, code: str, *, redirect_uri: str, verifier: str, secret: str) -> str:
         """Exchanges an authorization code for an ID token (RFC 6749, section 4.1.3, and RFC 7636)."""
@@ -117,7 +123,9 @@ class ProviderClient:
         if secret and "client_secret_basic" in discovery.token_endpoint_auth_methods_supported:
             basic = quote_plus(client_id), quote_plus(secret)
         else:
-            form |= {"client_id": client_id} | ({"client_secret": secret} if secret else {})
+            form["client_id"] = client_id
+            if secret:
+                form["client_secret"] = secret
         answer = await self._ask(discovery.token_endpoint, form, basic)
         token = answer.get("id_token")
         if not isinstance(token, str):

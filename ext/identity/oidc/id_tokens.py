@@ -21,6 +21,7 @@ LEEWAY_SECONDS = 30  # for the difference between the clocks
 MAX_SIGNING_KEYS = 32
 _MAX_SUBJECT_LENGTH = 255  # OpenID Connect Core 1.0, section 2
 _MIN_RSA_BITS = 2048
+_BITS_PER_CHARACTER = 6  # in Base64
 # Providers add header parameters of their own.
 _REGISTRY = jws.JWSRegistry(algorithms=list(ALGORITHMS), strict_check_header=False)
 _REGISTRY.max_header_length = 8192  # some providers include their certificate
@@ -31,14 +32,17 @@ _MALFORMED = (JoseError, ValueError, TypeError, KeyError, AttributeError, Recurs
 def parse_key_set(document: Any) -> list[SigningKey]:
     """Returns the keys of a JSON Web Key Set that can verify tokens. Raises ValueError if there are none."""
     entries = document.get("keys") if isinstance(document, dict) else None
+    if not isinstance(entries, list):
+        entries = []
     keys: list[SigningKey] = []
-    for entry in entries if isinstance(entries, list) else ():
+    for entry in entries:
         with suppress(*_MALFORMED):
+            # A key with "d" is a private one, with which anybody could have signed.
             if entry.get("use", "sig") != "sig" or "d" in entry:
                 continue
             if entry["kty"] == "EC":
                 keys.append(ECKey.import_key(entry))
-            elif entry["kty"] == "RSA" and len(entry["n"]) * 6 >= _MIN_RSA_BITS:
+            elif entry["kty"] == "RSA" and len(entry["n"]) * _BITS_PER_CHARACTER >= _MIN_RSA_BITS:
                 keys.append(RSAKey.import_key(entry))
     if not keys:
         raise ValueError("it has no public RSA or EC key for signatures")
@@ -50,7 +54,7 @@ def read_unverified(token: str) -> tuple[str, Sequence[str]]:
     try:
         claims = json.loads(jws.extract_compact(token.encode(), registry=_REGISTRY).payload)
         audiences = claims["aud"] if isinstance(claims["aud"], list) else [claims["aud"]]
-        return str(claims["iss"]), [one for one in audiences if isinstance(one, str)]
+        return str(claims["iss"]), [audience for audience in audiences if isinstance(audience, str)]
     except _MALFORMED:
         raise IdTokenError("the token is not a signed JWT with an issuer and an audience") from None
 

@@ -32,8 +32,8 @@ _PURPOSE = "client secret"  # the associated data of the encrypted secret; no ac
 
 async def _list(context: AdminContext, _: api.ListProviders) -> list[api.ProviderInfo]:
     return [
-        api.ProviderInfo(one.name, provider_settings(one), bool(one.client_secret))
-        for one in await context.node.directory.providers()
+        api.ProviderInfo(provider.name, provider_settings(provider), bool(provider.client_secret))
+        for provider in await context.node.directory.providers()
     ]
 
 
@@ -44,13 +44,15 @@ async def _set(context: AdminContext, request: api.SetProvider) -> api.ProviderC
     problem = None
     is_changed = True
     try:
-        await (await WebIdentities(core).client_of(new)).require_keys()
+        client = await WebIdentities(core).client_of(new)
+        await client.require_keys()
     except ProviderError as error:
         problem = str(error)
 
     def with_new(old: Providers | None) -> Providers:
         nonlocal is_changed
-        by_name = {one.name: one for one in (old.providers if old else ())}
+        existing = old.providers if old else ()
+        by_name = {provider.name: provider for provider in existing}
         is_changed = new.name not in by_name or not _is_same(by_name[new.name], new, core.vault)
         if is_changed:
             by_name[new.name] = new
@@ -68,7 +70,7 @@ async def _set(context: AdminContext, request: api.SetProvider) -> api.ProviderC
 async def _remove(context: AdminContext, request: api.RemoveProvider) -> None:
     def without(old: Providers | None) -> Providers:
         before = old.providers if old else ()
-        after = tuple(one for one in before if one.name != request.provider)
+        after = tuple(provider for provider in before if provider.name != request.provider)
         if after == before:
             raise NotFoundError("provider", request.provider)
         return Providers(after)
@@ -96,7 +98,9 @@ async def _build_provider(context: AdminContext, request: api.SetProvider) -> Pr
         generation=core.runtime.rng.randbytes(8),
         issuer=settings.issuer,
         audiences=settings.audiences,
-        rules=tuple(ClaimRule(one.policy, tuple(one.claims.items())) for one in settings.grants),
+        rules=tuple(
+            ClaimRule(grant.policy, tuple(grant.claims.items())) for grant in settings.grants
+        ),
         policy_claim=settings.policy_claim,
         claims=settings.claims,
         account=account,
@@ -141,11 +145,12 @@ def _is_safe_url(url: str, *, allow_http: bool) -> bool:
 
 def _is_same(old: Provider, new: Provider, vault: Vault) -> bool:
     with suppress(SealedError):  # the master key has been replaced
-        secrets = {one.client_secret and vault.unseal(one.client_secret) for one in (old, new)}
+        old_secret = vault.unseal(old.client_secret) if old.client_secret else None
+        new_secret = vault.unseal(new.client_secret) if new.client_secret else None
         kept = replace(
             new, generation=old.generation, client_secret=old.client_secret, tags=old.tags
         )
-        return len(secrets) == 1 and kept == old
+        return old_secret == new_secret and kept == old
     return False
 
 

@@ -95,16 +95,17 @@ class ProviderSignIn:
         providers = await self._core.credentials.find_providers()
         return JSONResponse(
             [
-                {"provider": one.name, "label": one.label or one.name}
-                for one in providers
-                if one.client_id
+                {"provider": provider.name, "label": provider.label or provider.name}
+                for provider in providers
+                if provider.client_id
             ]
         )
 
     async def _start(self, request: Request) -> Response:
         provider = await self._find_provider(request)
         try:
-            discovery = await (await self._web.client_of(provider)).discover()
+            client = await self._web.client_of(provider)
+            discovery = await client.discover()
         except ProviderError:
             return _to_console("unavailable")
         flow = _Flow(
@@ -122,7 +123,8 @@ class ProviderSignIn:
             "code_challenge_method": "S256",
         }
         url = discovery.authorization_endpoint
-        response = RedirectResponse(f"{url}{'&' if '?' in url else '?'}{urlencode(query)}", 303)
+        separator = "&" if "?" in url else "?"
+        response = RedirectResponse(f"{url}{separator}{urlencode(query)}", 303)
         _set_flow_cookie(response, request, flow.seed + flow.base)
         return response
 
@@ -151,9 +153,8 @@ class ProviderSignIn:
         query = request.query_params
         flow = _Flow.of_cookie(request)
         state = flow.derive(f"state {provider.name}")
-        if not flow.seed or not hmac.compare_digest(
-            query.get("state", "").encode(), state.encode()
-        ):
+        given_state = query.get("state", "")
+        if not flow.seed or not hmac.compare_digest(given_state.encode(), state.encode()):
             raise AdminError(400, "the sign-in has expired, or was begun in another browser")
         if "code" not in query or query.get("iss", provider.issuer) != provider.issuer:
             raise AdminError(401, f"the provider has refused: {query.get('error', 'no code'):.64}")
@@ -213,7 +214,7 @@ def _to_console(failure: str) -> Response:
 
 def _cookie_name(request: Request) -> str:
     """Returns the name of the flow's cookie. Its prefix keeps sibling domains from setting it."""
-    return f"{'__Host-' if request.url.scheme == 'https' else ''}storectl-oidc"
+    return "__Host-storectl-oidc" if request.url.scheme == "https" else "storectl-oidc"
 
 
 def _set_flow_cookie(response: Response, request: Request, value: str) -> None:

@@ -62,7 +62,8 @@ class WebIdentities:
             made = await self._core.runtime.offload(partial(self._make_client, provider))
             client = self._clients.get(provider.name)  # another request may have been faster
             if client is None or client.provider != provider:
-                client = self._clients[provider.name] = made
+                client = made
+                self._clients[provider.name] = client
         return client
 
     def _make_client(self, provider: Provider) -> "ProviderClient":

@@ -31,9 +31,10 @@ async def bind_trust_policy(directory: Directory, document: str) -> BoundTrust:
         raise ConfigError(f"the trust policy is invalid: {error}") from None
     ids = []
     for name in named_principals(document):
-        if (found := await directory.find_id(*name)) is None:
+        bound_id = await directory.find_id(*name)
+        if bound_id is None:
             raise ConfigError(f"Invalid principal in policy: there is no {name}")
-        ids.append((*name, found))
+        ids.append((*name, bound_id))
     return BoundTrust(document, tuple(ids))
 
 

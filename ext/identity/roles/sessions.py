@@ -70,8 +70,8 @@ class RoleSessions:
         if role is None and not self.meant_account(request):
             return None
         name = f"user/{identity.user}" if identity.user else "root"
-        who = AdminCaller("key", name, access_key=identity.access_key, remote=request.remote)
-        with self._audit(ASSUME_ROLE, who, request) as record:
+        audited = AdminCaller("key", name, access_key=identity.access_key, remote=request.remote)
+        with self._audit(ASSUME_ROLE, audited, request) as record:
             if role is None or not trusts_caller(trusting_role(role), identity, request):
                 raise _refusal(caller.name, request)
             return await self._start(role, caller.holder.origin, request, seconds, policy, record)
@@ -92,23 +92,22 @@ class RoleSessions:
         carried = carried_claims(provider, claims)
         name = f"oidc:{provider.name}:{claims['sub']}"
         audiences = tuple(
-            one for one in claim_values(claims, "aud") if one in audiences_of(provider)
+            audience
+            for audience in claim_values(claims, "aud")
+            if audience in audiences_of(provider)
         )
         issuer = TrustedIssuer(provider.account, short_issuer(provider.issuer))
-        who = AdminCaller("web-identity", name, remote=request.remote)
-        with self._audit(ASSUME_WITH_WEB_IDENTITY, who, request) as record:
+        audited = AdminCaller("web-identity", name, remote=request.remote)
+        with self._audit(ASSUME_WITH_WEB_IDENTITY, audited, request) as record:
             # An issuer is named and not bound, so only the providers of the role's own account count.
-            if (
-                role is None
-                or role.account_id != provider.account_id
-                or not trusts_web_identity(
-                    trusting_role(role), issuer, (("aud", audiences), *carried), request
-                )
-            ):
+            if role is None or role.account_id != provider.account_id:
+                raise _refusal(name, request)
+            trusting = trusting_role(role)
+            if not trusts_web_identity(trusting, issuer, (("aud", audiences), *carried), request):
                 raise _refusal(name, request)
             source = await find_web_origin(self._core, provider, claims)
             caller = await self._authenticator.start_session(source, kind="derived")
-            if caller is None or denies_web_identity(trusting_role(role), caller.identity, request):
+            if caller is None or denies_web_identity(trusting, caller.identity, request):
                 raise _refusal(name, request)
             return await self._start(role, source, request, seconds, policy, record)
 
