@@ -29,10 +29,9 @@ class KeyServerEndpoint:
             parsed = httpx2.URL(url)
         except httpx2.InvalidURL as error:
             raise ConfigError(f"[ext.key_server]: the url is invalid: {error}") from None
-        is_safe = parsed.scheme == "https" or (
-            parsed.scheme == "http" and is_loopback_host(parsed.host)
-        )
-        if not (is_safe and parsed.host) or parsed.userinfo or parsed.query:
+        is_local_http = parsed.scheme == "http" and is_loopback_host(parsed.host)
+        is_safe = parsed.scheme == "https" or is_local_http
+        if not is_safe or not parsed.host or parsed.userinfo or parsed.query:
             raise ConfigError(
                 "[ext.key_server]: the master key travels to this server, so the url must be https://HOST[:PORT], "
                 "unless the host is a loopback address"
@@ -78,8 +77,10 @@ class KeyServerEndpoint:
 
 def _first_text(error: BaseException) -> str:
     """Returns the text of an error, or else that of its cause, as for a certificate that is not trusted."""
+    if text := str(error):
+        return text
     cause = error.__cause__ or error.__context__
-    return str(error) or (type(error).__name__ if cause is None else _first_text(cause))
+    return type(error).__name__ if cause is None else _first_text(cause)
 
 
 def _reason(answer: bytes | bytearray) -> str:
@@ -88,7 +89,7 @@ def _reason(answer: bytes | bytearray) -> str:
         fields = json.loads(answer)
         parts = [
             *fields.get("errors", ()),
-            *(fields.get(n) for n in ("__type", "message", "Message")),
+            *(fields.get(name) for name in ("__type", "message", "Message")),
         ]
     except (ValueError, AttributeError, TypeError, RecursionError):
         return ""

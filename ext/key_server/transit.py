@@ -43,7 +43,9 @@ class TransitServer:
 
     def __init__(self, settings: TransitSettings) -> None:
         methods = settings.token_file, settings.role_id, settings.kubernetes_role
-        if sum(map(bool, methods)) != 1 or bool(settings.role_id) != bool(settings.secret_id_file):
+        has_one_method = sum(map(bool, methods)) == 1
+        has_half_an_approle = bool(settings.role_id) != bool(settings.secret_id_file)
+        if not has_one_method or has_half_an_approle:
             raise ConfigError(
                 "[ext.key_server.transit] needs exactly one of these: token_file, role_id with secret_id_file, or "
                 "kubernetes_role"
