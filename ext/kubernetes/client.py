@@ -105,4 +105,6 @@ def choose_server_name(host: str, trusted_pem: str) -> str:
         if isinstance(extension.value, x509.SubjectAlternativeName)
         for address in extension.value.get_values_for_type(x509.IPAddress)
     ]
-    return addresses[0] if addresses and host not in addresses and not others else host
+    if others or not addresses or host in addresses:
+        return host
+    return addresses[0]

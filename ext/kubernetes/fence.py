@@ -28,9 +28,12 @@ class ReadinessFence:
         """Decides one round. `names` has all pods, those that are down first. `spare` is the first dispensable one."""
         if spare is not None:
             self._last_spare = spare
-            self._stays_out |= spare == self._name
+            if spare == self._name:
+                self._stays_out = True
         else:
             order = sorted(names, key=lambda name: name != self._last_spare)
-            if self._name in order[: min(2, len(order) - 1)]:
+            # Two unready pods close the budget for all, but one pod must remain ready.
+            helpers = order[: min(2, len(order) - 1)]
+            if self._name in helpers:
                 self._helps_until = now + _HANDOVER_SECONDS
         return self._stays_out or now < self._helps_until

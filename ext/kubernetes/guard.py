@@ -85,10 +85,10 @@ class EvictionGuard:
         refusal = await self._verdicts.explain_refusal(pods, names)
         if not refusal:
             await grant_permits(client, pods, dict.fromkeys(names, "in-turn"))
-        elif all(pod.permit != "alone" for pod in pods) and (
-            spare := await self._verdicts.find_spare(list_candidates(pods))
-        ):
-            await grant_permits(client, pods, {spare: "alone"})
+        elif all(pod.permit != "alone" for pod in pods):
+            spare = await self._verdicts.find_spare(list_candidates(pods))
+            if spare:
+                await grant_permits(client, pods, {spare: "alone"})
         self._report(refusal)
 
     async def _explain_doubt(self, pods: Sequence[Pod]) -> str:
@@ -108,8 +108,9 @@ class EvictionGuard:
     async def _guard_by_readiness(self) -> None:
         """Closes the budget without the API server, if it is open and should not be."""
         verdicts = self._verdicts
-        names = self._verdicts.list_names()
-        if await read_own_permit() != "in-turn" or not await verdicts.explain_need(names, names):
+        names = verdicts.list_names()
+        is_budget_open = await read_own_permit() == "in-turn"
+        if not is_budget_open or not await verdicts.explain_need(names, names):
             self._lift_fence()
             return
         spare = await verdicts.find_spare(names)
@@ -132,7 +133,7 @@ class EvictionGuard:
 
     def _report(self, reason: str) -> None:
         warnings = self._node.core.local_warnings
-        warning = reason and f"evictions of pods are restricted: {reason}"
+        warning = f"evictions of pods are restricted: {reason}" if reason else ""
         _REFUSED.set(bool(reason))
         if warning != warnings.get("evictions"):
             warnings["evictions"] = warning

@@ -14,9 +14,8 @@ from ext.kubernetes.client import KubernetesClient, KubernetesError
 # a pod out of all budgets, so at most one pod may have it, and only while no other has a permit.
 Permit: TypeAlias = Literal["in-turn", "alone"]
 
-CHECKED_VERSION = (
-    "storectl/checked-version"  # an annotation whose only purpose is to change its object
-)
+# An annotation whose only purpose is to change its object.
+CHECKED_VERSION = "storectl/checked-version"
 _LABEL = "storectl/evictable"
 _OWN_PERMIT = "/etc/storectl/pod/evictable"  # the chart mounts the label there
 
@@ -81,18 +80,18 @@ async def read_pods(client: KubernetesClient, stateful_set: str) -> list[Pod]:
 async def read_pod(client: KubernetesClient, name: str) -> Pod:
     """Returns one pod. Raises KubernetesError."""
     try:
-        found = await client.get(_locate(client, name), _PodObject)
+        pod = await client.get(_locate(client, name), _PodObject)
     except KubernetesError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
         return Pod(name=name, is_leaving=True)
     return Pod(
         name=name,
-        version=found.metadata.resource_version,
-        machine=found.spec.node_name,
-        permit=found.metadata.labels.get(_LABEL, ""),
-        is_ready=_Condition("Ready", "True") in found.status.conditions,
-        is_leaving=found.metadata.deletion_timestamp is not None,
+        version=pod.metadata.resource_version,
+        machine=pod.spec.node_name,
+        permit=pod.metadata.labels.get(_LABEL, ""),
+        is_ready=_Condition("Ready", "True") in pod.status.conditions,
+        is_leaving=pod.metadata.deletion_timestamp is not None,
     )
 
 

@@ -39,7 +39,7 @@ class Verdicts:
 
     async def explain_refusal(self, pods: Sequence[Pod], searched: Collection[str]) -> str:
         """Returns why the pods cannot be evicted in turn, or "" if they can."""
-        members = {entry.name for entry in self._core.layout.nodes}
+        members = {member.name for member in self._core.layout.nodes}
         for pod in pods:
             if pod.is_leaving or not pod.is_ready:
                 return f"{pod.name} is not ready"
@@ -59,17 +59,17 @@ class Verdicts:
     def list_names(self) -> list[str]:
         """Returns the pods that the layout knows, those that are down first."""
         core = self._core
-        up = {entry.name for entry in core.layout.nodes if core.is_up(entry.node)}
-        return [*sorted({entry.name for entry in core.layout.nodes} - up), *sorted(up)]
+        up = {member.name for member in core.layout.nodes if core.is_up(member.node)}
+        down = {member.name for member in core.layout.nodes} - up
+        return sorted(down) + sorted(up)
 
     async def _explain_shortfall(self, names: Collection[str], outlooks: Outlooks) -> str:
         for name in names:
             await trio.lowlevel.checkpoint()
             obstacle = self._core.stop_gate.find_shortfall(*self._describe_loss(name, outlooks))
             if obstacle is not None:
-                return (
-                    f"without {name}, {obstacle.reason}{_ADVICE if obstacle.is_permanent else ''}"
-                )
+                advice = _ADVICE if obstacle.is_permanent else ""
+                return f"without {name}, {obstacle.reason}{advice}"
         return ""
 
     def _describe_loss(self, name: str, outlooks: Outlooks) -> tuple[list[NodeId], Outlooks]:
@@ -79,7 +79,7 @@ class Verdicts:
         store is waiting, so they count as in service here.
         """
         layout = self._core.layout
-        nodes = [entry.node for entry in layout.nodes if entry.name == name]
+        nodes = [member.node for member in layout.nodes if member.name == name]
         drives = drives_on(layout, nodes)
         return nodes, {
             node: replace(outlook, down=tuple(set(outlook.down) - drives))

@@ -44,7 +44,7 @@ async def follow_zone(core: Core, pod_name: str, label: str) -> None:
 
 def _describe_failure(core: Core, error: KubernetesError) -> str:
     """Returns a warning, or "" for a store without zones that may not read the machines, which is the default."""
-    has_zones = any(entry.zone for entry in core.layout.nodes)
+    has_zones = any(member.zone for member in core.layout.nodes)
     if error.status == HTTPStatus.FORBIDDEN and not has_zones:
         return ""
     return (
@@ -63,7 +63,7 @@ async def _read_zone(pod_name: str, label: str) -> str:
 
 
 async def _record(core: Core, zone: str) -> None:
-    differs = any(entry.node == core.me and entry.zone != zone for entry in core.layout.nodes)
+    differs = any(member.node == core.me and member.zone != zone for member in core.layout.nodes)
     if differs:
         with suppress(ClusterError):  # without a quorum, the next poll tries again
             change = partial(change_node, node=core.me, zone=zone)
