@@ -88,8 +88,9 @@ class MetricsCollector:
             name: {labels: numbers.copy() for labels, numbers in series.items()}
             for name, series in totals.items()
         }
-        for meter, labels, value in (one for source in sources for one in source.samples):
-            readings.setdefault(meter.name, {})[labels] = [value]
+        for source in sources:
+            for meter, labels, value in source.samples:
+                readings.setdefault(meter.name, {})[labels] = [value]
         # Prometheus sees no increase in the first sample of a series, so counters must exist before they count.
         for name, meter in METERS.items():
             if not meter.labels and not isinstance(meter, GaugeMeter):
@@ -110,6 +111,7 @@ class MetricsCollector:
 
     async def _read_status(self) -> Sequence[Sample]:
         status = await describe_cluster(self._node)
+        # Adding 0 creates a series, so that Prometheus sees the first fault or outage as an increase.
         for drive in status.drives:
             if drive.node == self._node.core.me:
                 DRIVE_FAULTS.add(0, (drive.drive[:8], drive.path))

@@ -46,14 +46,17 @@ class SizeHistory(msgspec.Struct, frozen=True, array_like=True):
 
     def ends_with(self, new: DailySize) -> bool:
         """Returns whether the last measurement has as many objects and bytes as this one."""
-        return any((one.objects, one.bytes) == (new.objects, new.bytes) for one in self.days[-1:])
+        if not self.days:
+            return False
+        last = self.days[-1]
+        return last.objects == new.objects and last.bytes == new.bytes
 
     def with_day(self, new: DailySize) -> "SizeHistory":
         """Returns the history with this measurement in place of an earlier one of the same day.
 
         Old days are dropped by their number and not by their date, so that a wrong clock cannot erase the history.
         """
-        days = {one.time_ms // _DAY_MS: one for one in self.days}
+        days = {size.time_ms // _DAY_MS: size for size in self.days}
         old = days.get(new.time_ms // _DAY_MS)
         if old is not None and new.capacity_bytes is None:
             new = replace(new, used_bytes=old.used_bytes, capacity_bytes=old.capacity_bytes)
@@ -99,7 +102,8 @@ async def record_growth(node: Node) -> None:
         return replace(history.with_day(today), buckets=buckets)
 
     # A bucket is listed before it gets a document, so that no document is left behind after a crash.
-    for bucket_id in (await store.update(change)).buckets:
+    updated = await store.update(change)
+    for bucket_id in updated.buckets:
         if (counts := sizes.get(bucket_id)) is not None:
             size = DailySize(today.time_ms, counts.objects, counts.bytes)
             await _document(node, bucket_id).update(partial(SizeHistory.with_day, new=size))
@@ -132,8 +136,8 @@ def _document(node: Node, bucket_id: bytes = b"") -> Document[SizeHistory]:
 async def _measure_store(node: Node, usage: BucketCounts) -> DailySize:
     """The space on the drives is unknown while one of them does not answer, because the sum would show a dip."""
     placed = {ref.drive for ref in node.layout.holders}
-    statuses = [one for one in await node.core.drive_statuses() if one.drive in placed]
-    spaces = [one.usage for one in divide_shared_space(statuses)]
+    statuses = [status for status in await node.core.drive_statuses() if status.drive in placed]
+    spaces = [status.usage for status in divide_shared_space(statuses)]
     known = [space for space in spaces if space is not None]
     is_known = len(known) == len(spaces)
     return DailySize(

@@ -9,7 +9,7 @@ from array import array
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from cluster.admin.api.traffic import TrafficRates
 from cluster.base.meters import estimate_quantile
@@ -25,33 +25,40 @@ SAMPLE_SECONDS = 2.0
 CURRENT_SECONDS = 10.0  # the period of "current" rates
 
 
+class _Point(NamedTuple):
+    time: float
+    total: Tally
+
+
 class _Timeline:
     """Totals at increasing times. A total is kept if it is at least `step` seconds newer than the one before it."""
 
     def __init__(self, step: float, seconds: float, start: float, zero: Tally) -> None:
         self._step = step
-        self._points = deque([(start, zero)], maxlen=int(seconds / step) + 3)
+        self._points = deque([_Point(start, zero)], maxlen=int(seconds / step) + 3)
 
     @property
     def oldest(self) -> float:
-        return self._points[0][0]
+        return self._points[0].time
 
     def add(self, now: float, total: Tally) -> None:
         points = self._points
-        compact = array("d", total)
-        if compact == points[-1][1]:
-            compact = points[-1][1]  # type: ignore[assignment]  # an idle node needs little memory
-        if len(points) > 1 and points[-1][0] - points[-2][0] < self._step:
+        compact: Tally = array("d", total)
+        if compact == points[-1].total:
+            compact = points[-1].total  # shared, so that an idle node needs little memory
+        if len(points) > 1 and points[-1].time - points[-2].time < self._step:
             points.pop()
-        points.append((now, compact))
+        points.append(_Point(now, compact))
 
     def at(self, time: float) -> Tally:
         """Interpolates the total. Outside the known period, it is the oldest or the newest one."""
-        index = bisect_left(self._points, time, key=operator.itemgetter(0))
-        if index in {0, len(self._points)}:
-            return self._points[-1 if index else 0][1]
-        (begin, before) = self._points[index - 1]
-        (end, after) = self._points[index]
+        index = bisect_left(self._points, time, key=operator.attrgetter("time"))
+        if index == 0:
+            return self._points[0].total
+        if index == len(self._points):
+            return self._points[-1].total
+        begin, before = self._points[index - 1]
+        end, after = self._points[index]
         share = (time - begin) / (end - begin)
         return [old + (new - old) * share for old, new in zip(before, after, strict=True)]
 
@@ -63,7 +70,8 @@ class TrafficHistory:
     """The totals of a node: every two seconds for 15 minutes, and every minute for a day."""
 
     def __init__(self, now: float) -> None:
-        self.started = self._latest = now
+        self.started = now
+        self._latest = now
         self._fine = _Timeline(SAMPLE_SECONDS, 900, now, NO_TRAFFIC)
         self._coarse = _Timeline(60, 87_000, now, NO_TRAFFIC)
         self._operations: dict[str, _Timeline] = {}
@@ -82,7 +90,8 @@ class TrafficHistory:
         self._fine.add(now, total)
         self._coarse.add(now, total)
         cpu = tuple(readings[CPU_SECONDS.name][()])
-        self._cpu = self._cpu or _Timeline(SAMPLE_SECONDS, CURRENT_SECONDS, now, cpu)
+        if self._cpu is None:
+            self._cpu = _Timeline(SAMPLE_SECONDS, CURRENT_SECONDS, now, cpu)
         self._cpu.add(now, cpu)
         self._latest = now
 
@@ -90,13 +99,13 @@ class TrafficHistory:
         """Returns the traffic in up to `count` steps before `end`, the newest first, back to the node's start."""
         begin = max(end - count * step, self.started)
         timeline = self._fine if self._fine.oldest <= begin else self._coarse
-        ends = (end - number * step for number in range(count))
-        return [timeline.between(one - step, one) for one in ends if one > self.started]
+        stops = (end - number * step for number in range(count))
+        return [timeline.between(stop - step, stop) for stop in stops if stop > self.started]
 
     def current(self) -> dict[str, list[float]]:
         """Returns the traffic of the last CURRENT_SECONDS, for the operations that have any."""
         period = self._latest - CURRENT_SECONDS, self._latest
-        tallies = {name: one.between(*period) for name, one in self._operations.items()}
+        tallies = {name: timeline.between(*period) for name, timeline in self._operations.items()}
         return {name: tally for name, tally in tallies.items() if tally[_REQUESTS]}
 
     def cpu_cores(self) -> float:
@@ -133,8 +142,10 @@ def _tally_operations(readings: Readings) -> Mapping[str, Tally]:
     for (operation, status), (count,) in readings.get(S3_REQUESTS.name, {}).items():
         tally = tally_of(operation)
         tally[_REQUESTS] += count
-        if status[0] in "45":
-            tally[_CLIENT_ERRORS if status[0] == "4" else _SERVER_ERRORS] += count
+        if status.startswith("4"):
+            tally[_CLIENT_ERRORS] += count
+        elif status.startswith("5"):
+            tally[_SERVER_ERRORS] += count
     for meter, index in (S3_RECEIVED, _RECEIVED), (S3_SENT, _SENT):
         for (operation,), (count,) in readings.get(meter.name, {}).items():
             tally_of(operation)[index] = count

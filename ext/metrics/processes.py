@@ -75,8 +75,9 @@ class NodeTotals:
         gauges: Readings = {}
         for number, answer in answers.items():
             previous = self._previous.get(number)
-            is_same = previous is not None and previous.process == answer.process
-            before = previous.readings if previous is not None and is_same else {}
+            before: Readings = {}
+            if previous is not None and previous.process == answer.process:
+                before = previous.readings
             self._previous[number] = answer
             for name, series in answer.readings.items():
                 meter = METERS[name]

@@ -100,7 +100,9 @@ def result_of(status: int) -> str:
     """Returns the label for the HTTP status of an attempt to authenticate. "failed" is not the client's fault."""
     if status < 400:
         return "succeeded"
-    return "limited" if status == 429 else "refused" if status < 500 else "failed"
+    if status == 429:
+        return "limited"
+    return "refused" if status < 500 else "failed"
 
 
 def _count_success(event: Answered) -> None:

@@ -39,6 +39,13 @@ def _placed(status: ClusterStatus) -> list[DriveInfo]:
     return [drive for drive in status.drives if drive.set is not None]
 
 
+def _are_errors_growing(drive: DriveInfo) -> bool | None:
+    histories = [disk.disk_errors for disk in (drive, drive.index) if disk and disk.disk_errors]
+    if not histories:
+        return None
+    return any(errors.is_growing for errors in histories)
+
+
 def _peer_certificate_expiry(node: Node) -> float | None:
     if node.member is None:
         return None
@@ -81,7 +88,7 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
     ): lambda status: status.supported_level,
     GaugeMeter(
         "cluster_revoked_nodes", "How many nodes were revoked, and have not been removed yet."
-    ): lambda status: sum(one.is_revoked for one in status.nodes),
+    ): lambda status: sum(member.is_revoked for member in status.nodes),
     GaugeMeter(
         "cluster_tolerated_drive_failures",
         "How many more drives may fail. It is -1 if requests fail already, and absent while it is unknown.",
@@ -118,7 +125,7 @@ _OF_CLUSTER: Measures[ClusterStatus] = {
     GaugeMeter(
         "cluster_usable_free_bytes",
         "How much more object data fits, allowing for parity, the reserve and unequal drives.",
-    ): lambda status: sum(one.free_bytes for one in status.sets),
+    ): lambda status: sum(health.free_bytes for health in status.sets),
     GaugeMeter(
         "feed_queue_bytes",
         "The estimated size of all queues of notifications and replication, counted once and not for each drive.",
@@ -164,19 +171,21 @@ _NO_MOVES = MoveInfo(moved_bytes=0, left_bytes=0, seconds_left=0, waits_because=
 _OF_SET: Measures[SetHealth] = {
     GaugeMeter(
         "set_voting_drives", "The drives that count toward the quorums.", "set"
-    ): lambda one: one.voting,
-    GaugeMeter("set_writable", "Whether the store accepts PUTs.", "set"): lambda one: one.can_write,
+    ): lambda health: health.voting,
+    GaugeMeter("set_writable", "Whether the store accepts PUTs.", "set"): lambda health: (
+        health.can_write
+    ),
     GaugeMeter(
         "set_full", "Whether the store refuses PUTs for lack of space.", "set"
-    ): lambda one: one.is_full,
+    ): lambda health: health.is_full,
     GaugeMeter(
         "set_tolerated_drive_failures", "How many more drives may fail.", "set"
-    ): lambda one: one.tolerates.drives,
+    ): lambda health: health.tolerates.drives,
     GaugeMeter(
         "set_tolerated_disk_failures",
         "How many more disks may fail, where drives on one file system or device count as one.",
         "set",
-    ): lambda one: one.tolerates.disks,
+    ): lambda health: health.tolerates.disks,
 }
 _OF_TIER: Measures[TierScrub] = {
     GaugeMeter(
@@ -220,10 +229,7 @@ _OF_DRIVE: Measures[DriveInfo] = {
         "drive_errors_growing",
         "Whether a drive has had so many errors lately that its disk, or that of its index, should be replaced.",
         *_DRIVE,
-    ): lambda drive: max(
-        (one.disk_errors.is_growing for one in (drive, drive.index) if one and one.disk_errors),
-        default=None,
-    ),
+    ): _are_errors_growing,
     GaugeMeter(
         "drive_missing_shards", "The length of a drive's repair queue.", *_DRIVE
     ): lambda drive: drive.missing_shards,
@@ -358,24 +364,34 @@ def measure(measures: Measures[_T], subject: _T, *labels: str) -> Iterator[Sampl
 def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
     """Yields the gauges of the cluster, its sets, the other nodes, and this node's drives."""
     yield _BUILD, (__version__, platform.python_version(), status.cluster), 1
+    yield from _sample_cluster(status)
+    yield from measure(_OF_NODE, node)
+    yield from _sample_members(node, status)
+    for drive in status.drives:
+        if drive.node == node.core.me:
+            yield from _sample_drive(drive)
+
+
+def _sample_cluster(status: ClusterStatus) -> Iterator[Sample]:
+    """Yields the gauges on which all nodes agree while they can reach each other."""
     yield from measure(_OF_CLUSTER, status)
     yield from measure(_OF_MOVES, status.moves or _NO_MOVES)
     change = status.code_change
     yield from measure(_OF_CODE_CHANGE, _NO_MOVES if change is None else change.progress)
-    yield from measure(_OF_NODE, node)
     if status.fork is not None:
         for work in OUTBOUND_WORK:
             yield _TURNED_OFF, (work,), float(work in status.fork.turned_off)
-    members = [member for member in status.nodes if not member.is_excluded]
-    yield from _count_up(_NODES, (member.is_up for member in members))
-    yield from _count_up(_DRIVES, (one.state not in _OUT_OF_SERVICE for one in _placed(status)))
-    for one in status.sets:
-        yield from measure(_OF_SET, one, str(one.set))
+    yield from _count_up(_DRIVES, (drive.state not in _OUT_OF_SERVICE for drive in _placed(status)))
+    for health in status.sets:
+        yield from measure(_OF_SET, health, str(health.set))
     for tier in status.tiers or ():
         yield from measure(_OF_TIER, tier, tier.tier)
-    for drive in status.drives:
-        if drive.node == node.core.me:
-            yield from _sample_drive(drive)
+
+
+def _sample_members(node: Node, status: ClusterStatus) -> Iterator[Sample]:
+    """Yields the gauges of the members as this node sees them."""
+    members = [member for member in status.nodes if not member.is_excluded]
+    yield from _count_up(_NODES, (member.is_up for member in members))
     for member in members:
         if not member.is_asked:
             yield from measure(_OF_PEER, member, member.name)
@@ -389,9 +405,11 @@ def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
 def _sample_drive(drive: DriveInfo) -> Iterator[Sample]:
     labels = drive.drive[:8], drive.path
     yield from measure(_OF_DRIVE, drive, *labels)
-    yield _DRIVE_STATE, (*labels, drive.state, "" if drive.set is None else str(drive.set)), 1
-    for kind in DiskErrorKind if drive.disk_errors else ():
-        yield _DRIVE_ERRORS, (*labels, kind.value), getattr(drive.disk_errors, kind.value)
+    set_label = "" if drive.set is None else str(drive.set)
+    yield _DRIVE_STATE, (*labels, drive.state, set_label), 1
+    if drive.disk_errors:
+        for kind in DiskErrorKind:
+            yield _DRIVE_ERRORS, (*labels, kind.value), getattr(drive.disk_errors, kind.value)
 
 
 def _count_up(meter: Meter, are_up: Iterable[bool]) -> Iterator[Sample]:

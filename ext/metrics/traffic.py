@@ -20,7 +20,7 @@ _STEPS_SECONDS = (2, 5, 10, 20, 30, 60, 120, 300, 600)
 
 async def get_traffic(context: AdminContext, request: api.GetTraffic) -> api.TrafficReport:
     """See GetTraffic."""
-    step = next(one for one in _STEPS_SECONDS if one * api.MAX_TRAFFIC_STEPS >= request.seconds)
+    step = min(step for step in _STEPS_SECONDS if step * api.MAX_TRAFFIC_STEPS >= request.seconds)
     # Steps end at multiples of their length, so that the points of a chart do not change when it is refreshed.
     now_ms = context.node.core.runtime.wall_ms()
     age_ms = now_ms % (step * 1000)
@@ -35,9 +35,10 @@ async def get_traffic(context: AdminContext, request: api.GetTraffic) -> api.Tra
         )
         for number, tallies in enumerate(steps)
     ]
+    names = sorted({name for answer in answers.values() for name in answer.operations})
     operations = {
-        name: add_tallies(one.operations.get(name, NO_TRAFFIC) for one in answers.values())
-        for name in sorted({name for one in answers.values() for name in one.operations})
+        name: add_tallies(answer.operations.get(name, NO_TRAFFIC) for answer in answers.values())
+        for name in names
     }
     by_operation = [
         api.OperationTraffic(operation=name, **asdict(rates_of(tally, CURRENT_SECONDS)))
@@ -47,7 +48,7 @@ async def get_traffic(context: AdminContext, request: api.GetTraffic) -> api.Tra
         now_ms=now_ms,
         current=rates_of(add_tallies(operations.values()), CURRENT_SECONDS),
         nodes=[_describe_node(name, answers[name]) for name in sorted(answers)],
-        operations=sorted(by_operation, key=lambda one: -one.requests_per_second),
+        operations=sorted(by_operation, key=lambda traffic: -traffic.requests_per_second),
         step_seconds=step,
         history=history[::-1],
         unreachable=sorted(unreachable),

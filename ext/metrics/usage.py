@@ -59,10 +59,10 @@ _OF_QUOTA: Measures[Quota] = {
 _OF_SHARING: Measures[Sequence[Savings]] = {
     GaugeMeter(
         "dedup_shared_bytes", "The size of the objects and parts that are stored as shared data."
-    ): lambda spaces: sum(one.referenced for one in spaces),
+    ): lambda spaces: sum(savings.referenced for savings in spaces),
     GaugeMeter(
         "dedup_saved_bytes", "The bytes that deduplication saves, before erasure coding."
-    ): lambda spaces: sum(one.saved for one in spaces),
+    ): lambda spaces: sum(savings.saved for savings in spaces),
 }
 
 
@@ -70,7 +70,12 @@ async def count_buckets(node: Node) -> BucketCounts:
     """Returns all buckets with their usage, the largest first. Raises QuorumError."""
     buckets = await node.store.list_buckets()
     usage = zip(buckets, await node.store.usage(buckets), strict=True)
-    return sorted(usage, key=lambda item: -item[1].bytes)
+    return sorted(usage, key=_stored_bytes, reverse=True)
+
+
+def _stored_bytes(usage: tuple[Bucket, Counts]) -> int:
+    _, counts = usage
+    return counts.bytes
 
 
 async def sample_savings(node: Node, usage: BucketCounts) -> list[Sample]:
