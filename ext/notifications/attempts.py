@@ -48,7 +48,8 @@ class DeliveryAttempts:
     def note_accepted(self, message_id: str) -> None:
         """Records that the target has confirmed a message."""
         self._accepted += 1
-        self._failures_in_a_row = self._fruitless_batches = 0
+        self._failures_in_a_row = 0
+        self._fruitless_batches = 0
         self._failed.pop(message_id, None)
         _remember(self._finished, message_id, None)
 
@@ -57,7 +58,11 @@ class DeliveryAttempts:
         self._failures_in_a_row += 1
         self._failures += 1
         last = self._failed.pop(message_id, None)
-        strikes = 0 if last is None else last.strikes + (self._accepted > last.accepted)
+        strikes = 0
+        if last is not None:
+            strikes = last.strikes
+            if self._accepted > last.accepted:  # the target works for other messages
+                strikes += 1
         if strikes < MAX_STRIKES:
             _remember(self._failed, message_id, _Failure(self._failures, self._accepted, strikes))
         return strikes >= MAX_STRIKES

@@ -40,8 +40,10 @@ class DeadLetters:
         """Stores changes durably, each with the reason for its refusal."""
         now_ms = self._core.runtime.wall_ms()
         wrapped = [
-            replace(one, details=msgspec.msgpack.encode(_Refusal(one.details, now_ms, reason)))
-            for one, reason in refused
+            replace(
+                change, details=msgspec.msgpack.encode(_Refusal(change.details, now_ms, reason))
+            )
+            for change, reason in refused
         ]
         await self._core.feed.enqueue(DEAD + self._target, wrapped)
 
@@ -49,10 +51,10 @@ class DeadLetters:
         """Returns the first dead letters."""
         stored = await self._core.feed.peek(DEAD + self._target, limit)
         events = await events_of(list(map(_unwrap, stored)), self._core.key_encryption_keys)
-        refusals = (_decoder.decode(one.details) for one in stored)
+        refusals = (_decoder.decode(change.details) for change in stored)
         return [
-            DeadLetter(message_id_of(one), event, refusal.failed_ms, refusal.reason)
-            for one, event, refusal in zip(stored, events, refusals, strict=True)
+            DeadLetter(message_id_of(change), event, refusal.failed_ms, refusal.reason)
+            for change, event, refusal in zip(stored, events, refusals, strict=True)
         ]
 
     async def take(
@@ -66,10 +68,13 @@ class DeadLetters:
             is_old = _decoder.decode(change.details).failed_ms < (before_ms or math.inf)
             return is_old and (not wanted or message_id_of(change) in wanted)
 
+        replay_to = PENDING + self._target if replay else ""
         count, is_complete = await drain_queue(
-            self._core, DEAD + self._target, is_chosen, PENDING + self._target if replay else ""
+            self._core, DEAD + self._target, is_chosen, replay_to
         )
-        return DeadLettersTaken(count, None if is_complete else before_ms or began_ms)
+        if is_complete:
+            return DeadLettersTaken(count, resume=None)
+        return DeadLettersTaken(count, resume=before_ms or began_ms)
 
 
 async def drain_queue(

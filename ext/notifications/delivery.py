@@ -1,6 +1,6 @@
 """Takes the changes in the queue of each target from the change feed, and sends their messages (ADR 46).
 
-The feed decides which node does this for which erasure set, and when a batch is offered again.
+The feed decides which node does this, and when a batch is offered again.
 """
 
 from collections import defaultdict
@@ -77,7 +77,7 @@ class EventsDropped(msgspec.Struct, frozen=True):
 
 
 class _Target(msgspec.Struct):
-    """This node's state for one version of a target's settings. The queues of all erasure sets share it."""
+    """This node's state for one version of a target's settings."""
 
     entry: RegistryEntry[TargetSettings]
     attempts: DeliveryAttempts = msgspec.field(default_factory=DeliveryAttempts)
@@ -138,12 +138,12 @@ class Deliveries:
         self, background: Background, queue: str, changes: Sequence[ObjectChange]
     ) -> Collection[ObjectChange]:
         """See cluster.feed.model.Deliver."""
+        name = queue.removeprefix(PENDING)
         if "notifications" in self._core.layout.turned_off:
-            MESSAGES.add(len(changes), (queue.removeprefix(PENDING), "turned_off"))
+            MESSAGES.add(len(changes), (name, "turned_off"))
             return ()
         if reason := self._core.outbound.describe_suspicion():
             raise SubscriberUnavailableError(reason)  # a store that was only moved loses no event
-        name = queue.removeprefix(PENDING)
         registry = self._core.registries.of(TARGETS)
         # The cache may not know a new target yet, and only a quorum can say that its events are not needed.
         entry = (await registry.all()).get(name) or (await registry.read()).get(name)
@@ -186,7 +186,11 @@ class Deliveries:
                     return
                 batch.finished.add(change)
 
-        ranked = sorted(by_object.values(), key=lambda one: target.attempts.rank(one[0][1].id))
+        def rank(of_one_object: list[tuple[ObjectChange, Notification]]) -> int:
+            _, first_message = of_one_object[0]
+            return target.attempts.rank(first_message.id)
+
+        ranked = sorted(by_object.values(), key=rank)
         await run_for_each(ranked, send_in_order, PARALLEL_SENDS)
 
     async def _send(
@@ -207,14 +211,17 @@ class Deliveries:
             async with target.slots:
                 await send_in_time(sender, message, wall_ms() / 1000)
         except DeliveryError as error:
-            if isinstance(error, MessageRefusedError) or (
-                isinstance(error, MessageFailedError) and attempts.note_failed(message.id)
-            ):
+            if isinstance(error, MessageFailedError):
+                is_dead_letter = attempts.note_failed(message.id)
+            else:
+                is_dead_letter = isinstance(error, MessageRefusedError)
+            if is_dead_letter:
                 batch.refused.append((change, str(error)))
                 return True
             MESSAGES.add(1, (name, "failed"))
             batch.failure = str(error)
-            batch.is_down |= isinstance(error, TargetDownError)
+            if isinstance(error, TargetDownError):
+                batch.is_down = True
             return False
         attempts.note_accepted(message.id)
         MESSAGES.add(1, (name, "delivered"))
@@ -225,12 +232,15 @@ class Deliveries:
         if refused:
             await DeadLetters(self._core, name).add(refused)
             MESSAGES.add(len(refused), (name, "dead_letter"))
-            self._emit(DeadLettersAdded(name, len(refused), refused[0][1]))
+            _, first_reason = refused[0]
+            self._emit(DeadLettersAdded(name, len(refused), first_reason))
 
     def _report(self, target: _Target, problem: str) -> None:
         name = target.entry.name
-        if bool(problem) != bool(target.problem):
-            self._emit(TargetFails(name, problem) if problem else TargetWorks(name))
+        if problem and not target.problem:
+            self._emit(TargetFails(name, problem))
+        elif target.problem and not problem:
+            self._emit(TargetWorks(name))
         target.problem = problem
 
     @asynccontextmanager
@@ -244,7 +254,7 @@ class Deliveries:
                 sender = target.sender
             yield sender
         finally:
-            target.users = target.users - 1
+            target.users -= 1
             target.used = trio.current_time()
 
 

@@ -60,7 +60,7 @@ class EventDialect:
 
 def find_dialect(dialects: Sequence[EventDialect], name: str) -> EventDialect | None:
     """Returns the dialect of this name, if there is one."""
-    return next((one for one in dialects if one.name == name), None)
+    return next((dialect for dialect in dialects if dialect.name == name), None)
 
 
 def label_of(dialect: str, rule_id: str) -> str:

@@ -149,6 +149,8 @@ def _event_of(change: ObjectChange, cipher: DigestCipher) -> ObjectEvent:
     has_data = not change.delete_marker and change.kind is not _REMOVED
     etag = ETagCodec(change.bucket, cipher).for_client(change.key, change.etag)
     caller = "/".join(filter(None, (details.account, details.user)))
+    if not caller:  # a change without a request is the store's own, such as an expiry
+        caller = "anonymous" if details.request_id else "storectl"
     return ObjectEvent(
         # Only the rules of another dialect select a change for which S3 has no event.
         name=EVENT_NAMES.get((change.kind, change.cause), change.cause),
@@ -159,7 +161,7 @@ def _event_of(change: ObjectChange, cipher: DigestCipher) -> ObjectEvent:
         version_id=version_text(change.version_id) if change.version_id else None,
         size=details.size if has_data else None,
         etag=etag if has_data else None,
-        principal=caller or ("anonymous" if details.request_id else "storectl"),
+        principal=caller,
         remote=details.remote,
         request_id=details.request_id,
     )

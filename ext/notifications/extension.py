@@ -30,9 +30,9 @@ def setup_notifications() -> Extension:
     recent = RecentChanges()
     reads = ReadEvents(recent)
 
-    async def serve(found: S3PortSite, has_stopped: trio.Event) -> None:
-        await site.attach(found, has_stopped)
-        await reads.run(found.core, has_stopped)
+    async def serve(port: S3PortSite, has_stopped: trio.Event) -> None:
+        await site.attach(port, has_stopped)
+        await reads.run(port.core, has_stopped)
 
     async def deliver(node: Node, _emit: Emit) -> None:
         collector_of(node).add_source("notifications", partial(sample_targets, node.core))

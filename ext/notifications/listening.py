@@ -111,8 +111,9 @@ class EventStream:
             return None  # clients connect again, and then get the reason
         if page is None:
             return []
-        lines = [[self._record_of(event)] for event in page.events] or [[]]
-        return [memoryview(msgspec.json.encode({"Records": one}) + b"\n") for one in lines]
+        if not page.events:
+            return [_line_of([])]  # a ping, which fails if the client has left
+        return [_line_of([self._record_of(event)]) for event in page.events]
 
     async def next_page(self) -> WatchPage | None:
         """Waits half a second, and returns the events, or None if there is no news. Raises S3Error or ClusterError."""
@@ -147,13 +148,17 @@ class EventStream:
     async def _find_credential(self) -> Credential:
         request = self._request
         token = session_token_of(request.head)
-        found = await self._site.credentials.find(request.identity.access_key, token)
-        if found is None:
+        credential = await self._site.credentials.find(request.identity.access_key, token)
+        if credential is None:
             raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=request.identity.access_key)
-        return found
+        return credential
 
     async def _authorize_again(self) -> None:
         current = await self._find_credential()
         if current.secret != self._secret:
             raise S3Error("AccessDenied")
         await self._request.access.renew(current.identity)
+
+
+def _line_of(records: list[dict[str, object]]) -> memoryview:
+    return memoryview(msgspec.json.encode({"Records": records}) + b"\n")

@@ -33,7 +33,10 @@ class MessageMaker:
     ) -> list[tuple[ObjectChange, Notification]]:
         """Returns each change with its message. Raises UnavailableError, or TargetDownError for an unknown dialect."""
         one_of_each_bucket = {change.bucket_id: change for change in changes}
-        buckets = {key: await self._find_bucket(one) for key, one in one_of_each_bucket.items()}
+        buckets = {
+            bucket_id: await self._find_bucket(change)
+            for bucket_id, change in one_of_each_bucket.items()
+        }
         metas: dict[ObjectChange, ObjectMeta | None] = {}
 
         async def read(change: ObjectChange) -> None:
@@ -79,15 +82,16 @@ class MessageMaker:
         """Returns the attributes of a change's version, and never those of one that has replaced it."""
         if bucket is None or change.delete_marker or change.kind is ChangeKind.REMOVED:
             return None
+        version_id = change.version_id or NULL_VERSION
         try:
-            found = await self._core.store.get(
-                bucket, change.key, change.version_id or NULL_VERSION
-            )
+            stored = await self._core.store.get(bucket, change.key, version_id)
         except NotFoundError:
             return None
-        is_same = found.version.version_ballot.pack() <= change.sequencer
-        if change.kind is ChangeKind.READ and not is_encrypted(found.version.etag):
-            is_same &= (
-                found.version.etag == change.etag
-            )  # its sequencer is from the end of the download
-        return decode(found.version.attributes) if is_same else None
+        version = stored.version
+        if version.version_ballot.pack() > change.sequencer:
+            return None
+        # The sequencer of a read is from the end of the download, when the version may have been replaced already.
+        compares_etag = change.kind is ChangeKind.READ and not is_encrypted(version.etag)
+        if compares_etag and version.etag != change.etag:
+            return None
+        return decode(version.attributes)

@@ -73,15 +73,15 @@ def target_operations(states: TargetStates) -> list[AdminOperation[Any]]:
 async def sample_targets(core: Core) -> Sequence[Sample]:
     """Returns the gauges of all targets. Raises UnavailableError."""
     entries = await core.registries.of(TARGETS).all()
-    return [
-        (meter, (one.name,), value)
-        for one in await _describe_queues(core, list(entries.values()))
-        for meter, value in (
-            (_PENDING, one.pending),
-            (_OLDEST, one.oldest_seconds),
-            (_DEAD, one.dead_letters),
-        )
-    ]
+    samples: list[Sample] = []
+    for target in await _describe_queues(core, list(entries.values())):
+        labels = (target.name,)
+        samples += [
+            (_PENDING, labels, target.pending),
+            (_OLDEST, labels, target.oldest_seconds),
+            (_DEAD, labels, target.dead_letters),
+        ]
+    return samples
 
 
 async def _add(context: AdminContext, request: api.AddTarget) -> api.AddedTarget:
@@ -145,25 +145,23 @@ async def _list(
     entries = list((await core.registries.of(TARGETS).all()).values())
 
     async def report_problems() -> list[api.TargetInfo]:
-        return [replace(_describe(one), problem=states.problem_of(one)) for one in entries]
+        return [replace(_describe(entry), problem=states.problem_of(entry)) for entry in entries]
 
     if context.caller.via or not entries:
         return await report_problems()
     answers, _ = await context.ask_nodes(request, report_problems)
-    problems = {
-        one.name: f"{one.problem} (on node {node})" if len(core.layout.nodes) > 1 else one.problem
-        for node, targets in answers.items()
-        for one in targets
-        if one.problem
-    }
+    problems: dict[str, str] = {}
+    for node, targets in answers.items():
+        where = f" (on node {node})" if len(core.layout.nodes) > 1 else ""
+        problems |= {target.name: target.problem + where for target in targets if target.problem}
     buckets = await core.store.list_buckets()
     return [
         replace(
-            one,
-            buckets=[bucket.name for bucket in _users_of(one.name, buckets)],
-            problem=problems.get(one.name) if one.pending else None,
+            target,
+            buckets=[bucket.name for bucket in _users_of(target.name, buckets)],
+            problem=problems.get(target.name) if target.pending else None,
         )
-        for one in await _describe_queues(core, entries)
+        for target in await _describe_queues(core, entries)
     ]
 
 
@@ -192,13 +190,13 @@ async def _describe_queues(
     overflows = await overflow_counts(core.registers).read()
     return [
         replace(
-            _describe(one),
-            pending=pending.of(PENDING + one.name).changes,
-            oldest_seconds=(pending.as_of_ms - pending.high_water_ms(PENDING + one.name)) / 1000,
-            dead_letters=dead.of(DEAD + one.name).changes,
-            dropped=count_dropped(overflows, one.name),
+            _describe(entry),
+            pending=pending.of(PENDING + entry.name).changes,
+            oldest_seconds=(pending.as_of_ms - pending.high_water_ms(PENDING + entry.name)) / 1000,
+            dead_letters=dead.of(DEAD + entry.name).changes,
+            dropped=count_dropped(overflows, entry.name),
         )
-        for one in entries
+        for entry in entries
     ]
 
 
@@ -212,7 +210,8 @@ async def _remove(context: AdminContext, request: api.RemoveTarget) -> None:
             await _remove_rules(core, bucket, name)
         # A later target with the same name must not get these events.
         for queue in PENDING + name, DEAD + name:
-            if not (await drain_queue(core, queue, lambda _: True))[1]:
+            _, is_complete = await drain_queue(core, queue, lambda _: True)
+            if not is_complete:
                 raise UnavailableError("there are more events to remove: repeat the command")
     elif users:
         names = ", ".join(bucket.name for bucket in users)
@@ -232,15 +231,16 @@ async def _remove_rules(core: Core, bucket: Bucket, target: str) -> None:
     before = rules_of(bucket)
     others = tuple(rule for rule in before if rule.target != target)
     queues = {PENDING + rule.target for rule in others}
-    kept = Resubscribe(
-        PENDING, tuple(one for one in bucket.subscriptions if one.subscriber in queues)
+    subscriptions = tuple(
+        subscription for subscription in bucket.subscriptions if subscription.subscriber in queues
     )
+    kept = Resubscribe(PENDING, subscriptions)
     with suppress(NotFoundError):
         await write_notification_rules(core.store, bucket, others, kept, instead_of=before)
 
 
 def _users_of(target: str, buckets: Sequence[Bucket]) -> list[Bucket]:
-    return [one for one in buckets if any(rule.target == target for rule in rules_of(one))]
+    return [bucket for bucket in buckets if any(rule.target == target for rule in rules_of(bucket))]
 
 
 async def _probe(context: AdminContext, request: api.ProbeTarget) -> None:

@@ -48,5 +48,5 @@ async def forget_dropped(core: Core, target: str) -> None:
     """Removes the counts of a target, which a later one with its name must not inherit. Raises UnavailableError."""
     queues = {PENDING + target, DEAD + target}
     await overflow_counts(core.registers).update(
-        lambda old: {name: one for name, one in old.items() if name not in queues}
+        lambda old: {name: overflow for name, overflow in old.items() if name not in queues}
     )

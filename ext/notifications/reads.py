@@ -57,9 +57,9 @@ class ReadEvents:
         key = event.key.encode()
         cause = CAUSE_OF_READ[event.operation]
         recipients = {
-            (one.subscriber, one.label)
-            for one in bucket.subscriptions
-            if ChangeKind.READ in one.kinds and one.may_match(key, cause)
+            (subscription.subscriber, subscription.label)
+            for subscription in bucket.subscriptions
+            if ChangeKind.READ in subscription.kinds and subscription.may_match(key, cause)
         }
         if not recipients and not is_watched:
             return

@@ -4,6 +4,7 @@ Source: PutBucketNotificationConfiguration in the Amazon S3 API Reference, and "
 destinations" in the User Guide.
 """
 
+import itertools
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -46,7 +47,7 @@ class NotificationRule(msgspec.Struct, frozen=True, array_like=True):
     @property
     def dialect(self) -> str:
         """The name of its EventDialect."""
-        return self.foreign_arn and self.foreign_arn.split(":")[1]
+        return self.foreign_arn.split(":")[1] if self.foreign_arn else ""
 
     def repeats(self, other: "NotificationRule") -> bool:
         """Returns whether two rules differ only in their ids."""
@@ -75,27 +76,25 @@ def parse_notification_rules(
 
     A rule of another dialect is left out if it has no id and repeats an earlier one. Jobs add theirs at every start.
     """
-    found = parse_document(body, "NotificationConfiguration").all("QueueConfiguration")
-    if len(found) > MAX_NOTIFICATION_RULES:
+    nodes = parse_document(body, "NotificationConfiguration").all("QueueConfiguration")
+    if len(nodes) > MAX_NOTIFICATION_RULES:
         raise S3Error("InvalidArgument", f"A bucket may have {MAX_NOTIFICATION_RULES} rules.")
-    ids = [one.get("Id") for one in found]
-    free = (name for n in range(1, 2 * len(ids) + 1) if (name := f"rule-{n}") not in ids)
-    rules = tuple(
-        _parse_rule(one, name or next(free), (OWN_DIALECT, *dialects))
-        for one, name in zip(found, ids, strict=True)
-    )
-    rules = tuple(
-        rule
-        for index, rule in enumerate(rules)
-        if ids[index] or not rule.dialect or not any(map(rule.repeats, rules[:index]))
-    )
+    given_ids = [node.get("Id") for node in nodes]
+    numbered_ids = (f"rule-{number}" for number in itertools.count(1))
+    free_ids = (rule_id for rule_id in numbered_ids if rule_id not in given_ids)
+    rules: list[NotificationRule] = []
+    for node, given_id in zip(nodes, given_ids, strict=True):
+        rule = _parse_rule(node, given_id or next(free_ids), (OWN_DIALECT, *dialects))
+        is_repetition = not given_id and rule.dialect and any(map(rule.repeats, rules))
+        if not is_repetition:
+            rules.append(rule)
     if len({rule.id for rule in rules}) < len(rules):
         raise S3Error("InvalidArgument", "Each rule must have an Id of its own.")
     size = sum(len(f"{rule.id}{rule.prefix}{rule.suffix}".encode()) for rule in rules)
     if size > MAX_NOTIFICATION_BYTES:
         problem = f"The ids and filters of all rules may have {MAX_NOTIFICATION_BYTES} bytes."
         raise S3Error("InvalidArgument", problem)
-    return rules
+    return tuple(rules)
 
 
 def notification_xml(rules: Sequence[NotificationRule]) -> str:
@@ -128,15 +127,15 @@ def _parse_rule(node: Element, rule_id: str, dialects: Sequence[EventDialect]) -
     if len(rule_id) > _MAX_ID_LENGTH:
         raise S3Error("InvalidArgument", f"An Id may have {_MAX_ID_LENGTH} characters.")
     arn = node.get("Queue")
-    events = [one.text.strip() for one in node.all("Event")]
+    events = [event.text.strip() for event in node.all("Event")]
     if arn is None or not events:
         raise S3Error("MalformedXML", "A QueueConfiguration needs a Queue and an Event.")
     dialect, target, kind = _parse_arn(arn, dialects)
     _check_events(events, dialect)
     filters: dict[str, str] = {}
-    for one in node.child("Filter").child("S3Key").all("FilterRule"):
-        name = (one.get("Name") or "").lower()
-        value = one.child("Value").text
+    for filter_rule in node.child("Filter").child("S3Key").all("FilterRule"):
+        name = (filter_rule.get("Name") or "").lower()
+        value = filter_rule.child("Value").text
         if name not in {"prefix", "suffix"} or name in filters:
             raise invalid_argument("Name", name, "A filter may have one prefix and one suffix.")
         filters[name] = value
@@ -171,9 +170,8 @@ def _rule_xml(rule: NotificationRule) -> str:
         for name, value in (("prefix", rule.prefix), ("suffix", rule.suffix))
         if value
     )
-    return (
-        element("Id", rule.id)
-        + element("Queue", rule.arn)
-        + "".join(element("Event", event) for event in rule.events)
-        + (f"<Filter><S3Key>{filters}</S3Key></Filter>" if filters else "")
-    )
+    content = element("Id", rule.id) + element("Queue", rule.arn)
+    content += "".join(element("Event", event) for event in rule.events)
+    if filters:
+        content += f"<Filter><S3Key>{filters}</S3Key></Filter>"
+    return content

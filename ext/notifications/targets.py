@@ -67,6 +67,7 @@ _KINDS: dict[TargetKind, _Kind] = {
     ),
 }
 _TOPICS = {"nats": r"[^\s.*>]+(?:\.[^\s.*>]+)*", "redis": r"\S+", "kafka": r"[\w.-]+"}
+_HEADER_VALUE = re.compile(r"(?:[!-~]+(?: [!-~]+)*)?")
 _secrets_decoder = msgspec.json.Decoder(TargetSecrets)
 
 
@@ -83,30 +84,39 @@ def check_target(settings: TargetSettings, secrets: TargetSecrets) -> None:
     kind = settings.kind
     if not re.fullmatch(_KINDS[kind].url, settings.url, re.ASCII) or not _has_valid_ports(settings):
         raise ConfigError(f"the URL must be like {_KINDS[kind].example}, without credentials")
-    for what, is_given, kinds in (
+    _refuse_ignored_settings(settings, secrets)
+    if kind in _TOPICS and not re.fullmatch(_TOPICS[kind], settings.topic, re.ASCII):
+        raise ConfigError(f"a target of the kind {kind} needs a valid topic, without wildcards")
+    _check_credentials(settings, secrets)
+    if settings.ca_certificates:
+        _check_certificates(settings)
+    if importlib.util.find_spec(_KINDS[kind].library) is None:
+        raise ConfigError(_explain_missing_library(kind))
+
+
+def _refuse_ignored_settings(settings: TargetSettings, secrets: TargetSecrets) -> None:
+    for what, value, applicable_kinds in (
         ("a topic", settings.topic, _TOPICS.keys()),
         ("a user", settings.user, _TOPICS.keys()),
         ("JetStream", settings.jetstream, {"nats"}),
         ("a SASL mechanism", settings.sasl_mechanism, {"kafka"}),
         ("a signing secret", secrets.signing_secret, {"webhook"}),
     ):
-        if is_given and kind not in kinds:
-            raise ConfigError(f"{what} does not apply to a target of the kind {kind}")
-    if kind in _TOPICS and not re.fullmatch(_TOPICS[kind], settings.topic, re.ASCII):
-        raise ConfigError(f"a target of the kind {kind} needs a valid topic, without wildcards")
+        if value and settings.kind not in applicable_kinds:
+            raise ConfigError(f"{what} does not apply to a target of the kind {settings.kind}")
+
+
+def _check_credentials(settings: TargetSettings, secrets: TargetSecrets) -> None:
     if settings.user and not secrets.token:
         raise ConfigError("a user needs a password, which is given as the token")
-    if kind == "kafka" and (secrets.token or settings.sasl_mechanism) and not settings.user:
+    signs_in = secrets.token or settings.sasl_mechanism
+    if settings.kind == "kafka" and signs_in and not settings.user:
         raise ConfigError("signing in to Kafka needs a user")
     # The error for an invalid header would repeat the token.
-    if kind == "webhook" and not re.fullmatch(r"(?:[!-~]+(?: [!-~]+)*)?", secrets.token):
+    if settings.kind == "webhook" and not _HEADER_VALUE.fullmatch(secrets.token):
         raise ConfigError("the token must be one line of ASCII text, without spaces at its ends")
     if secrets.signing_secret and not _is_signing_secret(secrets.signing_secret):
         raise ConfigError(f"a signing secret is {SIGNING_PREFIX} and 24 to 64 bytes in base64")
-    if settings.ca_certificates:
-        _check_certificates(settings)
-    if importlib.util.find_spec(_KINDS[kind].library) is None:
-        raise ConfigError(_explain_missing_library(kind))
 
 
 def secrets_of(core: Coordinator, entry: RegistryEntry[TargetSettings]) -> TargetSecrets:

@@ -8,7 +8,6 @@ BucketWatch is the way to watch from within a node.
 
 from collections import deque
 from functools import partial
-from itertools import takewhile
 
 import msgspec
 import trio
@@ -72,7 +71,8 @@ class RecentChanges:
     def find(self, core: Coordinator, query: FindChanges) -> FoundChanges:
         """Answers a poll, and begins or prolongs the watch."""
         request = query.request
-        for bucket in [name for name, one in self._watches.items() if one.ends_ms < query.until_ms]:
+        ended = [name for name, watch in self._watches.items() if watch.ends_ms < query.until_ms]
+        for bucket in ended:
             self._end(core, bucket)
         if request.bucket not in self._watches:
             self._watches[request.bucket] = _Watch()
@@ -80,16 +80,22 @@ class RecentChanges:
         watch = self._watches[request.bucket]
         watch.ends_ms = query.until_ms + _WATCH_MS
         sources = [watch.changes]
-        found = list[ObjectChange]()
-        overflows = 0
         if not READ_PATTERNS.isdisjoint(request.events):
             watch.reads_end_ms = watch.ends_ms
             sources.append(watch.reads)
+        changes = list[ObjectChange]()
+        overflows = 0
         for kept in sources:
-            new = list(takewhile(lambda item: item[0] > query.after_ms, reversed(kept)))
-            found += [one for at, one in new if at <= query.until_ms and _is_wanted(one, request)]
-            overflows += len(new) == _KEPT
-        return FoundChanges(found[:_MAX_PAGE], len(found[_MAX_PAGE:]) + overflows)
+            unseen = 0
+            for made_ms, change in reversed(kept):
+                if made_ms <= query.after_ms:
+                    break
+                unseen += 1
+                if made_ms <= query.until_ms and _is_wanted(change, request):
+                    changes.append(change)
+            if unseen == _KEPT:  # older ones may have been pushed out before this poll
+                overflows += 1
+        return FoundChanges(changes[:_MAX_PAGE], len(changes[_MAX_PAGE:]) + overflows)
 
     def wants_reads(self, core: Coordinator, bucket: str) -> bool:
         """Returns whether someone watches the reads of a bucket."""
@@ -103,13 +109,16 @@ class RecentChanges:
     def _add(self, core: Coordinator, change: ObjectChange) -> None:
         watch = self._watches.get(change.bucket)
         now_ms = core.runtime.steady_ms()
-        if watch is not None and watch.ends_ms < now_ms:
+        if watch is None:
+            return
+        if watch.ends_ms < now_ms:
             self._end(core, change.bucket)
-        elif watch is not None:
+        else:
             watch.changes.append((now_ms, change))
 
     def _end(self, core: Coordinator, bucket: str) -> None:
-        del self._watches[bucket], core.store.context.observers[bucket]
+        del self._watches[bucket]
+        del core.store.context.observers[bucket]
 
 
 def _is_wanted(change: ObjectChange, request: WatchBucket) -> bool:
@@ -131,7 +140,8 @@ async def answer_watch(context: AdminContext, request: WatchBucket) -> WatchPage
 
     async def read_here() -> WatchPage:
         until_ms = core.runtime.steady_ms() - 1  # the current millisecond may still get changes
-        query = FindChanges(request, min(positions.get(core.me, until_ms), until_ms), until_ms)
+        after_ms = min(positions.get(core.me, until_ms), until_ms)
+        query = FindChanges(request, after_ms, until_ms)
         answers = (await core.ask_processes(query)).values()
         changes = [change for answer in answers for change in answer.changes]
         events = await events_of(changes, core.key_encryption_keys)

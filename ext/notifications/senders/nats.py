@@ -95,7 +95,10 @@ class NatsSender:
             if self._client is None or not self._client.is_connected:
                 await self._disconnect()
                 access = self._access
-                user = self._access.settings.user
+                user = access.settings.user
+                # The secret is the password of the user if there is one, and otherwise a token.
+                password = access.token if user else None
+                token = None if user else access.token
                 self._client = Client()
                 self._last_error = None
                 await self._client.connect(
@@ -103,8 +106,8 @@ class NatsSender:
                     name="storectl",
                     tls=self._tls,
                     user=user or None,
-                    password=access.token if user else None,
-                    token=None if user else access.token or None,
+                    password=password,
+                    token=token or None,
                     error_cb=self._note_error,
                     connect_timeout=int(SEND_SECONDS + SLOW_LOOKUP_SECONDS),
                     allow_reconnect=False,

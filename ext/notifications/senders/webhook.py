@@ -57,8 +57,9 @@ class WebhookSender:
         problem = f"it has answered with status {response.status_code}"
         if response.status_code in _ABOUT_THE_MESSAGE:
             raise MessageRefusedError(problem)
-        is_failure = response.status_code == 500
-        raise MessageFailedError(problem) if is_failure else TargetDownError(problem)
+        if response.status_code == 500:
+            raise MessageFailedError(problem)
+        raise TargetDownError(problem)
 
     async def aclose(self) -> None:
         """See Sender."""
