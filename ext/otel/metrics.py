@@ -71,10 +71,10 @@ def _convert(
         data = otlp.Histogram(points, _CUMULATIVE)
     else:
         values = [otlp.NumberDataPoint(labels, *period, float(value)) for labels, (value,) in rows]
-        is_counter = isinstance(meter, CounterMeter)
-        data = (
-            otlp.Sum(values, _CUMULATIVE, is_monotonic=True) if is_counter else otlp.Gauge(values)
-        )
+        if isinstance(meter, CounterMeter):
+            data = otlp.Sum(values, _CUMULATIVE, is_monotonic=True)
+        else:
+            data = otlp.Gauge(values)
     return otlp.Metric(meter.exported_name, meter.help, "", data)  # the name has the unit
 
 

@@ -31,7 +31,8 @@ class RequestSpans:
 
     def __init__(self, url: str | None, sample_ratio: float) -> None:
         self._exporter = _PausingExporter(OTLPSpanExporter(url))
-        self._sample_ratio, self._rng = sample_ratio, Random()  # noqa: S311 - no secret
+        self._sample_ratio = sample_ratio
+        self._rng = Random()  # noqa: S311 - no secret
 
     @cached_property
     def _tracer(self) -> Tracer:
@@ -81,7 +82,8 @@ class _PausingExporter(SpanExporter):
 
     def export(self, spans: Sequence[ReadableSpan]) -> SpanExportResult:
         """Sends a batch. After a failure it drops the batch, and waits until the collector accepts an empty one."""
-        result = latest = self._exporter.export(spans)
+        result = self._exporter.export(spans)
+        latest = result
         while latest is SpanExportResult.FAILURE:
             self.is_failing = True
             if self._is_closed.wait(_RETRY_SECONDS):
