@@ -33,7 +33,7 @@ class SchemaAddress:
 
 def parse_schema_address(url: DriveUrl) -> SchemaAddress:
     """Parses postgresql://[USER[:PASSWORD]@]HOST[:PORT]/DATABASE[/SCHEMA][?OPTIONS]. Raises ConfigError."""
-    credentials, at, rest = url.secret_url.partition("://")[2].rpartition("@")
+    credentials, separator, rest = url.secret_url.partition("://")[2].rpartition("@")
     location, _, query = rest.partition("?")
     host, _, path = location.partition("/")
     database, _, schema = path.partition("/")
@@ -42,7 +42,9 @@ def parse_schema_address(url: DriveUrl) -> SchemaAddress:
     options = [option for option in query.split("&") if option]
     of_libpq = "&".join(option for option in options if option != ALLOW_FSYNC_OFF)
     try:
-        given = conninfo_to_dict(f"postgresql://{credentials}{at}{host}/{database}?{of_libpq}")
+        given = conninfo_to_dict(
+            f"postgresql://{credentials}{separator}{host}/{database}?{of_libpq}"
+        )
         conninfo = make_conninfo("", **_DEFAULTS | given | {"client_encoding": "utf8"})
     except (psycopg.Error, UnicodeError):
         # The message of libpq quotes the part that it does not understand, which may be the password.

@@ -48,8 +48,10 @@ class BlocksLostError(ShardMissingError):
 
 def write_block_rows(pool: SessionPool, shard: ShardKey, rows: Mapping[int, bytes]) -> None:
     """Writes rows by their numbers. It may replace rows, because a shard's content never changes (I6)."""
+    # All rows share $1 and $2, which name the shard. Each has three more parameters of its own.
     values = ", ".join(
-        f"($1, $2, ${n}, ${n + 1}, ${n + 2})" for n in range(3, 3 * len(rows) + 3, 3)
+        f"($1, $2, ${first}, ${first + 1}, ${first + 2})"
+        for first in range(3, 3 * len(rows) + 3, 3)
     )
     arguments: list[object] = [*shard]
     for number, data in rows.items():
@@ -67,8 +69,8 @@ def _checksum_pages(shard: ShardKey, first: int, data: bytes) -> bytes:
     view = memoryview(data)
     starts = range(0, len(data), _PAGE_BYTES)
     return b"".join(
-        block_crc(*shard, page, view[at : at + _PAGE_BYTES])
-        for page, at in enumerate(starts, first)
+        block_crc(*shard, page, view[start : start + _PAGE_BYTES])
+        for page, start in enumerate(starts, first)
     )
 
 
@@ -76,17 +78,21 @@ def read_shard_range(pool: SessionPool, shard: ShardKey, start: int, stop: int) 
     """Returns the verified bytes in [start, stop). Raises ShardMissingError, ShardCorruptError or OSError."""
     first_page = start // _PAGE_BYTES
     stop_page = -(-stop // _PAGE_BYTES)
-    numbers = first_page // _PAGES, (stop_page - 1) // _PAGES
-    offsets = first_page * _PAGE_BYTES, stop_page * _PAGE_BYTES
-    rows = sorted(_require_rows(pool.fetch(_READ, (*shard, *numbers, *offsets))))
+    first_row = first_page // _PAGES
+    last_row = (stop_page - 1) // _PAGES
+    # Only whole pages can be verified.
+    read_start = first_page * _PAGE_BYTES
+    read_stop = stop_page * _PAGE_BYTES
+    arguments = (*shard, first_row, last_row, read_start, read_stop)
+    rows = sorted(_require_rows(pool.fetch(_READ, arguments)))
     data = b"".join(piece for _, _, piece in rows)
     # A checksum covers the number of its page, so it also fails if a row before it is missing.
     stored = b"".join(crcs for _, crcs, _ in rows)[first_page % _PAGES * CRC_BYTES :]
     if not stored.startswith(_checksum_pages(shard, first_page, data)):
         raise ShardCorruptError("a block fails its checksum")
-    if offsets[0] + len(data) < stop:
+    if read_start + len(data) < stop:
         raise ShardCorruptError("the shard is shorter than its record says")
-    return memoryview(data)[start - offsets[0] : stop - offsets[0]]
+    return memoryview(data)[start - read_start : stop - read_start]
 
 
 def read_shard_digests(pool: SessionPool, shard: ShardKey) -> bytes:

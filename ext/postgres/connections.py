@@ -60,7 +60,9 @@ def translating_errors() -> Iterator[None]:
     except psycopg.Error as error:
         message = _describe(error)
         code = _ERRNOS.get(error.sqlstate or "")
-        raise (OSError(message) if code is None else OSError(code, message)) from None
+        if code is None:
+            raise OSError(message) from None
+        raise OSError(code, message) from None
 
 
 def _describe(error: psycopg.Error) -> str:
@@ -76,7 +78,9 @@ def connect_session(address: SchemaAddress) -> PgSession:
         )
     except psycopg.Error as error:
         is_refused = isinstance(error, psycopg.ProgrammingError) or _REFUSED.search(str(error))
-        raise (ConfigError if is_refused else OSError)(_describe(error)) from None
+        if is_refused:
+            raise ConfigError(_describe(error)) from None
+        raise OSError(_describe(error)) from None
     with ExitStack() as on_error, translating_errors():
         on_error.callback(session.close)
         settings = _SESSION_SETTINGS | {"search_path": f'"{address.schema}"'}

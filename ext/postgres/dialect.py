@@ -64,10 +64,10 @@ def _translate_change(kind: int) -> str:
 
 
 def _translate_insert(statement: str) -> str:
-    found = _INSERT_OR.fullmatch(statement)
-    if found is None:
+    insert = _INSERT_OR.fullmatch(statement)
+    if insert is None:
         return statement
-    action, table, rest = found.groups()
+    action, table, rest = insert.groups()
     keys, others = _find_columns(table)
     if action == "IGNORE" or not others:
         return f"INSERT INTO {table} {rest} ON CONFLICT DO NOTHING"

@@ -127,7 +127,7 @@ class PostgresDrive(IndexedDrive):
         start = first * header.block
         read = partial(blocks.read_shard_range, self._pool, shard, start, start + sum(lengths))
         data = await self._read(header, read)
-        return [data[at:end] for at, end in pairwise(accumulate(lengths, initial=0))]
+        return [data[begin:end] for begin, end in pairwise(accumulate(lengths, initial=0))]
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""

@@ -47,9 +47,11 @@ class PostgresIndex(SqlChecks[_Queries]):
     def totals(self, buckets: Sequence[BucketId], tags: Sequence[int] = (0,)) -> list[Counts]:
         """See IndexReads."""
         keys = [[bucket + total_suffix(tag) for tag in tags] for bucket in buckets]
-        rows = self._among(_TOTALS, [key for some in keys for key in some])
-        found = {key: Counts(*counts) for key, *counts in rows}
-        return [add_counts(found.get(key, NO_COUNTS) for key in some) for some in keys]
+        rows = self._among(_TOTALS, [key for bucket_keys in keys for key in bucket_keys])
+        totals = {key: Counts(*counts) for key, *counts in rows}
+        return [
+            add_counts(totals.get(key, NO_COUNTS) for key in bucket_keys) for bucket_keys in keys
+        ]
 
     def spare_bytes(self) -> int:
         """Returns 0, because the drive does not measure its space."""

@@ -36,8 +36,8 @@ class PostgresKind:
     def read_format(self, url: DriveUrl) -> bytes | None:
         """See DriveKind."""
         with _connect(url) as (session, schema):
-            found = read_identity_row(session, schema)
-        return None if found is None else found[1]
+            identity = read_identity_row(session, schema)
+        return None if identity is None else identity.document
 
     def write_format(self, url: DriveUrl, drive: DriveId, document: bytes) -> None:
         """See DriveKind."""

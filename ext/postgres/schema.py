@@ -3,6 +3,8 @@
 Everything here blocks, and raises psycopg.Error.
 """
 
+from typing import NamedTuple
+
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.engine.index.group_commit import COMMIT_SEQ
@@ -49,19 +51,25 @@ SELECT relname FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE n
 ORDER BY relname <> 'storectl_drive', relname LIMIT 1"""
 
 
-def read_identity_row(
-    session: PgSession, schema: str
-) -> tuple[DriveId, bytes, bytes | None] | None:
-    """Returns the drive's id, its format document and its owner, or None if the schema is absent or empty.
+class IdentityRow(NamedTuple):
+    """The id of a drive, its format document, and the token of the process that has last opened it."""
+
+    drive: DriveId
+    document: bytes
+    owner: bytes | None
+
+
+def read_identity_row(session: PgSession, schema: str) -> IdentityRow | None:
+    """Returns the row of the table storectl_drive, or None if the schema is absent or empty.
 
     Raises ConfigError if the schema holds anything else.
     """
-    found = session.execute(_RELATIONS, (schema,)).fetchone()
-    if found is None:
+    relation = session.execute(_RELATIONS, (schema,)).fetchone()
+    if relation is None:
         return None
-    if found[0] != "storectl_drive":
+    if relation[0] != "storectl_drive":
         raise ConfigError(
-            f'the schema "{schema}" holds "{found[0]}", and storectl uses only an empty one: name another after the '
+            f'the schema "{schema}" holds "{relation[0]}", and storectl uses only an empty one: name another after the '
             "database, as in postgresql://HOST/DATABASE/SCHEMA"
         )
     versions = session.execute("SELECT version, index_version FROM storectl_drive").fetchone()
@@ -73,7 +81,7 @@ def read_identity_row(
             f"{_VERSION}.{SCHEMA_VERSION} only: start the storectl that wrote them"
         )
     ((drive, document, owner),) = session.execute("SELECT id, format, owner FROM storectl_drive")
-    return DriveId(drive), document, owner
+    return IdentityRow(DriveId(drive), document, owner)
 
 
 def write_identity_row(session: PgSession, schema: str, drive: DriveId, document: bytes) -> None:
@@ -82,8 +90,8 @@ def write_identity_row(session: PgSession, schema: str, drive: DriveId, document
     Raises ConfigError if the schema holds anything but this drive.
     """
     with session.transaction():
-        found = read_identity_row(session, schema)
-        if found is None:
+        identity = read_identity_row(session, schema)
+        if identity is None:
             # IF NOT EXISTS would need the right to create schemas even if the administrator has made this one.
             if session.execute("SELECT current_schema()").fetchone() == (None,):
                 session.execute(f'CREATE SCHEMA "{schema}"'.encode())
@@ -92,7 +100,7 @@ def write_identity_row(session: PgSession, schema: str, drive: DriveId, document
                 "INSERT INTO storectl_drive VALUES ($1, $2, $3, $4)",
                 (_VERSION, SCHEMA_VERSION, drive, document),
             )
-        elif found[0] == drive:
+        elif identity.drive == drive:
             session.execute("UPDATE storectl_drive SET format = $1", (document,))
         else:
             raise ConfigError("another node has made it a drive in the meantime")

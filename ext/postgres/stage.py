@@ -48,7 +48,8 @@ class PostgresStage:
         self._for_repair = for_repair
         self._partial_row: list[Blob] = []
         self._bytes = 0
-        self._is_over = self._is_aborted = False
+        self._is_over = False
+        self._is_aborted = False
         self._sending = threading.Lock()  # an abandoned thread may hold it after an abort
         self._writing = writing
         self._held = [self._shard]
@@ -131,7 +132,8 @@ class PostgresStage:
     def abort(self) -> None:
         """See Stage."""
         if not self._is_over:
-            self._is_over = self._is_aborted = True
+            self._is_over = True
+            self._is_aborted = True
             if not self._sending.locked():
                 self._release()
 

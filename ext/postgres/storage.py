@@ -68,7 +68,8 @@ class PostgresStorage:
         self.root = url
         self._address = parse_schema_address(url)
         self._claim = claim
-        self.is_out_of_space = self.may_retry = False
+        self.is_out_of_space = False
+        self.may_retry = False
         self._writing = threading.Lock()
         with ExitStack() as on_error, translating_errors():
             self._writer = connect_session(self._address)
@@ -105,10 +106,10 @@ class PostgresStorage:
         self._claim.is_stored = True
 
     def _check_identity(self, opening: DriveOpening) -> None:
-        found = read_identity_row(self._writer, self._address.schema)
-        if found is None or found[0] != opening.drive:
+        identity = read_identity_row(self._writer, self._address.schema)
+        if identity is None or identity.drive != opening.drive:
             raise ConfigError(f"{self.root} no longer holds this drive")
-        if self._claim.is_stored and found[2] != self._claim.token:
+        if self._claim.is_stored and identity.owner != self._claim.token:
             # The caches of this process do not know what the other node has written.
             raise ConfigError(
                 f"another node has taken over {self.root}, or it was restored from a backup, so this node no longer "
