@@ -52,11 +52,9 @@ async def read_attributes(
     """Reads the attributes of a version. Raises RemoteError."""
     request = RemoteRequest("GET", bucket, key, version.query)
     headers, _ = await server.call(attrs.evolve(request, method="HEAD"))
-    tags = (
-        tags_of_tagging(await read_subresource(server, request, "tagging"))
-        if shows_tags(headers)
-        else {}
-    )
+    tags: dict[str, str] = {}
+    if shows_tags(headers):
+        tags = tags_of_tagging(await read_subresource(server, request, "tagging"))
     return VersionAttributes(headers, tags, lock_of_response(headers))
 
 
@@ -65,22 +63,21 @@ def attribute_updates(
     key: str,
     copy: ListedVersion,
     wanted: VersionAttributes,
-    found: VersionAttributes,
+    actual: VersionAttributes,
     now: float,
 ) -> list[RemoteRequest]:
     """Returns the requests that give a copy the tags, the legal hold and the retention of its original."""
     bodies = {}
-    if wanted.tags != found.tags:
+    if wanted.tags != actual.tags:
         bodies["tagging"] = document("Tagging", tagging_xml(wanted.tags))
     lock = wanted.lock
-    if lock.hold != found.lock.hold:
+    if lock.hold != actual.lock.hold:
         bodies["legal-hold"] = document(
             "LegalHold", element("Status", "ON" if lock.hold else "OFF")
         )
-    if lock.is_retained(now) and (
-        lock.until_ms > found.lock.until_ms or lock.mode != found.lock.mode
-    ):
-        until = element("RetainUntilDate", date_text(max(lock.until_ms, found.lock.until_ms)))
+    lacks_retention = lock.until_ms > actual.lock.until_ms or lock.mode != actual.lock.mode
+    if lock.is_retained(now) and lacks_retention:
+        until = element("RetainUntilDate", date_text(max(lock.until_ms, actual.lock.until_ms)))
         bodies["retention"] = document("Retention", element("Mode", lock.mode) + until)
     # Changing the mode from GOVERNANCE to COMPLIANCE requires the header. The date never becomes earlier.
     headers = {"x-amz-bypass-governance-retention": "true"}

@@ -66,16 +66,16 @@ class KeyListing:
             await with_retries(partial(self._read_page, self._position))
         if not self._keys:
             return None
-        found = self._keys.popleft()
-        found.versions.reverse()
-        return found
+        listed = self._keys.popleft()
+        listed.versions.reverse()
+        return listed
 
     async def newest(self) -> ListedVersion | None:
         """Returns the newest version of the key that equals the prefix, from the first page alone."""
         await self._read_page({})
-        return (
-            self._keys[0].versions[0] if self._keys and self._keys[0].key == self._prefix else None
-        )
+        if not self._keys or self._keys[0].key != self._prefix:
+            return None
+        return self._keys[0].versions[0]
 
     async def _read_page(self, position: dict[str, str]) -> None:
         kind = {"versions": ""} if self._has_versions else {"list-type": "2"}
@@ -112,8 +112,9 @@ class KeyListing:
         if not self._has_versions:
             return {"continuation-token": page.get("NextContinuationToken") or ""}
         position = {"key-marker": _key_of(page, page, "NextKeyMarker")}
-        version_id = page.get("NextVersionIdMarker")
-        return position | {"version-id-marker": version_id} if version_id else position
+        if version_id := page.get("NextVersionIdMarker"):
+            position["version-id-marker"] = version_id
+        return position
 
 
 async def list_key(server: RemoteS3, bucket: str, key: str) -> list[ListedVersion]:
@@ -128,7 +129,10 @@ def _key_of(page: Element, parent: Element, name: str) -> str:
 
 
 def _version_of(entry: Element) -> ListedVersion:
-    version_id = "" if entry.name == "Contents" else entry.get("VersionId") or "null"
+    if entry.name == "Contents":  # of a listing without versions
+        version_id = ""
+    else:
+        version_id = entry.get("VersionId") or "null"
     mtime_ms = round(parse_date(entry.get("LastModified") or "") * 1000)
     if entry.name == "DeleteMarker":
         return ListedVersion(version_id=version_id, mtime_ms=mtime_ms, is_marker=True)

@@ -43,9 +43,9 @@ async def _list(context: AdminContext, _: api.ListRemotes) -> list[api.RemoteInf
     buckets = await _replicating_buckets(context) if entries else {}
     return [
         api.RemoteInfo(
-            name, _with_account_names(one.settings), [*one.holders, *buckets.get(name, ())]
+            name, _with_account_names(entry.settings), [*entry.holders, *buckets.get(name, ())]
         )
-        for name, one in entries.items()
+        for name, entry in entries.items()
     ]
 
 
@@ -55,11 +55,11 @@ def _with_account_names(stored: api.RemoteSettings) -> api.RemoteSettings:
 
 async def _replicating_buckets(context: AdminContext) -> dict[str, list[str]]:
     """Describes the buckets whose rules name each remote. They do not hold it, as a bucket can vanish at any time."""
-    found: dict[str, list[str]] = {}
+    by_remote: dict[str, list[str]] = {}
     for bucket in await context.node.store.list_buckets():
         if (replication := REPLICATION.of(bucket)) is not None:
-            found.setdefault(replication.remote, []).append(f"bucket {bucket.name}")
-    return found
+            by_remote.setdefault(replication.remote, []).append(f"bucket {bucket.name}")
+    return by_remote
 
 
 async def _add(context: AdminContext, request: api.AddRemote) -> api.RemoteCheck:
@@ -87,8 +87,10 @@ async def _compare(context: AdminContext, request: api.CompareRemoteSecret) -> b
 
 
 async def _remove(context: AdminContext, request: api.RemoveRemote) -> None:
-    if not request.force and (buckets := (await _replicating_buckets(context)).get(request.remote)):
-        raise NotEmptyError(f"remote {request.remote} is used by {', '.join(buckets[:10])}")
+    if not request.force:
+        by_remote = await _replicating_buckets(context)
+        if buckets := by_remote.get(request.remote):
+            raise NotEmptyError(f"remote {request.remote} is used by {', '.join(buckets[:10])}")
     await context.node.core.registries.of(REMOTES).remove(request.remote, force=request.force)
 
 

@@ -2,7 +2,7 @@
 
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.access.registries import EntryKind, RegistryEntry
 from cluster.admin.api.remotes import RemoteSettings
@@ -28,13 +28,20 @@ def may_replicate(settings: RemoteSettings, source: Bucket, destination: str) ->
     return is_allowed and bucket_owner_id(source) in {DEFAULT_ACCOUNT, *settings.accounts}
 
 
+class _Known(NamedTuple):
+    """A client, and the entry from which it was made."""
+
+    entry: RegistryEntry[RemoteSettings]
+    client: "RemoteS3"
+
+
 class RemoteClients:
     """The clients of one user of remotes in one process, each with its pool of connections. Close it with `aclose`."""
 
     def __init__(self, core: Coordinator) -> None:
         self._registry = core.registries.of(REMOTES)
         self._runtime = core.runtime
-        self._clients: dict[str, tuple[RegistryEntry[RemoteSettings], RemoteS3]] = {}
+        self._clients: dict[str, _Known] = {}
 
     async def find(self, name: str) -> "RemoteS3":
         """Returns the client of a remote. It is cheap, so call it for each transfer to follow changes of the remote.
@@ -45,19 +52,20 @@ class RemoteClients:
         """
         entry = await self._registry.find(name)
         known = self._clients.get(name)
-        if known is not None and known[0] == entry:
-            return known[1]
+        if known is not None and known.entry == entry:
+            return known.client
         client = await make_client(entry.settings, self._registry.secret_of(entry), self._runtime)
         replaced = self._clients.get(name)
-        self._clients[name] = (entry, client)
+        self._clients[name] = _Known(entry, client)
         if replaced is not None:
-            await replaced[1].aclose()
+            await replaced.client.aclose()
         return client
 
     async def aclose(self) -> None:
         """Closes the idle connections."""
         while self._clients:
-            await self._clients.popitem()[1][1].aclose()
+            _, known = self._clients.popitem()
+            await known.client.aclose()
 
 
 async def make_client(settings: RemoteSettings, secret_key: str, runtime: Runtime) -> "RemoteS3":
