@@ -33,6 +33,14 @@ class _Attempt:
     retry_at: float = 0.0
 
 
+def _next_attempt(previous: _Attempt | None, sequencers: frozenset[bytes]) -> _Attempt:
+    """Returns a new attempt. Until it ends, all its changes count as undone, for the reason of the previous one."""
+    if previous is None:
+        return _Attempt(sequencers, 0, AttemptOutcome(sequencers))
+    failures = previous.failures + 1 if previous.outcome.undone else 0
+    return _Attempt(sequencers, failures, AttemptOutcome(sequencers, previous.outcome.reason))
+
+
 class Attempts(Generic[_K]):
     """The attempts that are running, have failed, or have ended in the background. A key has at most one."""
 
@@ -56,9 +64,7 @@ class Attempts(Generic[_K]):
         if attempt is not None and not attempt.has_ended.is_set():
             return sequencers
         if attempt is None or not self._still_answers(attempt, sequencers):
-            failures = attempt.failures + 1 if attempt and attempt.outcome.undone else 0
-            reason = attempt.outcome.reason if attempt else ""  # holds until this attempt has ended
-            attempt = _Attempt(sequencers, failures, AttemptOutcome(sequencers, reason))
+            attempt = _next_attempt(attempt, sequencers)
             self._remember(key, attempt)
             self._background.start_soon(self._work, attempt, work)
             if not await self._wait(attempt):
@@ -83,6 +89,7 @@ class Attempts(Generic[_K]):
             self._known.pop(key).scope.cancel()
 
     def _still_answers(self, attempt: _Attempt, sequencers: frozenset[bytes]) -> bool:
+        """Returns whether the outcome of an attempt that has ended also holds for these changes."""
         is_waiting = trio.current_time() < attempt.retry_at
         is_done = sequencers.isdisjoint(attempt.outcome.undone)
         return sequencers <= attempt.sequencers and (is_done or is_waiting)
@@ -91,7 +98,7 @@ class Attempts(Generic[_K]):
         self._known.pop(key, None)
         self._known[key] = attempt
         if len(self._known) > _MAX_REMEMBERED:
-            ended = (other for other, one in self._known.items() if one.has_ended.is_set())
+            ended = (other for other, known in self._known.items() if known.has_ended.is_set())
             self._known.pop(next(ended, key))
 
     async def _work(

@@ -70,22 +70,29 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
         former = find_former_rules(old, new)
         return REPLICATION.set_to(replace(carry_over(old, new), former=former))(settings)
 
-    objects = context.objects
-    bucket = await objects.change_bucket(
+    bucket = await context.objects.change_bucket(
         bucket, change_settings(store), subscribe_to_writes(bucket, new)
     )
     if not bucket.names_versions:  # a concurrent request has suspended it
-        bucket = await objects.set_versioning(bucket, Versioning.ENABLED)
+        bucket = await context.objects.set_versioning(bucket, Versioning.ENABLED)
     stored = REPLICATION.of(bucket)
-    if stored is None:  # a concurrent request has deleted it
-        return Response(status=200)
+    if stored is not None:  # otherwise a concurrent request has deleted it
+        await _start_new_rules(begin, context, bucket, stored)
+    return Response(status=200)
+
+
+async def _start_new_rules(
+    begin: BeginRules, context: Context, bucket: Bucket, stored: Replication
+) -> None:
+    """Requests the scans that the rules without a `since` need, and then records from when on they are in force."""
     starting = [rule for rule in stored.rules if rule.enabled and rule.since is None]
     scanned = sorted({rule.bucket for rule in starting if rule.existing})
     wall_ms = int(context.now() * 1000)
-    since = await begin(bucket, [scan_queue(write_queue(bucket, stored, one)) for one in scanned])
+    queues = [scan_queue(write_queue(bucket, stored, destination)) for destination in scanned]
+    since = await begin(bucket, queues)
     rules = tuple(
-        replace(one, since=since, since_wall_ms=wall_ms) if one in starting else one
-        for one in stored.rules
+        replace(rule, since=since, since_wall_ms=wall_ms) if rule in starting else rule
+        for rule in stored.rules
     )
 
     def start(settings: BucketSettings) -> BucketSettings:
@@ -94,9 +101,8 @@ async def _put(begin: BeginRules, context: Context, request: S3Request) -> Respo
         return REPLICATION.set_to(replace(stored, rules=rules))(settings)
 
     if starting:
-        await objects.change_bucket(bucket, change_settings(start))
+        await context.objects.change_bucket(bucket, change_settings(start))
         await trio.sleep(_TICK_SECONDS)  # the next request must not count as older than the rules
-    return Response(status=200)
 
 
 async def _check_remote(context: Context, bucket: Bucket, new: Replication) -> None:
@@ -123,9 +129,11 @@ def carry_over(old: Replication | None, new: Replication) -> Replication:
     for destination in new.destinations:
         before = _in_force(old, destination)
         after = _in_force(new, destination)
-        if list(map(_selection, before)) == list(map(_selection, after)):
-            for was, one in zip(before, after, strict=True):
-                kept[one.rule_id] = replace(one, since=was.since, since_wall_ms=was.since_wall_ms)
+        if _select_alike(before, after):
+            for old_rule, rule in zip(before, after, strict=True):
+                kept[rule.rule_id] = replace(
+                    rule, since=old_rule.since, since_wall_ms=old_rule.since_wall_ms
+                )
     rules = tuple(kept.get(rule.rule_id, rule) for rule in new.rules)
     return replace(new, rules=rules)
 
@@ -137,20 +145,24 @@ def find_former_rules(old: Replication | None, new: Replication) -> tuple[Replic
     """
     if old is None or old.remote != new.remote:
         return ()
-    found: list[ReplicationRule] = []
+    former: list[ReplicationRule] = []
     for destination in new.destinations:
         before = _in_force(old, destination)
         after = _in_force(new, destination)
-        if list(map(_selection, before)) == list(map(_selection, after)):
-            found += (rule for rule in old.former if rule.bucket == destination)
+        if _select_alike(before, after):
+            former += (rule for rule in old.former if rule.bucket == destination)
         else:
-            found += (replace(rule, existing=None) for rule in before)
-    return tuple(found)
+            former += (replace(rule, existing=None) for rule in before)
+    return tuple(former)
 
 
 def _in_force(replication: Replication, destination: str) -> Sequence[ReplicationRule]:
     rules = (rule for rule in replication.rules if rule.enabled and rule.bucket == destination)
     return sorted(rules, key=lambda rule: rule.priority or 0)
+
+
+def _select_alike(before: Sequence[ReplicationRule], after: Sequence[ReplicationRule]) -> bool:
+    return [_selection(rule) for rule in before] == [_selection(rule) for rule in after]
 
 
 def _selection(rule: ReplicationRule) -> tuple[object, ...]:

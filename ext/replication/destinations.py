@@ -125,14 +125,17 @@ class ClusterDestination:
     ) -> tuple[list[ListedVersion], dict[bytes, ListedVersion]]:
         """See Destination."""
         listed = await list_key(self.target.server, self.target.name, sources[0].key.decode())
-        by_id = {one.version_id: one for one in listed}
-        found = {}
-        for version in (source.version for source in sources):
-            namesake = by_id.get(version_text(version.version_id))
-            is_same = namesake is not None and namesake.second == version.mtime_ms // 1000
-            if replica := namesake if is_same else by_id.get(version.order.hex()):
-                found[version.order] = replica
-        return listed, found
+        by_id = {candidate.version_id: candidate for candidate in listed}
+        replicas = {}
+        for source in sources:
+            version = source.version
+            # A replica has the id of its original if the destination could keep that, and otherwise the order key.
+            replica = by_id.get(version_text(version.version_id))
+            if replica is None or replica.second != version.mtime_ms // 1000:
+                replica = by_id.get(version.order.hex())
+            if replica is not None:
+                replicas[version.order] = replica
+        return listed, replicas
 
     async def send(self, source: SourceVersion, *, revives: bool) -> str:
         """See Destination."""
@@ -148,10 +151,13 @@ class ClusterDestination:
         if meta.checksum and version.upload_id is not None:
             headers["x-amz-checksum-algorithm"] = meta.checksum
             headers["x-amz-checksum-type"] = meta.checksum_type
-        elif meta.checksum and (value := await source.checksum()):
-            headers[ALGORITHMS[meta.checksum].header.decode()] = value
+        elif meta.checksum:
+            checksum = await source.checksum()
+            if checksum:
+                headers[ALGORITHMS[meta.checksum].header.decode()] = checksum
         # An upload that was begun without `revives` cannot be completed, so a second one follows it.
-        for _ in range(2 if revives else 1):
+        tries = 2 if revives else 1
+        for _ in range(tries):
             try:
                 await transfer.run(headers)
                 break
@@ -184,7 +190,7 @@ class OtherDestination:
     ) -> dict[bytes, str]:
         """See Destination. Each version is recorded before the next is sent, so it can only be the current one."""
         first = unsent[0]
-        key = unsent[0].key.decode()
+        key = first.key.decode()
         if not first.version.delete_marker:
             return await self._identify(unsent, ListedVersion(version_id="", mtime_ms=0))
         newest = await KeyListing(self.target.server, self.target.name, key, page_size=1).newest()
@@ -195,10 +201,10 @@ class OtherDestination:
         return await self._identify(unsent, newest)
 
     async def _identify(
-        self, sources: Sequence[SourceVersion], there: ListedVersion
+        self, sources: Sequence[SourceVersion], candidate: ListedVersion
     ) -> dict[bytes, str]:
         """Returns the order key and the id of an object in the destination, if it is the replica of a source."""
-        request = Transfer(sources[0], self.target).request("HEAD", there.query)
+        request = Transfer(sources[0], self.target).request("HEAD", candidate.query)
         try:
             headers, _ = await self.target.server.call(request)
         except RemoteError as error:
@@ -206,7 +212,7 @@ class OtherDestination:
                 raise
             return {}
         return {
-            source.version.order: headers.get("x-amz-version-id", there.version_id)
+            source.version.order: headers.get("x-amz-version-id", candidate.version_id)
             for source in sources
             if source.version.order.hex() == headers.get(ORIGINAL_ID)
         }
@@ -217,14 +223,20 @@ class OtherDestination:
         """See Destination."""
         listed = await list_key(self.target.server, self.target.name, sources[0].key.decode())
         ids = {source.version.order: source.state.version_id for source in sources}
-        known = set(ids.values())
-        if not known <= {one.version_id for one in listed}:
-            for there in listed:
-                if not there.is_marker and there.version_id not in known:
-                    ids |= await self._identify(sources, there)
-        wanted = [(one.version.delete_marker, ids[one.version.order]) for one in sources]
-        replicas = zip(sources, match_versions(wanted, listed), strict=True)
-        return listed, {source.version.order: one for source, one in replicas if one is not None}
+        recorded_ids = set(ids.values())
+        listed_ids = {candidate.version_id for candidate in listed}
+        if not recorded_ids <= listed_ids:
+            # Some replicas are missing or have other ids, so the unknown objects are asked for their original ids.
+            for candidate in listed:
+                if not candidate.is_marker and candidate.version_id not in recorded_ids:
+                    ids |= await self._identify(sources, candidate)
+        wanted = [(source.version.delete_marker, ids[source.version.order]) for source in sources]
+        replicas = {
+            source.version.order: replica
+            for source, replica in zip(sources, match_versions(wanted, listed), strict=True)
+            if replica is not None
+        }
+        return listed, replicas
 
     async def send(self, source: SourceVersion, *, revives: bool) -> str:
         """See Destination."""
@@ -239,8 +251,8 @@ class OtherDestination:
                 del headers[ORIGINAL_ID]
         version_id = await Transfer(source, self.target).run(headers)
         if not version_id and source.version.upload_id is not None:  # a slow completion has none
-            found = await self.find_unrecorded([source], ())
-            return found.get(source.version.order, "")
+            unrecorded = await self.find_unrecorded([source], ())
+            return unrecorded.get(source.version.order, "")
         return version_id
 
     async def update(self, source: SourceVersion) -> None:
@@ -250,14 +262,14 @@ class OtherDestination:
         key = source.key.decode()
         if not source.state.version_id:
             return
-        there = ListedVersion(version_id=source.state.version_id, mtime_ms=0)
+        replica = ListedVersion(version_id=source.state.version_id, mtime_ms=0)
         wanted = VersionAttributes({}, source.meta.tags, source.meta.lock)
         try:
-            found = await read_attributes(server, bucket, key, there)
+            actual = await read_attributes(server, bucket, key, replica)
         except RemoteError as error:
             if error.status != 404:
                 raise
             return
         now = source.context.earliest_now()
-        for request in attribute_updates(bucket, key, there, wanted, found, now):
+        for request in attribute_updates(bucket, key, replica, wanted, actual, now):
             await server.call(request)

@@ -35,9 +35,10 @@ def parse_replication(body: bytes) -> Replication:
     priorities = [rule.priority for rule in rules if rule.priority is not None]
     if len(set(priorities)) < len(priorities):
         raise S3Error("InvalidRequest", "Found duplicate priority.")
-    if len({rule.bucket for rule in rules}) > _MAX_DESTINATIONS:
+    destinations = {rule.bucket for rule in rules}
+    if len(destinations) > _MAX_DESTINATIONS:
         raise S3Error("InvalidRequest", f"There can be {_MAX_DESTINATIONS} destination buckets.")
-    if len({(rule.bucket, rule.account) for rule in rules}) > len({rule.bucket for rule in rules}):
+    if len({(rule.bucket, rule.account) for rule in rules}) > len(destinations):
         raise S3Error("InvalidRequest", "The rules for one bucket must name the same Account.")
     return Replication(remote=role.removeprefix(REMOTE_ARN), rules=rules)
 
@@ -126,4 +127,6 @@ def _rule_xml(rule: ReplicationRule) -> str:
 
 
 def _status_xml(is_enabled: bool | None) -> str:
-    return "" if is_enabled is None else element("Status", "Enabled" if is_enabled else "Disabled")
+    if is_enabled is None:
+        return ""
+    return element("Status", "Enabled" if is_enabled else "Disabled")

@@ -83,7 +83,8 @@ class _Process:
     async def _deliver(
         self, subscriber: str, changes: Sequence[ObjectChange]
     ) -> Collection[ObjectChange]:
-        return await (await self._load()).deliver(subscriber, changes)
+        replicator = await self._load()
+        return await replicator.deliver(subscriber, changes)
 
     async def _load(self) -> "Replicator":
         site = await self.site.find()

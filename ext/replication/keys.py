@@ -61,10 +61,10 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
         The latter may have been waiting because it had got matching tags. If writes have overflowed under earlier
         rules, every version counts that has been written or changed since.
         """
-        if self.since_ms and (rule.since is None or self.since_ms <= rule.since):
+        if self.since_ms and _precedes(self.since_ms, rule):
             return version.version_ballot.hlc >= self.since_ms or self.may_have_updated(version)
         changed = self.updated.get(version.version_id)
-        is_inherited = changed is not None and (rule.since is None or changed <= rule.since)
+        is_inherited = changed is not None and _precedes(changed, rule)
         return is_inherited or version.version_id in self.created
 
     def may_have_updated(self, version: Version) -> bool:
@@ -73,6 +73,11 @@ class KeyRequest(msgspec.Struct, frozen=True, kw_only=True):
             return False
         changed_ms: int = max(astuple(decode(version.attributes).changed))
         return changed_ms + self.lead_ms >= self.since_ms - MAX_SKEW_MS
+
+
+def _precedes(hybrid_ms: int, rule: ReplicationRule) -> bool:
+    """Returns whether something has happened before a rule came into force."""
+    return rule.since is None or hybrid_ms <= rule.since
 
 
 @attrs.frozen
@@ -123,9 +128,10 @@ class ReplicationRoute:
         self, key: bytes, version: Version, request: KeyRequest
     ) -> SourceVersion | None:
         """Returns a replica whose tags or lock a client has changed here, if a rule asks to send that change back."""
-        if not version.is_replica or not (
-            version.version_id in request.updated_here or request.may_have_updated(version)
-        ):
+        if not version.is_replica:
+            return None
+        is_changed = version.version_id in request.updated_here or request.may_have_updated(version)
+        if not is_changed:
             return None
         source = self.select(key, version, KeyRequest(with_replicas=True))
         return source if source is not None and source.rule.replica_changes else None
@@ -181,7 +187,9 @@ class KeyStep:
         request = self._request
         history = await route.read_history(self._key, request)
         selected = (route.select(self._key, version, request) for version in history)
-        sources = [one for one in selected if one and one.meta.encryption.algorithm != CUSTOMER]
+        sources = [
+            source for source in selected if source and source.meta.encryption.algorithm != CUSTOMER
+        ]
         if sources:
             await self._send_all(history, sources)
         for version in history:
@@ -192,10 +200,10 @@ class KeyStep:
     async def _send_all(self, history: Sequence[Version], sources: Sequence[SourceVersion]) -> None:
         if self._request.is_resync:
             await self._ask_destination(sources)
-            stored = [one.version.order for one in sources if one.state.is_stored]
+            stored = [source.version.order for source in sources if source.state.is_stored]
         else:
             ids = {version.order: self._route.stored_id(version) for version in history}
-            stored = [order for order, one in ids.items() if one is not None]
+            stored = [order for order, replica_id in ids.items() if replica_id is not None]
             stored += await self._adopt(sources, max(stored, default=b""), set(ids.values()))
         newest = b"" if self._destination.inserts else max(stored, default=b"")
         for source in sources:
@@ -226,12 +234,14 @@ class KeyStep:
         self, sources: Sequence[SourceVersion], newest: bytes, known_ids: Collection[str | None]
     ) -> list[bytes]:
         """Notes the version that an interrupted attempt has sent, if there is one, and returns its order key."""
-        unsent = [one for one in sources if one.version.order > newest]
-        found = await self._destination.find_unrecorded(unsent, known_ids) if unsent else {}
+        unsent = [source for source in sources if source.version.order > newest]
+        if not unsent:
+            return []
+        replica_ids = await self._destination.find_unrecorded(unsent, known_ids)
         for source in unsent:
-            if source.version.order in found:
-                source.state = self._stored(source, found[source.version.order])
-        return list(found)
+            if source.version.order in replica_ids:
+                source.state = self._stored(source, replica_ids[source.version.order])
+        return list(replica_ids)
 
     def _stored(self, source: SourceVersion, version_id: str) -> ReplicaState:
         own_id = "" if self._destination.inserts else version_id

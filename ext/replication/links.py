@@ -63,13 +63,13 @@ class DestinationLinks:
         async with link.checking:
             if link.problem and link.checked_at >= asked_at:  # another task has just found that
                 raise SubscriberUnavailableError(link.problem)
-            since = asked_at - (0 if is_suspect or link.problem else _TRUSTED_SECONDS)
+            trusted_seconds = 0 if is_suspect or link.problem else _TRUSTED_SECONDS
+            is_fresh = link.checked_at >= asked_at - trusted_seconds
             try:
                 async with fail_after_waiting(_CHECK_SECONDS):
                     target = await self._find_target(route)
-                    known = link.destination
-                    if known and _is_same(link.target, target) and link.checked_at >= since:
-                        return known
+                    if link.destination and is_fresh and _is_same(link.target, target):
+                        return link.destination
                     link.destination = await open_destination(target)
                     link.target = target
             except (RemoteError, ClusterError, trio.TooSlowError) as error:
@@ -81,8 +81,10 @@ class DestinationLinks:
     def problem_of(self, queue: str) -> str:
         """Returns why a destination was unavailable, or "" if it was available or has not been tried recently."""
         link = self.by_queue.get(queue)
-        is_recent = link is not None and link.checked_at > trio.current_time() - _RECENT_SECONDS
-        return link.problem if link is not None and is_recent else ""
+        if link is None:
+            return ""
+        is_recent = link.checked_at > trio.current_time() - _RECENT_SECONDS
+        return link.problem if is_recent else ""
 
     async def _find_target(self, route: ReplicationRoute) -> RemoteBucket:
         name = route.replication.remote
@@ -90,7 +92,8 @@ class DestinationLinks:
         if not may_replicate(settings, route.bucket, route.destination):
             raise ConfigError(f"remote {name} no longer allows this destination")
         # A node that leads no set may still be finishing a transfer, and then keeps its limit.
-        if (share := self._share()) or not settings.bandwidth:
+        share = self._share()
+        if share or not settings.bandwidth:
             self._limits[name].rate = settings.bandwidth * share
         server = await self._clients.find(name)
         owner = route.replication.account_of(route.destination)

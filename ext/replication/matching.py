@@ -21,21 +21,24 @@ def match_versions(
             is known.
         listed: The versions on the server, oldest first.
     """
-    positions = {one.version_id: position for position, one in enumerate(listed)}
+    positions = {version.version_id: position for position, version in enumerate(listed)}
     claimed = {version_id for _, version_id in wanted}
-    found: list[ListedVersion | None] = []
-    following = 0
+    replicas: list[ListedVersion | None] = []
+    following = 0  # the position after the last replica that was matched
+    # Whether the key has no current version at this point of its history, so that a marker would hide nothing.
     is_hidden = not listed or listed[0].version_id in claimed
     for is_marker, version_id in wanted:
         position = positions.get(version_id)
         if position is None and is_marker and following < len(listed):
             candidate = listed[following]
-            is_free = candidate.is_marker and candidate.version_id not in claimed
-            position = following if is_free else None
+            if candidate.is_marker and candidate.version_id not in claimed:
+                position = following
         if position is not None:
-            found.append(listed[position])
+            replicas.append(listed[position])
             following = position + 1
+        elif is_marker and is_hidden:
+            replicas.append(NEEDLESS_MARKER)
         else:
-            found.append(NEEDLESS_MARKER if is_marker and is_hidden else None)
-        is_hidden = is_marker and found[-1] is not None
-    return found
+            replicas.append(None)
+        is_hidden = is_marker and replicas[-1] is not None
+    return replicas

@@ -1,5 +1,6 @@
 """Handles the admin operations on replication: status, resync and verify."""
 
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
@@ -11,8 +12,8 @@ from cluster.admin.api import replication as api
 from cluster.admin.service import AdminContext
 from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.base.supervision import run_together
-from cluster.feed.model import SubscriberUnavailableError
-from cluster.objects.model import VersionPosition, version_text
+from cluster.feed.model import FeedBacklog, SubscriberUnavailableError
+from cluster.objects.model import Bucket, VersionPosition, version_text
 from ext.replication.keys import ReplicationRoute
 from ext.replication.queues import (
     ReplicationScan,
@@ -36,53 +37,59 @@ async def _get_status(
 ) -> list[api.DestinationStatus]:
     """Returns the status of each destination. A forwarded request asks only for the problems seen here."""
     core = context.node.core
-    store = core.store
-    buckets = (
-        [await store.get_bucket(request.bucket)] if request.bucket else await store.list_buckets()
-    )
+    if request.bucket:
+        buckets: Sequence[Bucket] = [await core.store.get_bucket(request.bucket)]
+    else:
+        buckets = await core.store.list_buckets()
     routes = [route for bucket in buckets for route in replicator.routes_of(bucket)]
 
-    async def seen_here() -> list[api.DestinationStatus]:
+    async def report_here() -> list[api.DestinationStatus]:
         failures = replicator.attempts.failures()
         return [_problems_of(route, replicator, failures) for route in routes]
 
     if context.caller.via or not routes:
-        return await seen_here()
+        return await report_here()
     backlog = await read_replication_backlog(core.feed.backlog)
-    answers, _ = await context.ask_nodes(request, seen_here)
-    found = []
-    for route in routes:
-        names = route.bucket.name, route.label
-        seen = [
-            one
-            for all_ in answers.values()
-            for one in all_
-            if (one.bucket, one.destination) == names
-        ]
-        writes = backlog.of(route.queue)
-        mark_ms = backlog.high_water_ms(route.queue)
-        scans = backlog.of(scan_queue(route.queue))
-        is_starting = any(rule.enabled and rule.since is None for rule in route.replication.rules)
-        status = replace(
-            seen[0],
-            backlog=writes.changes,
-            lag_seconds=lag_seconds(backlog, route.queue),
-            as_of_ms=backlog.as_of_ms,
-            scan_backlog=scans.changes,
-            high_water_ms=None if scans.changes or is_starting else mark_ms,
-            problem=_INCOMPLETE if is_starting else None,
-            failing_keys=[],
-        )
-        if writes.changes or scans.changes:  # otherwise, another node has since succeeded
-            keys = {key.key: key for one in seen for key in one.failing_keys}
-            problem = next((one.problem for one in seen if one.problem), status.problem)
-            status = replace(
-                status, problem=problem, failing_keys=list(keys.values())[:_MAX_FAILING_KEYS]
-            )
-        if reason := core.outbound.explain("replication"):
-            status = replace(status, problem=reason, high_water_ms=None)
-        found.append(status)
-    return found
+    answers, _ = await context.ask_nodes(request, report_here)
+    reports = defaultdict[tuple[str, str], list[api.DestinationStatus]](list)
+    for answer in answers.values():
+        for report in answer:
+            reports[report.bucket, report.destination].append(report)
+    statuses = [
+        _summarize(route, backlog, reports[route.bucket.name, route.label]) for route in routes
+    ]
+    if reason := core.outbound.explain("replication"):
+        return [replace(status, problem=reason, high_water_ms=None) for status in statuses]
+    return statuses
+
+
+def _summarize(
+    route: ReplicationRoute, backlog: FeedBacklog, reports: Sequence[api.DestinationStatus]
+) -> api.DestinationStatus:
+    """Returns the status of a destination, from the length of its queues and the problems that the nodes report."""
+    writes = backlog.of(route.queue).changes
+    scans = backlog.of(scan_queue(route.queue)).changes
+    is_starting = any(rule.enabled and rule.since is None for rule in route.replication.rules)
+    problems = []
+    failing_keys = {}
+    if writes or scans:  # otherwise another node has succeeded since the reported failures
+        problems = [report.problem for report in reports if report.problem]
+        failing_keys = {
+            failing.key: failing for report in reports for failing in report.failing_keys
+        }
+    if is_starting:
+        problems.append(_INCOMPLETE)
+    return api.DestinationStatus(
+        bucket=route.bucket.name,
+        destination=route.label,
+        as_of_ms=backlog.as_of_ms,
+        backlog=writes,
+        lag_seconds=lag_seconds(backlog, route.queue),
+        scan_backlog=scans,
+        high_water_ms=None if scans or is_starting else backlog.high_water_ms(route.queue),
+        problem=problems[0] if problems else None,
+        failing_keys=list(failing_keys.values())[:_MAX_FAILING_KEYS],
+    )
 
 
 def _problems_of(
@@ -90,8 +97,11 @@ def _problems_of(
     replicator: Replicator,
     failures: Sequence[tuple[tuple[str, bytes], str]],
 ) -> api.DestinationStatus:
-    queue = route.queue
-    keys = [api.FailingKey(key.decode(), why) for (one, key), why in failures if one == queue]
+    keys = [
+        api.FailingKey(key.decode(), reason)
+        for (queue, key), reason in failures
+        if queue == route.queue
+    ]
     return api.DestinationStatus(
         bucket=route.bucket.name,
         destination=route.label,
@@ -100,7 +110,7 @@ def _problems_of(
         lag_seconds=0,
         scan_backlog=0,
         high_water_ms=None,
-        problem=replicator.links.problem_of(queue) or None,
+        problem=replicator.links.problem_of(route.queue) or None,
         failing_keys=keys[:_MAX_FAILING_KEYS],
     )
 
@@ -144,17 +154,21 @@ async def _verify(
             describe = partial(api.ReplicaDifference, route.label, key.decode())
             try:
                 destination = await replicator.links.open(route)
-                found = await verify_key(route, destination, key, with_replicas=request.replicas)
+                verdicts = await verify_key(route, destination, key, with_replicas=request.replicas)
             except (RemoteError, SubscriberUnavailableError) as error:
                 if not isinstance(error, RemoteError) or error.is_transient:
                     raise UnavailableError(f"{route.label}: {error}") from error
                 compared.append(describe("", f"cannot be compared: {error}"))
             else:
-                compared.extend(describe(version_text(s.version.version_id), p) for s, p in found)
+                compared.extend(
+                    describe(version_text(source.version.version_id), problem)
+                    for source, problem in verdicts
+                )
 
     with trio.move_on_after(_VERIFY_SECONDS):
         await run_together(*[work] * _VERIFIED_AT_ONCE)
-        differences = sorted((one for one in compared if one.problem), key=lambda one: one.key)
+        differences = [result for result in compared if result.problem]
+        differences.sort(key=lambda difference: difference.key)
         resume = None if page.resume is None else keys[-1].decode()
         return api.VerifiedPage(len(compared), differences, resume)
     raise UnavailableError(f"the destination has not answered within {_VERIFY_SECONDS:.0f} seconds")

@@ -49,8 +49,8 @@ def _destinations_of(bucket: Bucket) -> dict[str, str]:
     if replication is None:
         return {}
     return {
-        write_queue(bucket, replication, one): f"{replication.remote}/{one}"
-        for one in replication.destinations
+        write_queue(bucket, replication, destination): f"{replication.remote}/{destination}"
+        for destination in replication.destinations
     }
 
 

@@ -19,7 +19,10 @@ from cluster.register.records import ChangeKind
 from s3.buckets.replication import QUEUE_PREFIX, Replication, scan_queue, write_queue
 from s3.objects.causes import CauseName
 
-SCAN, SCANNED_KEY = "scan", "scanned-key"  # the causes of the entries in the second queue
+# The causes of the entries in the second queue.
+SCAN = "scan"
+SCANNED_KEY = "scanned-key"
+
 CLIENT_UPDATES = (
     CauseName.PUT_TAGS,
     CauseName.DELETE_TAGS,
@@ -48,22 +51,22 @@ def lag_seconds(backlog: FeedBacklog, queue: str) -> float:
 
 def common_prefix(replication: Replication, destination: str) -> bytes:
     """Returns the beginning of all keys that the rules can send to a destination."""
-    rules = (one for one in replication.rules if one.enabled and one.bucket == destination)
+    rules = (rule for rule in replication.rules if rule.enabled and rule.bucket == destination)
     return commonprefix([rule.prefix or "" for rule in rules]).encode()  # noqa: RUF071 - no paths
 
 
 def subscribe_to_writes(bucket: Bucket, replication: Replication) -> Resubscribe:
     """Returns the subscriptions of a configuration. They leave out the changes that record the state of a replica."""
-    found = []
+    subscriptions = []
     for destination in replication.destinations:
         name = write_queue(bucket, replication, destination)
         prefix = common_prefix(replication, destination)
         causes = (*CLIENT_UPDATES, CauseName.REPLICA)
-        found += [
+        subscriptions += [
             Subscription(name, kinds=(ChangeKind.CREATED, ChangeKind.MARKER), prefix=prefix),
             Subscription(name, kinds=(ChangeKind.UPDATED,), causes=causes, prefix=prefix),
         ]
-    return Resubscribe(QUEUE_PREFIX, tuple(found))
+    return Resubscribe(QUEUE_PREFIX, tuple(subscriptions))
 
 
 async def request_scan(
@@ -77,13 +80,14 @@ async def request_scan(
 
     async def merge(_: str, entries: Sequence[ObjectChange]) -> Collection[ObjectChange]:
         nonlocal scan, is_enqueued
-        scans = {one: decode_scan(one.details) for one in entries if one.cause == SCAN}
-        merged = {one: other for one, other in scans.items() if _kind(other) == _kind(scan)}
+        waiting = {entry: decode_scan(entry.details) for entry in entries if entry.cause == SCAN}
+        merged = {entry: other for entry, other in waiting.items() if _kind(other) == _kind(scan)}
         if merged:
-            scan = replace(scan, since_ms=min(one.since_ms for one in (scan, *merged.values())))
+            earliest_ms = min(other.since_ms for other in merged.values())
+            scan = replace(scan, since_ms=min(scan.since_ms, earliest_ms))
             await enqueue_scan(core, bucket, queue, scan)
             is_enqueued = True
-        return [one for one in entries if one not in merged]
+        return [entry for entry in entries if entry not in merged]
 
     await core.feed.drain(queue, merge)
     if not is_enqueued:
@@ -91,6 +95,7 @@ async def request_scan(
 
 
 def _kind(scan: ReplicationScan) -> ReplicationScan:
+    """Returns a value that is equal for scans that can be merged. Of `since_ms`, only its presence counts."""
     return replace(scan, since_ms=min(scan.since_ms, 1))
 
 
@@ -106,6 +111,10 @@ async def enqueue_scan(
     A key goes to the set that also has its writes, so that one node sends all of its versions. The
     entries of a scan that stands for overflowed writes are as old as those writes.
     """
+    cause = SCANNED_KEY
+    if keys is None:
+        cause = SCAN
+        keys = [b""]
     changes = [
         ObjectChange(
             bucket=bucket.name,
@@ -114,9 +123,9 @@ async def enqueue_scan(
             sequencer=core.clock.tick().pack(),
             time_ms=scan.since_ms or core.runtime.wall_ms(),
             kind=ChangeKind.UPDATED,
-            cause=SCAN if keys is None else SCANNED_KEY,
+            cause=cause,
             details=msgspec.msgpack.encode(scan),
         )
-        for key in ([b""] if keys is None else keys)
+        for key in keys
     ]
     await core.feed.enqueue(queue, changes, bucket.placement_sets)

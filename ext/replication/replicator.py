@@ -52,9 +52,8 @@ class Replicator:
         self.links = DestinationLinks(node.core, lambda: node.core.feed.led_share, emit)
         self.attempts: Attempts[tuple[str, bytes]] = Attempts(background)  # by queue and key
         self._postponed: set[str] = set()  # the queues for which `_postpone` has added a scan
-        self._max_waiting = min(
-            max(self._core.feed.max_queue_bytes >> 10, _LEAST_WAITING), _MOST_WAITING
-        )
+        queue_kib = self._core.feed.max_queue_bytes // 1024
+        self._max_waiting = min(max(queue_kib, _LEAST_WAITING), _MOST_WAITING)
 
     def routes_of(self, bucket: Bucket) -> list[ReplicationRoute]:
         """Returns a route for each destination of a bucket."""
@@ -73,14 +72,16 @@ class Replicator:
             # A replica is not passed on, which rules out loops, and cannot revive a version that was deleted.
             if change.kind is ChangeKind.UPDATED or change.cause != CauseName.REPLICA:
                 by_key[change.key].append(change)
-        route = await self._find_route(subscriber, changes[0]) if by_key else None
+        if not by_key:
+            return ()
+        route = await self._find_route(subscriber, changes[0])
         if route is None:
             return ()
         if reason := self._core.outbound.explain("replication"):
             await self._postpone(route, subscriber, reason)
             return ()
         destination = await self.links.open(route)
-        scans = by_key.pop(b"", ())
+        scans = by_key.pop(b"", ())  # the entry of a scan has no key
         undone = set[bytes]()
 
         async def replicate(key: bytes) -> None:
@@ -117,7 +118,7 @@ class Replicator:
             routes = []
         except ClusterError as error:
             raise SubscriberUnavailableError(str(error)) from error
-        route = next((one for one in routes if one.queue == queue), None)
+        route = next((candidate for candidate in routes if candidate.queue == queue), None)
         if route is None:
             self.links.by_queue.pop(queue, None)
             self.attempts.forget(lambda known: known[0] == queue)
@@ -138,7 +139,9 @@ class Replicator:
             undone = changes
             reason = str(error)
         else:
-            undone = [one for one in changes if request.is_whole or one.version_id in refusals]
+            undone = [
+                change for change in changes if request.is_whole or change.version_id in refusals
+            ]
             reason = next(iter(refusals.values()), "")
         if not (undone and reason):
             return AttemptOutcome()
@@ -203,16 +206,15 @@ class Replicator:
         if self.links.by_queue:
             backlog = await self._core.feed.backlog(QUEUE_PREFIX)
             for queue, link in self.links.by_queue.items():
+                labels = (link.bucket, link.label)
                 count = backlog.of(queue).changes + backlog.of(scan_queue(queue)).changes
-                samples.append((REPLICATION_BACKLOG, (link.bucket, link.label), count))
-                samples.append(
-                    (REPLICATION_LAG, (link.bucket, link.label), lag_seconds(backlog, queue))
-                )
+                samples.append((REPLICATION_BACKLOG, labels, count))
+                samples.append((REPLICATION_LAG, labels, lag_seconds(backlog, queue)))
         return samples
 
 
 def _request_of(changes: Sequence[ObjectChange], lead_ms: int) -> KeyRequest:
-    scans = [decode_scan(one.details) for one in changes if one.cause == SCANNED_KEY]
+    scans = [decode_scan(change.details) for change in changes if change.cause == SCANNED_KEY]
     if scans:
         return KeyRequest(
             is_whole=True,
@@ -221,9 +223,12 @@ def _request_of(changes: Sequence[ObjectChange], lead_ms: int) -> KeyRequest:
             since_ms=min((scan.since_ms for scan in scans if scan.since_ms), default=0),
             lead_ms=lead_ms,
         )
-    updates = [one for one in changes if one.kind is ChangeKind.UPDATED]
+    updates = [change for change in changes if change.kind is ChangeKind.UPDATED]
     return KeyRequest(
-        created={one.version_id for one in changes if one.kind is not ChangeKind.UPDATED},
-        updated={one.version_id: Ballot.unpack(one.sequencer).hlc for one in reversed(updates)},
-        updated_here={one.version_id for one in updates if one.cause in CLIENT_UPDATES},
+        created={change.version_id for change in changes if change.kind is not ChangeKind.UPDATED},
+        # The order is reversed so that the first change of each version wins.
+        updated={
+            change.version_id: Ballot.unpack(change.sequencer).hlc for change in reversed(updates)
+        },
+        updated_here={change.version_id for change in updates if change.cause in CLIENT_UPDATES},
     )

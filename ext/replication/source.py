@@ -76,7 +76,9 @@ class SourceVersion:
         """Stores the state of its replica durably."""
 
         def with_state(meta: ObjectMeta) -> ObjectMeta:
-            others = (one for one in meta.replicas if one.destination != self.destination_id)
+            others = (
+                replica for replica in meta.replicas if replica.destination != self.destination_id
+            )
             return replace(meta, replicas=(*others, state))
 
         self.state = state
@@ -158,7 +160,8 @@ class SourceVersion:
         self, piece: ObjectRange, limit: Bandwidth
     ) -> AsyncIterator[AsyncIterable[bytes]]:
         """Provides the plaintext of a piece, no faster than the limit allows."""
-        reader = await (await self._open()).open(piece.start, piece.stop)
+        plain = await self._open()
+        reader = await plain.open(piece.start, piece.stop)
         try:
             yield _Plaintext(reader, limit)
         finally:
@@ -168,8 +171,8 @@ class SourceVersion:
     async def _open(self) -> Object:
         if self._plain is None:
             version_id = self.version.version_id or NULL_VERSION
-            found = await self.context.objects.get(self.bucket, self.key, version_id)
-            self._plain = await decrypted(self.context, self.bucket, self.key, found, NO_HEADERS)
+            stored = await self.context.objects.get(self.bucket, self.key, version_id)
+            self._plain = await decrypted(self.context, self.bucket, self.key, stored, NO_HEADERS)
         return self._plain
 
 

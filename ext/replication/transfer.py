@@ -111,7 +111,7 @@ class Transfer:
             await source.record(replace(source.state, upload_id=upload_id))
         await self._send_parts([piece for piece in pieces if piece.number not in etags], etags)
         request = self.request("POST", {"uploadId": source.state.upload_id})
-        body = completion_document((one.number, etags[one.number]) for one in pieces)
+        body = completion_document((piece.number, etags[piece.number]) for piece in pieces)
         stored, content = await server.call(attrs.evolve(request, body=body))
         server.parse(content, "CompleteMultipartUploadResult")
         return stored
@@ -129,7 +129,8 @@ class Transfer:
                     raise
                 break
             for part in page.all("Part"):
-                if (number := part.get("PartNumber") or "").isdecimal():
+                number = part.get("PartNumber") or ""
+                if number.isdecimal():
                     etags[int(number)] = part.get("ETag") or ""
             if page.get("IsTruncated") != "true" or max(etags, default=0) == marker:
                 return etags

@@ -20,27 +20,28 @@ async def verify_key(
     """
     request = KeyRequest(is_whole=True, with_replicas=with_replicas)
     history = await route.read_history(key, request)
-    sources = [one for version in history if (one := route.select(key, version, request))]
+    selected = (route.select(key, version, request) for version in history)
+    sources = [source for source in selected if source is not None]
     if not sources:
         return []
     listed, replicas = await destination.locate(sources)
-    positions = {one.version_id: position for position, one in enumerate(listed)}
-    found = []
-    last = -1
+    positions = {version.version_id: position for position, version in enumerate(listed)}
+    verdicts = []
+    last_position = -1
     for source in sources:
         replica = replicas.get(source.version.order)
         if replica is None:
             is_customers = source.meta.encryption.algorithm == CUSTOMER
             problem = "cannot be replicated, because of SSE-C" if is_customers else "is missing"
-        elif positions.get(replica.version_id, last) < last:
+        elif positions.get(replica.version_id, last_position) < last_position:
             problem = "is out of order"
         else:
-            last = positions.get(replica.version_id, last)
+            last_position = positions.get(replica.version_id, last_position)
             problem = await _compare(source, replica, destination)
             if not problem and source.version.order == history[-1].order:
                 problem = await _check_current(route, source, replica, listed)
-        found.append((source, problem))
-    return found
+        verdicts.append((source, problem))
+    return verdicts
 
 
 async def _check_current(
@@ -59,7 +60,9 @@ async def _check_current(
     if newest.version_id == replica.version_id or (newest.is_marker and replica.is_marker):
         return ""
     present = await route.store.versions_of(route.bucket, source.key, None, 1)
-    if [one.order for one in present] != [source.version.order]:  # a write has come in between
+    if [version.order for version in present] != [
+        source.version.order
+    ]:  # a write has come in between
         return ""
     kind = "delete marker" if newest.is_marker else "version"
     repeat = "delete the key again" if replica.is_marker else "copy the object onto itself"
@@ -77,20 +80,19 @@ async def _compare(source: SourceVersion, replica: ListedVersion, destination: D
         return "" if version.delete_marker == replica.is_marker else "is of another kind"
     if replica.size != size_of(version):
         return "has another size"
-    found = await read_attributes(target.server, target.name, source.key.decode(), replica)
-    is_encrypted = ENCRYPTION.decode() in found.headers
+    actual = await read_attributes(target.server, target.name, source.key.decode(), replica)
+    is_encrypted = ENCRYPTION.decode() in actual.headers
     # Another server computes its own ETag, which need not be an MD5 if it encrypts.
     has_own_etag = not destination.inserts and (is_encrypted or version.is_imported)
     if meta.encryption.algorithm and not is_encrypted:
         return "is not encrypted"
     if not has_own_etag and replica.etag != await source.etag():
         return "has another ETag"
-    if found.tags != meta.tags:
+    if actual.tags != meta.tags:
         return "has other tags"
     # The default retention of the destination may protect it for longer. Some servers drop the milliseconds.
-    is_shorter = found.lock.until_ms // 1000 < meta.lock.until_ms // 1000
-    if meta.lock.is_retained(source.context.earliest_now()) and (
-        is_shorter or found.lock.mode != meta.lock.mode
-    ):
+    is_shorter = actual.lock.until_ms // 1000 < meta.lock.until_ms // 1000
+    is_retained = meta.lock.is_retained(source.context.earliest_now())
+    if is_retained and (is_shorter or actual.lock.mode != meta.lock.mode):
         return "has another retention"
-    return "" if found.lock.hold == meta.lock.hold else "has another legal hold"
+    return "" if actual.lock.hold == meta.lock.hold else "has another legal hold"
