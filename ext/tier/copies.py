@@ -26,6 +26,7 @@ class RemoteCopy:
 
     async def write(self, content: CopyContent, part_bytes: int) -> None:
         """Stores the object, in parts if it is larger than `part_bytes`. Also raises the errors of `content`."""
+        # The size of a part is rounded up twice: so that there are not too many, and so that each has whole frames.
         least = max(part_bytes, -(-content.size // _MAX_PARTS))
         step = -(-least // content.alignment) * content.alignment
         if content.size <= step:
@@ -66,17 +67,18 @@ class RemoteCopy:
         if answer.get("x-amz-delete-marker") != "true":
             return
         listing = RemoteRequest("GET", self._bucket, query={"versions": "", "prefix": self._key})
-        found = await self._retrying(partial(self._client.document, listing, "ListVersionsResult"))
-        for version in (*found.all("Version"), *found.all("DeleteMarker")):
+        page = await self._retrying(partial(self._client.document, listing, "ListVersionsResult"))
+        for version in (*page.all("Version"), *page.all("DeleteMarker")):
             if version.get("Key") == self._key:
                 await self._delete({"versionId": version.get("VersionId") or "null"})
 
     async def abort_uploads(self) -> None:
         """Aborts the unfinished multipart uploads of the object."""
         listing = RemoteRequest("GET", self._bucket, query={"uploads": "", "prefix": self._key})
-        found = await self._retrying(partial(self._client.document, listing))
-        for upload in found.all("Upload"):
-            if upload.get("Key") == self._key and (upload_id := upload.get("UploadId")):
+        page = await self._retrying(partial(self._client.document, listing))
+        for upload in page.all("Upload"):
+            upload_id = upload.get("UploadId")
+            if upload_id and upload.get("Key") == self._key:
                 await self._delete({"uploadId": upload_id})
 
     async def _delete(self, query: Mapping[str, str]) -> Mapping[str, str]:
@@ -99,7 +101,8 @@ class RemoteCopy:
             try:
                 return await attempt()
             except RemoteError as error:
-                if not error.is_transient and self._client.region == region:
+                has_learned_region = self._client.region != region
+                if not (error.is_transient or has_learned_region):
                     raise
             await trio.sleep(pause)
         return await attempt()

@@ -29,7 +29,7 @@ _MAX_PREFIX = 512
 
 async def list_tiers(core: Core) -> list[api.TierInfo]:
     """See ListTiers. Raises UnavailableError."""
-    found = []
+    tiers = []
     health = await health_of_tiers(core.registers).read()
     for name, entry in (await core.registries.of(TIERS).read()).items():
         tasks, _ = await read_tasks(
@@ -37,8 +37,8 @@ async def list_tiers(core: Core) -> list[api.TierInfo]:
         )
         tier = entry.settings
         scrub = describe_tier_scrub(core, name, health.get(name, TierHealth()))
-        found.append(api.TierInfo(name, tier.location, bool(tier.removal), len(tasks), scrub))
-    return found
+        tiers.append(api.TierInfo(name, tier.location, bool(tier.removal), len(tasks), scrub))
+    return tiers
 
 
 async def add_tier(
@@ -63,7 +63,8 @@ async def add_tier(
     tiers = core.registries.of(TIERS)
     remotes = core.registries.of(REMOTES)
     known = (await tiers.read()).get(name)
-    add(known.settings if known is not None else None)
+    if known is not None:
+        add(known.settings)  # refuses another location before anything is written
     await remotes.find(location.remote)
     await storage.test(name, location)
     await remotes.hold(location.remote, _holder(name))
@@ -108,13 +109,20 @@ async def remove_tier(core: Coordinator, name: str, *, force: bool) -> None:
         raise
     await tiers.update(name, drop)
     await health_of_tiers(core.registers).update(
-        lambda old: {tier: one for tier, one in old.items() if tier != name}
+        lambda old: {tier: health for tier, health in old.items() if tier != name}
     )
     await _release_remotes(core, name)
     for queue in TaskQueue:
-        while tasks := (await read_tasks(core.registers, name, queue, limit=256))[0]:
-            for queued in tasks:
-                await remove_task(core.registers, queued.ref)
+        await _empty_queue(core, name, queue)
+
+
+async def _empty_queue(core: Coordinator, name: str, queue: TaskQueue) -> None:
+    while True:
+        tasks, _ = await read_tasks(core.registers, name, queue, limit=256)
+        if not tasks:
+            return
+        for queued in tasks:
+            await remove_task(core.registers, queued.ref)
 
 
 async def _require_no_rules(core: Coordinator, name: str) -> None:
@@ -129,7 +137,7 @@ async def _require_no_versions(core: Coordinator, name: str) -> None:
         with suppress(NotFoundError):  # the bucket was deleted
             while pages.has_more:
                 for key, versions in await pages.read():
-                    if any(v.tiered is not None and v.tiered.tier == name for v in versions):
+                    if any(version.tiered and version.tiered.tier == name for version in versions):
                         raise NotEmptyError(
                             f"tier {name} holds the data of versions, such as one of {bucket.name}/{key.decode()}: "
                             "delete them, or move them to another tier"
@@ -149,9 +157,8 @@ async def _require_no_tasks(core: Coordinator, name: str, *, force: bool) -> Non
                 "pending cleanups, or leave them on the remote with --force"
             )
         for queued in tasks:
-            if queued.task.kind is TaskKind.UPLOAD and not await settle(
-                core.registers, queued.task
-            ):
+            is_upload = queued.task.kind is TaskKind.UPLOAD
+            if is_upload and not await settle(core.registers, queued.task):
                 raise NotEmptyError(
                     f"an upload to tier {name} may still be running: try again after its time limit"
                 )

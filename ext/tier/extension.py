@@ -13,12 +13,13 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.supervision import Background, Emit, keep_all_running
 from cluster.node.running import Node
+from cluster.objects.model import Bucket, Version
 from cluster.register.age_rule import MAX_PUT_MS
 from ext.api import Extension
 from ext.site import S3PortSite
 from ext.tier.definitions import add_tier, list_tiers, remove_tier
 from ext.tier.registry import TIERS, TierSettings
-from ext.tier.restore import Restorer, request_restore
+from ext.tier.restore import RestoreOutcome, Restorer, RestoreRequest, request_restore
 from ext.tier.restore_object import restore_expiry, restore_operation
 from ext.tier.scan import BucketScan, Transitions
 from ext.tier.scrubber import TierScrubber, TierScrubSettings
@@ -34,11 +35,7 @@ def setup_tier(settings: TierSettings) -> Extension:
     """Returns the extension."""
     process = _Process(settings)
     return Extension(
-        s3_operations=[
-            restore_operation(
-                lambda *asked: request_restore(process.site.core.store.context, *asked)
-            )
-        ],
+        s3_operations=[restore_operation(process.restore)],
         admin_operations=[
             AdminOperation(api.ListTiers, lambda context, _: list_tiers(context.node.core)),
             AdminOperation(api.AddTier, process.add_tier),
@@ -102,7 +99,8 @@ class _Process:
 
     async def connect(self, site: S3PortSite, has_stopped: trio.Event) -> None:
         """Lets the object store of this process reach the tiers for as long as it serves."""
-        self.site, self._storage = site, RemoteTiers(site.core, self._settings.part_mib << 20)
+        self.site = site
+        self._storage = RemoteTiers(site.core, self._settings.part_mib << 20)
         site.core.store.context.tiers.connect(self._storage)
         self._is_connected.set()
         async with aclosing(self._storage):
@@ -155,6 +153,12 @@ class _Process:
             self._transitions = Transitions(node, self._settings, self.site.context.day_seconds)
         return self._transitions
 
+    async def restore(
+        self, bucket: Bucket, request: RestoreRequest
+    ) -> tuple[RestoreOutcome, Version]:
+        """See `request_restore`."""
+        return await request_restore(self.site.core.store.context, bucket, request)
+
     async def add_tier(self, context: AdminContext, request: api.AddTier) -> None:
         """Handles AddTier."""
         await add_tier(context.node.core, self._storage, request.tier, request.location)
@@ -166,7 +170,8 @@ class _Process:
         node = context.node
         job = self._removals.get(request.tier)
         if job is None or not (job.is_running or (request.join and job.has_failed)):
-            job = self._removals[request.tier] = _Job(None)
+            job = _Job(None)
+            self._removals[request.tier] = job
             work = partial(remove_tier, node.core, request.tier, force=request.force)
             job.start(node.store.context.nursery, work)
         try:
@@ -189,7 +194,8 @@ class _Process:
             )
         job = self._scans.get(request.bucket)
         if job is None or not (request.join or job.is_running):
-            job = self._scans[request.bucket] = _Job(BucketScan(request.bucket))
+            job = _Job(BucketScan(request.bucket))
+            self._scans[request.bucket] = job
             work = partial(self._transitions_of(node).scan_bucket, job.subject)
             job.start(node.store.context.nursery, work)
         await job.wait()

@@ -108,7 +108,8 @@ async def _mark(
             await registers.add_tier_task(task, now_ms)
         mutation = _change(version, wanted, task.until_ms)
         announce = context.announce(bucket, request.key, request.cause)
-        if (await change_version(registers, ref, version.version_id, mutation, (), announce)).wrote:
+        result = await change_version(registers, ref, version.version_id, mutation, (), announce)
+        if result.wrote:
             return outcome, version
     raise UnavailableError("the object changes faster than a restore can be requested")
 
@@ -130,14 +131,14 @@ class Restorer:
     async def run(self, task: TierTask) -> int | None:
         """Returns in how many milliseconds the task must run again, or None if it is done. Raises ClusterError."""
         context = self._context
-        found = await find_referrer(context.registers, task)
-        if found is not None and _is_at_rest(found[1]):
+        referrer = await find_referrer(context.registers, task)
+        if referrer is not None and _is_at_rest(referrer.version):
             if not await settle(context.registers, task):
                 return 0  # the request may still be under way
-            found = await find_referrer(context.registers, task)
-        if found is None or _is_at_rest(found[1]):
+            referrer = await find_referrer(context.registers, task)
+        if referrer is None or _is_at_rest(referrer.version):
             return None
-        holder, version = found
+        holder, version = referrer
         assert version.tiered is not None
         stored = StoredObject(context, holder, version, {})
         if version.is_cold:
@@ -146,7 +147,8 @@ class Restorer:
         left_ms = version.tiered.restored_until_ms - context.runtime.wall_ms()
         if left_ms > 0:
             return left_ms
-        return None if await self._drop(task, stored, version.tiered) else 0
+        is_dropped = await self._drop(task, stored, version.tiered)
+        return None if is_dropped else 0
 
     async def handle_corruption(self, task: TierTask) -> int:
         """Withdraws the request for a restore that cannot succeed. Raises ClusterError.
@@ -154,16 +156,20 @@ class Restorer:
         Returns the milliseconds for which the task should rest. The copy of a restored version is checked again only
         after a day, because each check downloads it.
         """
-        found = await find_referrer(self._context.registers, task)
-        if found is None or (tiered := found[1].tiered) is None:
+        referrer = await find_referrer(self._context.registers, task)
+        if referrer is None:
             return 0
-        if tiered.restore_days:
-            await self._commit(task, _change(found[1], replace(tiered, restore_days=0)))
-        return 0 if found[1].is_cold else self._expiry_of(1) - self._context.runtime.wall_ms()
+        version = referrer.version
+        assert version.tiered is not None
+        if version.tiered.restore_days:
+            await self._commit(task, _change(version, replace(version.tiered, restore_days=0)))
+        if version.is_cold:
+            return 0
+        return self._expiry_of(1) - self._context.runtime.wall_ms()
 
     async def _download(self, task: TierTask, cold: Object, tiered: Tiered) -> None:
         context = self._context
-        begun = self._context.layout()
+        begun = context.layout()
         ref = healing_ref(task.owner, task.home)
         parts = []
         offset = 0
@@ -174,13 +180,18 @@ class Restorer:
         context.clock.advance_past(tiered.changed)
         intro = context.clock.tick()
         listed = tuple(replace(part, intro=intro) for part in parts)
-        body, bodies = make_part_list(listed) if len(listed) > PARTS_IN_RECORD else (None, {})
+        if len(listed) > PARTS_IN_RECORD:
+            body, bodies = make_part_list(listed)
+            local = LocalData(body, ())
+        else:
+            bodies = {}
+            local = LocalData(None, listed)
         until_ms = self._expiry_of(tiered.restore_days)
         mutation = _change(
             cold.version,
             replace(tiered, parts=(), restore_days=0, restored_until_ms=until_ms),
             data_id_hlc(listed[0].data_id) + self._max_put_ms,
-            LocalData(body, listed if body is None else ()),
+            local,
         )
         check = partial(require_in_place, context, ref.row, begun, listed)
         is_done = await self._commit(task, mutation, self._restored, bodies, check)
@@ -234,9 +245,8 @@ class Restorer:
             )
             return done.wrote
 
-        return await context.buckets.retry_after_fence(
-            await context.buckets.get(task.bucket), commit
-        )
+        bucket = await context.buckets.get(task.bucket)
+        return await context.buckets.retry_after_fence(bucket, commit)
 
 
 def _is_at_rest(version: Version) -> bool:

@@ -58,6 +58,24 @@ class BucketScan:
     skipped_tiers: set[str] = attrs.field(factory=set)  # they have failed during this scan
     failures_in_a_row: int = 0
 
+    def note_moved(self, version: Version) -> None:
+        """Adds a version to the progress."""
+        self.progress = replace(
+            self.progress,
+            versions=self.progress.versions + 1,
+            bytes=self.progress.bytes + version.size,
+        )
+
+    def note_failure(self, key: bytes, error: ClusterError) -> None:
+        """Counts a failed transition. If its tier is unavailable, the rest of the scan skips that tier."""
+        if isinstance(error, TierUnavailableError):
+            self.skipped_tiers.add(error.tier)
+            problem = str(error)
+        else:
+            problem = f"{key.decode()!r}: {error}"
+        self.failures_in_a_row += 1
+        self.progress = replace(self.progress, failed=self.progress.failed + 1, problem=problem)
+
 
 @attrs.frozen
 class _Move:
@@ -100,7 +118,8 @@ class Transitions:
             if is_mine and self._rules_of(bucket).are_active:
                 scan = BucketScan(bucket.name)
                 await self.scan_bucket(scan)
-                is_done &= scan.progress.problem is None
+                if scan.progress.problem is not None:
+                    is_done = False
         return is_done
 
     async def scan_bucket(self, scan: BucketScan) -> None:
@@ -112,7 +131,8 @@ class Transitions:
                 pass  # the bucket was deleted
             except ClusterError as error:
                 scan.progress = replace(scan.progress, problem=str(error))
-        done = scan.progress = replace(scan.progress, is_finished=True)
+        scan.progress = replace(scan.progress, is_finished=True)
+        done = scan.progress
         if done.versions:
             self._runtime.emit(
                 ObjectsTransitioned(bucket=scan.name, versions=done.versions, bytes=done.bytes)
@@ -135,10 +155,13 @@ class Transitions:
             keys = await pages.read()
             wall_ms = self._runtime.wall_ms()
             verdict = core.clock_verdict()
-            if (now_ms := verdict.earliest_ms(wall_ms)) is None:
+            now_ms = verdict.earliest_ms(wall_ms)
+            if now_ms is None:
                 raise UnavailableError(verdict.doubt)
             now = now_ms / 1000
-            moves = [move for key, found in keys for move in _find_moves(rules, key, found, now)]
+            moves = [
+                move for key, versions in keys for move in _find_moves(rules, key, versions, now)
+            ]
             await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
             if moves:
                 work = partial(self._move_all, scan, bucket, iter(moves))
@@ -155,21 +178,11 @@ class Transitions:
             try:
                 is_moved = await self._move(bucket, move)
             except ClusterError as error:
-                if isinstance(error, TierUnavailableError):
-                    scan.skipped_tiers.add(error.tier)
-                    problem = str(error)
-                else:
-                    problem = f"{move.key.decode()!r}: {error}"
-                scan.failures_in_a_row += 1
-                scan.progress = replace(
-                    scan.progress, failed=scan.progress.failed + 1, problem=problem
-                )
+                scan.note_failure(move.key, error)
                 continue
             scan.failures_in_a_row = 0
-            so_far = scan.progress
             if is_moved:
-                size = so_far.bytes + move.version.size
-                scan.progress = replace(so_far, versions=so_far.versions + 1, bytes=size)
+                scan.note_moved(move.version)
 
     async def _move(self, bucket: Bucket, move: _Move) -> bool:
         entry = (await self._tiers.all()).get(move.tier)

@@ -18,7 +18,7 @@ from cluster.base.errors import ClusterError, CorruptError, NotFoundError, Unava
 from cluster.base.ids import DataId
 from cluster.base.supervision import run_for_each
 from cluster.drives.throttle import BackgroundSwitch, Priority
-from cluster.objects.model import Bucket, VersionEntry, VersionPosition
+from cluster.objects.model import Bucket, Version, VersionEntry, VersionPosition
 from cluster.objects.read.tiered import probe_copy, probe_tier, verify_copy
 from cluster.objects.store import ObjectStore
 from cluster.objects.tier_health import (
@@ -126,7 +126,8 @@ class TierScrubber:
 
     async def _forget_deleted(self, tier: str, lost: Sequence[LostCopy]) -> None:
         registers = self._store.context.registers
-        if gone := {one.copy_id for one in lost if await find_referrer(registers, one) is None}:
+        gone = {copy.copy_id for copy in lost if await find_referrer(registers, copy) is None}
+        if gone:
             await change_health(registers, tier, lambda old: old.without_losses(gone))
 
     def _is_due(self, health: TierHealth) -> bool:
@@ -145,7 +146,9 @@ class TierScrubber:
         context = self._store.context
         buckets = await self._store.list_buckets()
         size = sum(counts.tiered_bytes for counts in await self._store.usage(buckets))
-        start = last.window[0] if last.bucket is not None else sum(last.window) % 1
+        start, length = last.window
+        if last.bucket is None:  # only a complete pass moves the window on
+            start = (start + length) % 1
         begun = TierPass(
             begun_ms=context.runtime.wall_ms(),
             request=max(last.request, self._switch.scrub_request),
@@ -168,52 +171,48 @@ class TierScrubber:
         bucket, entries, following = await self._list_page(before)
         await self._switch.throttle().pause(Priority.REBALANCE, begun)
         if bucket is not None:
-            suspects = {one.copy_id for one in health.lost}
+            suspects = {copy.copy_id for copy in health.lost}
             check = partial(self._check, bucket, before.window, suspects, findings)
-            here = [
-                e
-                for e in entries
-                if e.version and e.version.tiered and e.version.tiered.tier == tier
-            ]
+            on_tier = [entry for entry in entries if _is_on_tier(entry.version, tier)]
             try:
-                await run_for_each(here, check, _AT_ONCE)
+                await run_for_each(on_tier, check, _AT_ONCE)
             except UnavailableError as error:
-                self._retry_at[tier], outage = (
-                    trio.current_time() + self._settings.retry_seconds,
-                    str(error),
-                )
+                self._retry_at[tier] = trio.current_time() + self._settings.retry_seconds
+                outage = str(error)
                 await change_health(registers, tier, lambda old: replace(old, outage=outage))
                 return False
         await change_health(registers, tier, partial(_advance, before, following, findings))
         return True
 
     async def _list_page(
-        self, at: TierPass
+        self, scrub: TierPass
     ) -> tuple[Bucket | None, Sequence[VersionEntry], TierPass]:
         """Returns the next versions with their bucket, and the pass with the position that follows them."""
-        assert at.bucket is not None
+        assert scrub.bucket is not None
         bucket = None
-        entries = list[VersionEntry]()
-        with suppress(NotFoundError):  # the bucket was deleted
-            if at.bucket != _FIRST_BUCKET:
-                bucket, start = (
-                    await self._store.get_bucket(at.bucket),
-                    VersionPosition(at.key, at.behind),
-                )
+        entries: Sequence[VersionEntry] = ()
+        resume = None
+        if scrub.bucket != _FIRST_BUCKET:
+            with suppress(NotFoundError):  # the bucket was deleted
+                bucket = await self._store.get_bucket(scrub.bucket)
+                start = VersionPosition(scrub.key, scrub.behind)
                 page = await self._store.list_versions(
                     bucket, prefix=b"", delimiter=b"", start=start, limit=_PAGE, skips_corrupt=True
                 )
-                entries += page.entries
-                if page.resume is not None:
-                    return (
-                        bucket,
-                        entries,
-                        replace(at, key=page.resume.key, behind=page.resume.behind),
-                    )
-        later = [one for one in await self._store.list_buckets() if one.name > at.bucket]
+                entries = page.entries
+                resume = page.resume
+        if resume is not None:
+            following = replace(scrub, key=resume.key, behind=resume.behind)
+        else:
+            next_bucket = await self._find_next_bucket(after=scrub.bucket)
+            following = replace(scrub, bucket=next_bucket, key=b"", behind=None)
+        return bucket, entries, following
+
+    async def _find_next_bucket(self, *, after: str) -> str | None:
+        """Returns the name of the next bucket that has data on any tier, or None at the end of the pass."""
+        later = [bucket for bucket in await self._store.list_buckets() if bucket.name > after]
         usage = zip(later, await self._store.usage(later), strict=True)
-        name = min((one.name for one, counts in usage if counts.tiered_bytes), default=None)
-        return bucket, entries, replace(at, bucket=name, key=b"", behind=None)
+        return min((bucket.name for bucket, counts in usage if counts.tiered_bytes), default=None)
 
     async def _check(
         self,
@@ -262,21 +261,25 @@ class TierScrubber:
         findings.copies += 1
 
 
+def _is_on_tier(version: Version | None, tier: str) -> bool:
+    return version is not None and version.tiered is not None and version.tiered.tier == tier
+
+
 def _advance(
-    before: TierPass, following: TierPass, found: _Findings, old: TierHealth
+    before: TierPass, following: TierPass, findings: _Findings, old: TierHealth
 ) -> TierHealth:
     """Returns the health with the findings of a page. The pass moves on unless another node has moved it."""
-    new = old.without_losses(found.intact).with_losses(found.lost)
+    new = old.without_losses(findings.intact).with_losses(findings.lost)
     if old.scrub != before:
         return new
-    listed = {one.copy_id for one in new.lost}
+    listed = {copy.copy_id for copy in new.lost}
     scrub = replace(
         following,
-        copies=before.copies + found.copies,
-        verified_bytes=before.verified_bytes + found.verified_bytes,
-        unchecked=before.unchecked + len(found.problems),
-        unlisted=before.unlisted + sum(one.copy_id not in listed for one in found.lost),
-        problem=found.problems[-1] if found.problems else before.problem,
+        copies=before.copies + findings.copies,
+        verified_bytes=before.verified_bytes + findings.verified_bytes,
+        unchecked=before.unchecked + len(findings.problems),
+        unlisted=before.unlisted + sum(copy.copy_id not in listed for copy in findings.lost),
+        problem=findings.problems[-1] if findings.problems else before.problem,
     )
     if scrub.bucket is None:
         new = replace(new, checked_ms=scrub.begun_ms, unlisted=scrub.unlisted)

@@ -76,9 +76,8 @@ class RemoteTiers:
         problem = f"no answer within {_TEST_SECONDS:.0f} seconds"
         try:
             async with move_on_after_waiting(_TEST_SECONDS):
-                async with self._open(
-                    tier, self._core.store.context.draw_data_id(), location
-                ) as copy:
+                copy_id = self._core.store.context.draw_data_id()
+                async with self._open(tier, copy_id, location) as copy:
                     await copy.write(_TestContent(), self._part_bytes)
                     async with copy.read(1, 9) as pieces:
                         first = await anext(pieces, b"")

@@ -1,6 +1,7 @@
 """Reads the queues of a tier's tasks, and finds the versions that the tasks are about (cluster.register.tiering)."""
 
 from contextlib import suppress
+from typing import NamedTuple
 
 import msgspec
 
@@ -25,6 +26,13 @@ class QueuedTask(msgspec.Struct, frozen=True):
     task: TierTask
 
 
+class TierReferrer(NamedTuple):
+    """The version that refers to a copy on a tier, and the register that holds that version."""
+
+    holder: RegisterRef
+    version: Version
+
+
 async def read_tasks(
     registers: RegisterClient,
     tier: str,
@@ -41,12 +49,14 @@ async def read_tasks(
     stop = system_row(queue_position(tier, queue, due_ms) + b"~")
     span = Span(start=start or system_row(queue_position(tier, queue)), stop=stop, bucket_epoch=0)
     rows, cursor = await Scanner(registers).scan([SYSTEM], span, limit)
-    found = [
-        QueuedTask(RegisterRef(row.row, SYSTEM), decode_task(state.versions[0]))
+    tasks = [
+        QueuedTask(RegisterRef(row.row, SYSTEM), decode_task(row.state.versions[0]))
         for row in rows
-        if (state := row.state) is not None
+        if row.state is not None
     ]
-    return found, cursor if cursor is not None and cursor < stop else None
+    if cursor is None or cursor >= stop:
+        return tasks, None
+    return tasks, cursor
 
 
 async def remove_task(registers: RegisterClient, ref: RegisterRef) -> None:
@@ -56,7 +66,7 @@ async def remove_task(registers: RegisterClient, ref: RegisterRef) -> None:
 
 async def find_referrer(
     registers: RegisterClient, task: TierTask | LostCopy
-) -> tuple[RegisterRef, Version] | None:
+) -> TierReferrer | None:
     """Returns the version that refers to a task's copy in a chosen state, and its register. Raises ClusterError."""
     try:
         holder, state = await locate_version(
@@ -67,7 +77,7 @@ async def find_referrer(
     version = find_version(state, task.version_id)
     if version is None or version.tiered is None or version.tiered.copy_id != task.copy_id:
         return None
-    return holder, version
+    return TierReferrer(holder, version)
 
 
 async def settle(registers: RegisterClient, task: TierTask) -> bool:

@@ -55,11 +55,8 @@ def can_transition(version: Version) -> bool:
     """Returns whether a version has shards or a copy, and no restore. Inline objects are too small to move."""
     if version.tiered is not None:
         return version.is_cold and not version.tiered.restore_days
-    return (
-        version.external is None
-        and version.size > 0
-        and (version.body is None or version.body.count > 0)
-    )
+    is_inline = version.body is not None and version.body.count == 0
+    return version.external is None and version.size > 0 and not is_inline
 
 
 async def transition_version(
@@ -77,10 +74,9 @@ async def transition_version(
     Concurrent calls for one version are safe, and at most one succeeds. Whatever a call that fails has stored on the
     tier is deleted when its time limit has passed. Raises ClusterError.
     """
+    transition = _Transition(context, bucket, key, version, relabel, cause)
     try:
-        is_moved = await _Transition(context, bucket, key, version, relabel, cause).run(
-            tier, settings
-        )
+        is_moved = await transition.run(tier, settings)
     except (NotFoundError, SupersededError):
         return False
     except ClusterError:
@@ -102,10 +98,10 @@ class _Transition:
     async def run(self, tier: str, settings: TransferSettings) -> bool:
         context = self._context
         version = self._listed
-        found = await self._find()
-        if not can_transition(version) or self._relabel(found.version) is None:
+        stored = await self._find()
+        if not can_transition(version) or self._relabel(stored.version) is None:
             return False
-        parts = tuple(await found.parts())
+        parts = tuple(await stored.parts())
         registers = context.registers
         seconds = settings.seconds + version.size / settings.slowest_rate
         seconds = min(seconds, _MAX_TRANSFER_SECONDS)
@@ -118,7 +114,7 @@ class _Transition:
         )
         task_ref = await registers.add_tier_task(task, until_ms)
         try:
-            await self._upload(found, tiered, seconds)
+            await self._upload(stored, tiered, seconds)
         except ClusterError:
             await self._renew_if_late(task)
             raise
@@ -129,11 +125,11 @@ class _Transition:
             await remove_task(registers, task_ref)
         return True
 
-    async def _upload(self, found: Object, tiered: Tiered, seconds: float) -> None:
+    async def _upload(self, stored: Object, tiered: Tiered, seconds: float) -> None:
         context = self._context
         tier = tiered.tier
         with trio.move_on_after(seconds):
-            content = _Content(context, found, tiered)
+            content = _Content(context, stored, tiered)
             await context.tiers.storage.write(tier, tiered.copy_id, content)
             await verify_copy(context, replace(self._listed, tiered=tiered))
             return
@@ -150,13 +146,13 @@ class _Transition:
         context = self._context
         listed = self._listed
         version_id = listed.version_id or NULL_VERSION
-        found = await context.buckets.retry_after_fence(
+        stored = await context.buckets.retry_after_fence(
             self._bucket, lambda bucket: find_object(context, bucket, self._key, version_id)
         )
-        version = found.version
-        if (version.version_ballot, version.tiered) != (listed.version_ballot, listed.tiered):
+        version = stored.version
+        if version.version_ballot != listed.version_ballot or version.tiered != listed.tiered:
             raise SupersededError("the version was replaced or moved")
-        return found
+        return stored
 
     async def _commit(self, tiered: Tiered, parts: Sequence[PartOutline], until_ms: int) -> bool:
         context = self._context
@@ -201,10 +197,11 @@ class _Transition:
 class _Content:
     """The frames of a new copy. Implements CopyContent."""
 
-    def __init__(self, context: StoreContext, found: Object, tiered: Tiered) -> None:
+    def __init__(self, context: StoreContext, stored: Object, tiered: Tiered) -> None:
         self._context = context
-        self._found = found
-        self._frames = frames = Frames(tiered, found.version.size)
+        self._stored = stored
+        frames = Frames(tiered, stored.version.size)
+        self._frames = frames
         self.size = frames.offset(frames.count)
         self.alignment = frames.length(0)
 
@@ -214,7 +211,7 @@ class _Content:
         frames = self._frames
         numbers = range(start // self.alignment, -(-stop // self.alignment))
         span = frames.data_offset(numbers.start), frames.data_offset(numbers.stop)
-        async with aclosing(await object_source(self._found, *span)) as source:
+        async with aclosing(await object_source(self._stored, *span)) as source:
             yield _FrameSource(self._context, frames, source, iter(numbers))
 
 

@@ -78,7 +78,7 @@ class TierWorker:
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        services = {f"tier {one.value}": partial(self._serve, one) for one in TaskQueue}
+        services = {f"tier {queue.value}": partial(self._serve, queue) for queue in TaskQueue}
         await keep_all_running(services, self.context.runtime.emit)
 
     async def _serve(self, queue: TaskQueue) -> None:
@@ -109,9 +109,8 @@ class TierWorker:
                 copy_id = queued.task.copy_id
                 if this_pass.failures >= _FAILURES_IN_A_PASS:
                     return
-                if (queue, copy_id) not in self._busy and self.is_mine(
-                    int.from_bytes(copy_id[-4:])
-                ):
+                is_running = (queue, copy_id) in self._busy
+                if not is_running and self.is_mine(int.from_bytes(copy_id[-4:])):
                     await self.wait_running()
                     await slots.acquire()
                     self._busy.add((queue, copy_id))
@@ -125,9 +124,11 @@ class TierWorker:
         try:
             again_ms = await self._attempt(task, this_pass)
             with suppress(ClusterError):  # the task stays, and runs again
-                if again_ms:
+                if again_ms is None:
+                    await remove_task(registers, queued.ref)
+                elif again_ms != 0:
+                    # The time is part of a task's name, so a delay replaces the task with a later one.
                     await registers.add_tier_task(task, registers.clock.tick().hlc + again_ms)
-                if again_ms != 0:
                     await remove_task(registers, queued.ref)
         finally:
             self._busy.discard((task.queue, task.copy_id))
@@ -138,7 +139,8 @@ class TierWorker:
         try:
             if task.kind is TaskKind.RESTORE:
                 return await self.restorer.run(task)
-            return None if await clean_up(self.context, task) else 0
+            is_done = await clean_up(self.context, task)
+            return None if is_done else 0
         except ClusterError as error:
             this_pass.failures += 1
             queue = task.queue.value
@@ -163,7 +165,8 @@ async def clean_up(context: StoreContext, task: TierTask) -> bool:
     registers = context.registers
     is_upload = task.kind is TaskKind.UPLOAD
     is_needed = await find_referrer(registers, task) is not None
-    if is_needed != is_upload:
+    has_taken_effect = is_needed if is_upload else not is_needed
+    if not has_taken_effect:
         if not await settle(registers, task):
             return False
         is_needed = await find_referrer(registers, task) is not None
