@@ -31,10 +31,14 @@ class WebsiteHosts(msgspec.Struct, frozen=True):
         `hosts` take precedence, and then the longest domain.
         """
         host = host_header.partition(":")[0].lower().removesuffix(".")
-        for one in self.hosts:
-            if host == one or (one.startswith("*.") and host.endswith(one[1:])):
+        for pattern in self.hosts:
+            if host == pattern or (pattern.startswith("*.") and host.endswith(pattern[1:])):
                 return host
-        names = (host.removesuffix(f".{one}") for one in self.domains if host.endswith(f".{one}"))
+        names = (
+            host.removesuffix(f".{domain}")
+            for domain in self.domains
+            if host.endswith(f".{domain}")
+        )
         return min(names, key=len, default=None)
 
     def hosts_of(self, bucket: str) -> list[str]:

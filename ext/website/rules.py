@@ -60,7 +60,8 @@ class Website(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     def key_to_serve(self, key: str) -> str:
         """Returns the key of the object for a request, which is the index document if it names a directory."""
-        return key + self.index_suffix if not key or key.endswith("/") else key
+        is_directory = not key or key.endswith("/")
+        return key + self.index_suffix if is_directory else key
 
     def find_rule(self, key: str, error_status: int | None = None) -> RoutingRule | None:
         """Returns the first rule that applies before the object is read, or else after this error."""

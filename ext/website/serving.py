@@ -78,7 +78,8 @@ class WebsiteServer:
             )
             return await request.answer()
         except S3Error as error:
-            trace.code, trace.reason = error.code, error.reason or error.message
+            trace.code = error.code
+            trace.reason = error.reason or error.message
             return _error_page(error, head, trace.request_id)
 
     async def _find(self, name: str) -> tuple[Bucket, Website]:
@@ -147,10 +148,8 @@ class _WebsiteRequest(msgspec.Struct, frozen=True):
 
     async def _is_directory(self) -> bool:
         """Returns whether the key, followed by a slash, has a public index document."""
-        return (
-            await self._read_if_public("HEAD", self.website.key_to_serve(f"{self.key}/"))
-            is not None
-        )
+        index_key = self.website.key_to_serve(f"{self.key}/")
+        return await self._read_if_public("HEAD", index_key) is not None
 
     def _is_public(self, key: str) -> bool:
         """Returns whether the bucket's policy lets this client read a key, without regard to what is stored there.
@@ -158,8 +157,8 @@ class _WebsiteRequest(msgspec.Struct, frozen=True):
         The S3 API conceals a missing key as 403 from those who may not list the bucket, but a website must say 404.
         This answer does not depend on whether the key exists, so it reveals nothing.
         """
-        now = self.context.now()
         context = self.context
+        now = context.now()
         facts = RequestFacts(
             identity=ANONYMOUS,
             verified=UNSIGNED,
@@ -181,8 +180,11 @@ class _WebsiteRequest(msgspec.Struct, frozen=True):
         response = await self._read_if_public(self.head.method, self.website.error_key)
         if response is None:
             raise error
-        self.trace.code, response.status = error.code, error.status
-        response.headers = [one for one in response.headers if one[0] not in _VALIDATORS]
+        self.trace.code = error.code
+        response.status = error.status
+        response.headers = [
+            (name, value) for name, value in response.headers if name not in _VALIDATORS
+        ]
         _RESPONSES.add(1, ("error_document",))
         return response
 
@@ -198,7 +200,9 @@ class _WebsiteRequest(msgspec.Struct, frozen=True):
         self, method: str, key: str, passed_on: frozenset[bytes] = _FOR_POLICIES
     ) -> Response:
         path = f"/{self.bucket.name}/{quote(key, safe='')}".encode()
-        headers = Headers(item for item in self.head.headers.items if item[0] in passed_on)
+        headers = Headers(
+            (name, value) for name, value in self.head.headers.items if name in passed_on
+        )
         return await self.run(
             replace(self.head, method=method, path=path, query=b"", headers=headers)
         )
