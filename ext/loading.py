@@ -42,19 +42,37 @@ def load_extensions(
         ConfigError: An extension is not installed or cannot be set up, its settings are invalid, or there are settings
             for an extension that is not enabled.
     """
-    for name in set(disabled) - BUILT_IN_EXTENSIONS.keys():
-        known = ", ".join(BUILT_IN_EXTENSIONS)
-        raise ConfigError(f"node.disabled_extensions: {name!r} is not built in (built in: {known})")
-    names = [*(name for name in BUILT_IN_EXTENSIONS if name not in disabled), *names]
-    for name in settings.keys() - set(names):
-        raise ConfigError(f"[ext.{name}] would have no effect: add {name!r} to node.extensions")
-    loaded = {name: _load(name, settings.get(name, {})) for name in dict.fromkeys(names)}
-    for name, extension in loaded.items():
-        for missing in sorted(set(extension.requires) - loaded.keys()):
-            raise ConfigError(f"the extension {name!r} needs {missing!r}, which is not enabled")
-    if len(servers := [name for name, one in loaded.items() if one.key_server is not None]) > 1:
-        raise ConfigError(f"the extensions {' and '.join(servers)} each add a key server: keep one")
+    enabled = _list_enabled(names, disabled)
+    for name in settings:
+        if name not in enabled:
+            raise ConfigError(f"[ext.{name}] would have no effect: add {name!r} to node.extensions")
+    loaded = {name: _load(name, settings.get(name, {})) for name in enabled}
+    _check_combination(loaded)
     return loaded
+
+
+def _list_enabled(names: Sequence[str], disabled: Sequence[str]) -> list[str]:
+    """Returns each name once, those of the built-in extensions first. Raises ConfigError."""
+    for name in disabled:
+        if name not in BUILT_IN_EXTENSIONS:
+            known = ", ".join(BUILT_IN_EXTENSIONS)
+            raise ConfigError(
+                f"node.disabled_extensions: {name!r} is not built in (built in: {known})"
+            )
+    built_in = [name for name in BUILT_IN_EXTENSIONS if name not in disabled]
+    return list(dict.fromkeys([*built_in, *names]))
+
+
+def _check_combination(loaded: Mapping[str, Extension]) -> None:
+    """Raises ConfigError if an extension lacks one that it requires, or several add a key server."""
+    for name, extension in loaded.items():
+        if missing := set(extension.requires) - loaded.keys():
+            raise ConfigError(
+                f"the extension {name!r} needs {min(missing)!r}, which is not enabled"
+            )
+    servers = [name for name, extension in loaded.items() if extension.key_server is not None]
+    if len(servers) > 1:
+        raise ConfigError(f"the extensions {' and '.join(servers)} each add a key server: keep one")
 
 
 def _find(name: str) -> EntryPoint:
@@ -71,14 +89,13 @@ def _load(name: str, table: Mapping[str, Any]) -> Extension:
     entry_point = _find(name)
     try:
         setup = entry_point.load()
-        kinds = [
-            one.annotation for one in inspect.signature(setup, eval_str=True).parameters.values()
-        ]
+        parameters = inspect.signature(setup, eval_str=True).parameters.values()
+        kinds = [parameter.annotation for parameter in parameters]
         known_settings = {
             field.encode_name for kind in kinds for field in msgspec.structs.fields(kind)
         }
-        for unknown in sorted(table.keys() - known_settings):
-            raise ConfigError(f"unknown setting ext.{name}.{unknown}")  # noqa: TRY301
+        if unknown := table.keys() - known_settings:
+            raise ConfigError(f"unknown setting ext.{name}.{min(unknown)}")  # noqa: TRY301
         extension = setup(*(msgspec.convert(table, kind) for kind in kinds))
     except ConfigError:
         raise

@@ -121,8 +121,11 @@ def public_origin(config: Config, local_url: str, host: str) -> str:
     name = url.hostname or ""
     if not config.public_url and config.address[0] in {"", "0.0.0.0", "::"}:  # noqa: S104 - compared
         name = host.strip("[]").lower() or socket.gethostname().lower()
-    is_default = url.port in {None, 443 if url.scheme == "https" else 80}
-    return f"{url.scheme}://{f'[{name}]' if ':' in name else name}{'' if is_default else f':{url.port}'}"
+    authority = f"[{name}]" if ":" in name else name
+    default_port = 443 if url.scheme == "https" else 80
+    if url.port not in {None, default_port}:
+        authority += f":{url.port}"
+    return f"{url.scheme}://{authority}"
 
 
 def _path_of(request: api.CreateShareLink) -> str:
@@ -176,7 +179,9 @@ def _is_public(bucket: Bucket) -> bool:
         statements = bucket_statements(bucket.name, bucket.attributes)
     except S3Error:  # a policy that cannot be read denies everything
         return False
-    return without_public(acl) != acl or is_public(s for s in statements if not s.own_account_only)
+    if without_public(acl) != acl:
+        return True
+    return is_public(statement for statement in statements if not statement.own_account_only)
 
 
 async def _check_policy(
@@ -186,8 +191,9 @@ async def _check_policy(
     request: api.ValidatePolicy,
 ) -> api.PolicyCheck:
     """Any user may ask, and thousands of wildcards take tenths of a second, so one thread at a time matches them."""
-    of_admins = [*admin_actions(context.operations), *ASSUME_ACTIONS]
-    actions = [*s3_actions, *(() if request.bucket else of_admins)]
+    actions = list(s3_actions)
+    if not request.bucket:
+        actions += [*admin_actions(context.operations), *ASSUME_ACTIONS]
     validate = partial(validate_policy, request.document, actions, of_bucket=request.bucket)
     try:
         statements = await trio.to_thread.run_sync(validate, limiter=limiter)

@@ -35,7 +35,7 @@ ROUTE_ACTIONS = (ACT_AS_ACCOUNT, FILL_GAP, USE_REMOTE)
 
 def admin_actions(operations: OperationTable) -> list[str]:
     """Returns all admin actions that a node with these operations checks."""
-    return [*(one.request.action() for one in operations), *ROUTE_ACTIONS]
+    return [*(operation.request.action() for operation in operations), *ROUTE_ACTIONS]
 
 
 def outage_actions(operations: OperationTable) -> list[str]:
@@ -85,13 +85,12 @@ class WebCaller:
         if kind.audience == "root" and (self.identity.user or self.admin.kind != "key"):
             return f"{action} is accepted only from the root key, or on the node's own machine"
         if kind.audience == "authenticated":
-            return (
-                f"a policy denies {self.admin.name} the action {action}"
-                if self.is_denied(action)
-                else ""
-            )
-        for other in filter(self.is_denied, sorted(kind.denied_with)):
-            return f"a policy denies {self.admin.name} the action {other}, and so also {action}"
+            if self.is_denied(action):
+                return f"a policy denies {self.admin.name} the action {action}"
+            return ""
+        for other in sorted(kind.denied_with):
+            if self.is_denied(other):
+                return f"a policy denies {self.admin.name} the action {other}, and so also {action}"
         return "" if self.may(action) else self._explain(action)
 
     def _explain(self, action: str) -> str:
