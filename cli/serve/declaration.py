@@ -40,7 +40,7 @@ class DeclarationRefused(msgspec.Struct, frozen=True):
 
 
 def plan_file(file: Path, state: Path) -> list[PlanStep]:
-    """The Planner of a file."""
+    """Reads a file, and plans its steps for the node at `state`. Blocks, and raises ConfigError for an invalid file."""
     return plan_declaration(state, read_declaration(file), file.parent)
 
 

@@ -50,8 +50,8 @@ def launch_in(patterns: Sequence[str], *, imports: bool = False) -> Launch:
     if any(map(is_url, patterns)):
         raise ConfigError("DIR must be a directory: name a URL with --drives")
     directories = [Path(path).absolute() for pattern in patterns for path in expand_range(pattern)]
-    for directory in _holding(COPIES[0], directories):
-        raise ConfigError(f"{directory} is a drive: start its node with --drives")
+    if formatted := _holding(COPIES[0], directories):
+        raise ConfigError(f"{formatted[0]} is a drive: start its node with --drives")
     directories = _find_homes(directories, imports=imports)
     drives = tuple(str(directory / DEFAULT_DRIVE) for directory in directories)
     state = _find_state(directories, os.environ)
@@ -105,10 +105,7 @@ def check_directories(directories: Sequence[Path], state: Path) -> None:
 
     An existing store is not checked, because it can run without some of its drives.
     """
-    is_lost = not os.access(state / NODE_FILE, os.F_OK)
-    if os.access(state / NODE_FILE, os.R_OK) or (
-        is_lost and _holding(f"{DEFAULT_DRIVE}/{COPIES[0]}", directories)
-    ):
+    if _is_existing_store(directories, state):
         return
     for directory in directories:
         try:
@@ -120,30 +117,40 @@ def check_directories(directories: Sequence[Path], state: Path) -> None:
         if os.statvfs(directory).f_flag & os.ST_RDONLY:
             raise ConfigError(f"{directory} is read-only: mount a writable volume there")
         if not os.access(directory, os.W_OK | os.X_OK):
-            found = directory.stat()
+            status = directory.stat()
             raise ConfigError(
-                f"the user {os.geteuid()} cannot write to {directory}, which belongs to the user {found.st_uid}. "
-                f'Run the node as that user (in a compose file: user: "{found.st_uid}:{found.st_gid}"), or hand '
+                f"the user {os.geteuid()} cannot write to {directory}, which belongs to the user {status.st_uid}. "
+                f'Run the node as that user (in a compose file: user: "{status.st_uid}:{status.st_gid}"), or hand '
                 f"the directory over (chown -R {os.geteuid()}). With SELinux, a bind mount also needs the option :Z"
             )
+
+
+def _is_existing_store(directories: Sequence[Path], state: Path) -> bool:
+    if os.access(state / NODE_FILE, os.F_OK):
+        return os.access(state / NODE_FILE, os.R_OK)
+    # The state directory may have been lost with its disk.
+    return bool(_holding(f"{DEFAULT_DRIVE}/{COPIES[0]}", directories))
 
 
 def _find_homes(directories: Sequence[Path], *, imports: bool) -> list[Path]:
     """Returns the directories that hold the node's own files. It waits for slow disks while all others are empty."""
     hidden_drive = f"{HIDDEN_HOME}/{DEFAULT_DRIVE}"
     names = DEFAULT_DRIVE, hidden_drive, MINIO_DIRECTORY
-    found: dict[Path, set[str]] = {}
-    while not any(found.values()) and found.keys() != set(directories):
-        found = call_for_directories(
-            lambda one: {name for name in names if os.access(one / name, os.F_OK)}, directories
+    contents: dict[Path, set[str]] = {}
+    while not any(contents.values()) and contents.keys() != set(directories):
+        contents = call_for_directories(
+            lambda directory: {name for name in names if os.access(directory / name, os.F_OK)},
+            directories,
         )
-    present = set[str]().union(*found.values())
+    present = set[str]().union(*contents.values())
     if present >= {DEFAULT_DRIVE, hidden_drive}:
         raise ConfigError(
             f"these directories hold two stores: one from MinIO in {HIDDEN_HOME}, and one in {DEFAULT_DRIVE} and "
             f"{DEFAULT_STATE}. Nothing was changed. Check that all volumes are mounted, or move one store away"
         )
-    for volume in (one for one in found if MINIO_DIRECTORY in found[one]):
+    volumes = [directory for directory in contents if MINIO_DIRECTORY in contents[directory]]
+    if volumes:
+        volume = volumes[0]
         if DEFAULT_DRIVE in present:
             raise ConfigError(
                 f"MinIO has been started on {volume}, which belongs to a store that did not come from it. Nothing was "
@@ -159,15 +166,17 @@ def _find_homes(directories: Sequence[Path], *, imports: bool) -> list[Path]:
     # If no volume is mounted, only the spare record shows that the store was imported.
     spare = SpareRecord.locate([directories[0] / hidden_drive], os.environ).path / NODE_FILE
     is_hidden = DEFAULT_DRIVE not in present if present else os.access(spare, os.F_OK)
-    return [one / HIDDEN_HOME if is_hidden else one for one in directories]
+    if is_hidden:
+        return [directory / HIDDEN_HOME for directory in directories]
+    return list(directories)
 
 
 def _find_state(directories: Sequence[Path], environment: Mapping[str, str]) -> Path:
     """Prefers a state directory that exists, so that no new store takes the place of an old one."""
     holders = _holding(DEFAULT_STATE, directories)
     moved = _holding(f"{DEFAULT_STATE}/{MOVED_FILE}", holders)
-    if found := [directory / DEFAULT_STATE for directory in holders if directory not in moved]:
-        return min(found, key=Path.is_symlink)  # in a copy, a link leads to the original
+    if states := [directory / DEFAULT_STATE for directory in holders if directory not in moved]:
+        return min(states, key=Path.is_symlink)  # in a copy, a link leads to the original
     named = environment.get("STORECTL_STATE")
     if named and os.access(Path(named, NODE_FILE), os.F_OK):
         return Path(named)
@@ -176,5 +185,7 @@ def _find_state(directories: Sequence[Path], environment: Mapping[str, str]) -> 
 
 def _holding(name: str, directories: Sequence[Path]) -> list[Path]:
     """Returns the directories that have an entry of this name, without those whose disks hang."""
-    found = call_for_directories(lambda one: os.access(one / name, os.F_OK), directories)
-    return [directory for directory in directories if found.get(directory)]
+    has_entry = call_for_directories(
+        lambda directory: os.access(directory / name, os.F_OK), directories
+    )
+    return [directory for directory in directories if has_entry.get(directory)]

@@ -1,10 +1,11 @@
 """The S3 front end of one process: the HTTP server and the S3 API, on that process's view of the store."""
 
 import random
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import trio
 
@@ -26,12 +27,13 @@ from ext.identity.roles.sessions import RoleSessions
 from ext.identity.token_service import NodeSessionIssuer
 from ext.site import AdminExecutor, ListenerSite, S3PortSite
 from s3.delegation import DelegatedS3
+from s3.dialect import S3Dialect
 from s3.http.certificate import Certificate, PemFiles
 from s3.http.health import Health
 from s3.http.proxies import TrustedProxies
 from s3.http.rate_limits import RateLimit, RateLimits
 from s3.http.server import HttpServer, ServerSettings
-from s3.operations import all_actions
+from s3.operations import S3Operation, all_actions
 from s3.request import Context
 from s3.service import S3Service, S3ServiceSettings
 
@@ -62,29 +64,10 @@ class FrontEnd:
         self._shared = shared
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
         self._max_connections = files_for_clients(own_drives)
-        operations = [operation for one in extensions for operation in one.s3_operations]
-        dialect = next((one.s3_dialect for one in extensions if one.s3_dialect), None)
-        context = Context(
-            actions=all_actions(operations),
-            ignores_public_acls=any(one.ignores_public_acls for one in extensions),
-            default_cors=next((one.default_cors for one in extensions if one.default_cors), None),
-            dialect=dialect,
-            keeps_raw_metadata=any(one.keeps_raw_metadata for one in extensions),
-            contributions=[each for one in extensions for each in one.contributions],
-            emit=runtime.emit,
-            objects=core.store,
-            region=config.region,
-            now=runtime.now,
-            clock_verdict=core.clock_verdict,
-            has_level=lambda level: core.layout.feature_level >= level,
-            day_seconds=config.lifecycle_day_seconds,
-            offload=runtime.offload,
-            key_encryption_keys=core.key_encryption_keys,
-            find_id=core.directory.find_id,
-            find_registered=core.registries.find_settings,
-        )
+        extensions = list(extensions)
+        context = _make_context(config, core, runtime, extensions)
         credentials = Authenticator(core, refusal=refusal)
-        site = self._site = S3PortSite(
+        self._site = S3PortSite(
             core=core,
             health=health,
             credentials=credentials,
@@ -95,33 +78,9 @@ class FrontEnd:
             rng=runtime.rng,
             find_s3=lambda: self.delegated,
         )
-        self._tasks = [one.process_task for one in extensions if one.process_task is not None]
-        self.service = S3Service(
-            context,
-            settings=self._service_settings(config),
-            credentials=credentials,
-            sessions=NodeSessionIssuer(
-                credentials,
-                WebIdentities(core),
-                RoleSessions(core, credentials),
-                LdapSessions(core, execute),
-            ),
-            health=health,
-            rng=random.Random(runtime.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
-            emit=runtime.emit,
-            operations=operations,
-            paths={
-                path: partial(answer, site)
-                for one in extensions
-                for path, answer in one.s3_paths.items()
-            },
-            services={
-                name: partial(answer, site)
-                for one in extensions
-                for name, answer in one.s3_services.items()
-            },
-            hosts=[one.s3_hosts(site) for one in extensions if one.s3_hosts is not None],
-            front_pages=[one.s3_front_page for one in extensions if one.s3_front_page is not None],
+        self._tasks = [extension.process_task for extension in extensions if extension.process_task]
+        self.service = _make_service(
+            self._site, credentials, self._service_settings(config), extensions
         )
         self._server = HttpServer(
             self.service,
@@ -186,6 +145,84 @@ class FrontEnd:
                 bucket=RateLimit(config.requests_per_bucket, shared.bucket_rates, offset),
             ),
         )
+
+
+def list_s3_operations(extensions: Iterable[Extension]) -> list[S3Operation[Any]]:
+    """Returns the S3 operations that these extensions add to the built-in ones."""
+    return [operation for extension in extensions for operation in extension.s3_operations]
+
+
+def find_dialect(extensions: Iterable[Extension]) -> S3Dialect | None:
+    """Returns the dialect of the first extension that has one."""
+    return next((extension.s3_dialect for extension in extensions if extension.s3_dialect), None)
+
+
+def _make_context(
+    config: Config, core: Coordinator, runtime: SystemRuntime, extensions: Sequence[Extension]
+) -> Context:
+    """Returns what the handlers of S3 operations get with each request."""
+    default_cors = (extension.default_cors for extension in extensions if extension.default_cors)
+    return Context(
+        actions=all_actions(list_s3_operations(extensions)),
+        ignores_public_acls=any(extension.ignores_public_acls for extension in extensions),
+        default_cors=next(default_cors, None),
+        dialect=find_dialect(extensions),
+        keeps_raw_metadata=any(extension.keeps_raw_metadata for extension in extensions),
+        contributions=[
+            contribution for extension in extensions for contribution in extension.contributions
+        ],
+        emit=runtime.emit,
+        objects=core.store,
+        region=config.region,
+        now=runtime.now,
+        clock_verdict=core.clock_verdict,
+        has_level=lambda level: core.layout.feature_level >= level,
+        day_seconds=config.lifecycle_day_seconds,
+        offload=runtime.offload,
+        key_encryption_keys=core.key_encryption_keys,
+        find_id=core.directory.find_id,
+        find_registered=core.registries.find_settings,
+    )
+
+
+def _make_service(
+    site: S3PortSite,
+    credentials: Authenticator,
+    settings: S3ServiceSettings,
+    extensions: Sequence[Extension],
+) -> S3Service:
+    """Returns the S3 API, with all that the extensions serve on its port."""
+    core = site.core
+    sessions = NodeSessionIssuer(
+        credentials,
+        WebIdentities(core),
+        RoleSessions(core, credentials),
+        LdapSessions(core, site.execute),
+    )
+    return S3Service(
+        site.context,
+        settings=settings,
+        credentials=credentials,
+        sessions=sessions,
+        health=site.health,
+        rng=random.Random(site.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
+        emit=site.emit,
+        operations=list_s3_operations(extensions),
+        paths={
+            path: partial(answer, site)
+            for extension in extensions
+            for path, answer in extension.s3_paths.items()
+        },
+        services={
+            name: partial(answer, site)
+            for extension in extensions
+            for name, answer in extension.s3_services.items()
+        },
+        hosts=[extension.s3_hosts(site) for extension in extensions if extension.s3_hosts],
+        front_pages=[
+            extension.s3_front_page for extension in extensions if extension.s3_front_page
+        ],
+    )
 
 
 def client_limits(config: Config, max_connections: int) -> ServerSettings:

@@ -3,7 +3,7 @@
 import signal
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
 
 import msgspec
@@ -47,6 +47,7 @@ from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials
 from ext.api import Extension, connect_consumers, connect_queries
 from ext.audit.recorder import Recorder
+from s3.http.certificate import PemFiles
 
 _PEERS_SECONDS = 5.0  # to connect to the peers that are up, one of which may just have died
 _LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN before exiting
@@ -132,11 +133,10 @@ class _Gateway:
             nursery.cancel_scope.cancel()
 
     async def _serve(self) -> None:
-        state = self._update.node
+        """Opens this process's view of the store, and serves clients until the node has stopped."""
         process = self._update.process
-        shared = self._shared
         config = _CONFIG.decode(process.config)
-        transport = GatewayTransport(state.node, self._channel)
+        transport = GatewayTransport(self._update.node.node, self._channel)
         self._log.configure(config)
         self._recorder.configure(config)
         self._runtime.clock_error_ms = process.clock_error_ms
@@ -145,75 +145,95 @@ class _Gateway:
             signals = stack.enter_context(trio.open_signal_receiver(signal.SIGTERM))
             nursery = await stack.enter_async_context(trio.open_nursery())
             stack.callback(nursery.cancel_scope.cancel)
-            self._files = ShardFiles(
-                decode_layout(state.layout).origin,
-                partial(self._channel.ask, replies=_FILE_REPLIES),
-                Background(nursery, self._emit),
-                FileOps(),
-                config.drive_timeout_seconds,
-            )
-            core = self._core = GatewayCore(
-                state,
-                transport=transport,
-                runtime=self._runtime,
-                nursery=nursery,
-                settings=core_settings(shared.for_process(config), shared.write_locks),
-                writes=WriteCounts(state.node, shared.write_counters),
-                files=self._files,
-            )
-            self._recorder.answer_queries(core)
-            connect_queries(core, self._extensions.values())
+            self._make_core(config, transport, nursery)
+            # Only a member of a cluster has credentials, and peers to connect to.
             if process.credentials is not None:
-                credentials = _peer_credentials(*process.credentials)
-                transport.network = self._network = await stack.enter_async_context(
-                    open_peer_transport(
-                        credentials,
-                        self._runtime,
-                        "",
-                        core.addresses,
-                        config.transport,
-                        timeout_seconds=config.peer_timeout_seconds,
-                        is_gateway=True,
-                    )
-                )
+                network = self._open_network(config, _peer_credentials(*process.credentials))
+                transport.network = self._network = await stack.enter_async_context(network)
                 self._network.use_claims(self._claim)
             await self._apply(self._update)
-            services = {
-                "store": core.run,
-                "event loop lag": measure_loop_lag,
-                "idle memory": lambda: free_memory_when_idle(
-                    core.drop_caches, lambda: len(core.layout.nodes)
-                ),
-            }
-            if self._network is not None:
-                services["shards of other nodes"] = partial(
-                    self._network.serve_handed_over,
-                    self._channel.handover,
-                    core.server.handle,
-                    self._list_links,
-                )
-            nursery.start_soon(keep_all_running, services, self._emit)
-            self._front_end = FrontEnd(
-                config,
-                core,
-                health=_ForwardedHealth(self._ask, core),
-                refusal=lambda: self._update.process.refusal,
-                certificate=load_certificate(config, self._runtime, process.s3_certificate),
-                runtime=self._runtime,
-                log=self._log,
-                shared=shared,
-                extensions=self._extensions.values(),
-                number=self._number,
-                execute=partial(execute_in_storage, self._ask),
-            )
+            nursery.start_soon(keep_all_running, self._list_services(), self._emit)
+            self._front_end = self._make_front_end(config, process.s3_certificate)
             tune_garbage_collector()
-            await core.wait_for_peers(_PEERS_SECONDS)
+            await self._core.wait_for_peers(_PEERS_SECONDS)
             nursery.start_soon(self._stop_at, signals)
             async with self._front_end.running_extensions(), trio.open_nursery() as clients:
                 await clients.start(self._front_end.serve, self._listeners)
                 self._is_serving.set()
             await self._wait_for_drain()
             await trio.sleep(_LAST_MESSAGES_SECONDS)
+
+    def _make_core(
+        self, config: Config, transport: GatewayTransport, nursery: trio.Nursery
+    ) -> None:
+        """Sets `_files` and `_core`, and lets the core answer the queries of the storage process."""
+        state = self._update.node
+        self._files = ShardFiles(
+            decode_layout(state.layout).origin,
+            partial(self._channel.ask, replies=_FILE_REPLIES),
+            Background(nursery, self._emit),
+            FileOps(),
+            config.drive_timeout_seconds,
+        )
+        self._core = GatewayCore(
+            state,
+            transport=transport,
+            runtime=self._runtime,
+            nursery=nursery,
+            settings=core_settings(self._shared.for_process(config), self._shared.write_locks),
+            writes=WriteCounts(state.node, self._shared.write_counters),
+            files=self._files,
+        )
+        self._recorder.answer_queries(self._core)
+        connect_queries(self._core, self._extensions.values())
+
+    def _open_network(
+        self, config: Config, credentials: PeerCredentials
+    ) -> AbstractAsyncContextManager[PeerTransport]:
+        return open_peer_transport(
+            credentials,
+            self._runtime,
+            "",
+            self._core.addresses,
+            config.transport,
+            timeout_seconds=config.peer_timeout_seconds,
+            is_gateway=True,
+        )
+
+    def _list_services(self) -> dict[str, Callable[[], Awaitable[None]]]:
+        """Returns the background tasks of this process, by their names in the log."""
+        core = self._core
+        services: dict[str, Callable[[], Awaitable[None]]] = {
+            "store": core.run,
+            "event loop lag": measure_loop_lag,
+            "idle memory": lambda: free_memory_when_idle(
+                core.drop_caches, lambda: len(core.layout.nodes)
+            ),
+        }
+        if self._network is not None:
+            services["shards of other nodes"] = partial(
+                self._network.serve_handed_over,
+                self._channel.handover,
+                core.server.handle,
+                self._list_links,
+            )
+        return services
+
+    def _make_front_end(self, config: Config, certificate: PemFiles | None) -> FrontEnd:
+        """`certificate` is that of the storage process, which is used if the files cannot be loaded now."""
+        return FrontEnd(
+            config,
+            self._core,
+            health=_ForwardedHealth(self._ask, self._core),
+            refusal=lambda: self._update.process.refusal,
+            certificate=load_certificate(config, self._runtime, certificate),
+            runtime=self._runtime,
+            log=self._log,
+            shared=self._shared,
+            extensions=self._extensions.values(),
+            number=self._number,
+            execute=partial(execute_in_storage, self._ask),
+        )
 
     async def _wait_for_drain(self) -> None:
         """Goes on serving the shards of other nodes for as long as this node's stop waits for their uploads."""

@@ -143,7 +143,8 @@ class GatewayPool:
         # A storage process that serves clients keeps its certificate current in its front end.
         if self._certificate is not None and not self._shared.storage_serves:
             await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
-        self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
+        self._config = config
+        self._encoded_config = msgspec.msgpack.encode(config)
         self._reloads += 1
         await self._node.core.gateways.sync()
 
@@ -172,7 +173,8 @@ class GatewayPool:
 
     async def _keep_gateway(self, number: int, started: trio.Event) -> None:
         while not self._is_stopping:
-            if not await self._run_gateway(number, started) and not self._is_stopping:
+            has_answered = await self._run_gateway(number, started)
+            if not has_answered and not self._is_stopping:
                 await trio.sleep(_RETRY_SECONDS)
         started.set()
 
@@ -227,7 +229,10 @@ class GatewayPool:
     def _describe_process(self) -> ProcessState:
         node = self._node
         transport = None if node.member is None else node.member.transport
-        credentials = None if transport is None else transport.credentials
+        credentials = None
+        if transport is not None:
+            current = transport.credentials
+            credentials = current.certificate, current.key, current.authorities
         open_drives = {drive.drive_id for drive in node.drives if drive.state in ANSWERING}
         return ProcessState(
             config=self._encoded_config,
@@ -235,9 +240,7 @@ class GatewayPool:
             refusal=node.describe_refusal(),
             is_stopping=self._is_stopping,
             is_drained=self._is_drained,
-            credentials=None
-            if credentials is None
-            else (credentials.certificate, credentials.key, credentials.authorities),
+            credentials=credentials,
             s3_certificate=None if self._certificate is None else self._certificate.pem,
             drive_paths={
                 slot.member.drive: os.fsencode(slot.path)

@@ -176,9 +176,14 @@ class Log:
                 return
             self._write("request", {name: getattr(event, name) for name in _REQUEST_FIELDS})
         elif isinstance(event, AdminCall):
-            facts: dict[str, Any] = {"action": event.action, "caller": event.caller.label}
-            facts |= {"remote": event.caller.remote or None, "via": event.caller.via or None}
-            facts |= {"request": event.request, "status": event.status}
+            facts = {
+                "action": event.action,
+                "caller": event.caller.label,
+                "remote": event.caller.remote or None,
+                "via": event.caller.via or None,
+                "request": event.request,
+                "status": event.status,
+            }
             if event.is_change:
                 self._write("AdminChange", facts)
             else:

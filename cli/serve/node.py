@@ -17,7 +17,13 @@ from typing import TYPE_CHECKING
 import attrs
 import trio
 
-from cli.serve.front_end import FrontEnd, client_limits, load_certificate
+from cli.serve.front_end import (
+    FrontEnd,
+    client_limits,
+    find_dialect,
+    list_s3_operations,
+    load_certificate,
+)
 from cli.serve.gateway_pool import GatewayPool, SupervisorClient
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.launch import Launch, describe_node
@@ -36,7 +42,7 @@ from cli.serve.systemd import ServiceManager
 from cluster.admin.handlers.settings import settings_operation
 from cluster.admin.redundancy import LowRedundancy, warn_of_redundancy
 from cluster.admin.replacement_task import run_replacements
-from cluster.admin.service import AdminService
+from cluster.admin.service import AdminService, OperationTable
 from cluster.base.errors import ConfigError
 from cluster.base.listening import adopt_listeners, bound_port, listener_url, open_listeners
 from cluster.base.lookups import install_resolver
@@ -137,12 +143,7 @@ class _Running:
         self._log.configure(config)
         self._recorder.configure(config)
         stopping.callback(self._recorder.close)
-        added = [operation for one in extensions.values() for operation in one.admin_operations]
-        added.append(settings_operation(lambda: self._config))
-        of_s3 = [operation for one in extensions.values() for operation in one.s3_operations]
-        dialect = next((one.s3_dialect for one in extensions.values() if one.s3_dialect), None)
-        added.append(diagnosis_operation(lambda: self._config, all_actions(of_s3), dialect))
-        self._operations = node_operations(added, self._find_s3_port, of_s3)
+        self._operations = self._make_operations()
         self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))
         self._starting = trio.CancelScope()
@@ -157,6 +158,18 @@ class _Running:
         self._is_imported = trio.Event()  # set when no import keeps the clients waiting
         self._systemd = ServiceManager(os.environ)
         self._stage = "starting"  # the status for systemd; empty while the node accepts clients
+
+    def _make_operations(self) -> OperationTable:
+        extensions = self._extensions.values()
+        s3_operations = list_s3_operations(extensions)
+        admin_operations = [
+            *(operation for extension in extensions for operation in extension.admin_operations),
+            settings_operation(lambda: self._config),
+            diagnosis_operation(
+                lambda: self._config, all_actions(s3_operations), find_dialect(extensions)
+            ),
+        ]
+        return node_operations(admin_operations, self._find_s3_port, s3_operations)
 
     async def report_to_systemd(self) -> None:
         """Keeps systemd informed, until cancelled."""
@@ -204,54 +217,56 @@ class _Running:
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""
         config = self._config
-        runtime = self._runtime
-        emit = self._emit
-        shared = self._shared
-        # Load it first, so that a mistake is reported before any drive is formatted.
-        self._certificate = load_certificate(config, runtime)
+        # The certificate is loaded first, so that a mistake is reported before any drive is formatted.
+        self._certificate = load_certificate(config, self._runtime)
         _import_optional_parts(config)
-        servers = (one.key_server for one in self._extensions.values() if one.key_server)
+        extensions = self._extensions.values()
+        key_servers = (extension.key_server for extension in extensions if extension.key_server)
         options = attrs.evolve(
-            options, bootstrap_admin=self._open_bootstrap_admin, key_server=next(servers, None)
+            options, bootstrap_admin=self._open_bootstrap_admin, key_server=next(key_servers, None)
         )
         with self._starting:
             async with (
                 open_node(
-                    shared.for_process(config),
-                    runtime,
+                    self._shared.for_process(config),
+                    self._runtime,
                     os.environ,
                     options,
-                    write_counters=shared.write_counters,
-                    write_locks=shared.write_locks,
+                    write_counters=self._shared.write_counters,
+                    write_locks=self._shared.write_locks,
                 ) as node,
                 trio.open_nursery() as background,
             ):
                 self._connect_import(node)
                 self._recorder.answer_queries(node.core)
-                connect_queries(node.core, self._extensions.values())
-                services: dict[str, Callable[[], Awaitable[None]]] = {
-                    "replacements": functools.partial(run_replacements, node, emit),
-                    "expiry": functools.partial(
-                        self._expire, node, _expirer(config, node, runtime)
-                    ),
-                    "event loop lag": measure_loop_lag,
-                    "idle memory": functools.partial(
-                        free_memory_when_idle,
-                        node.core.drop_caches,
-                        lambda: len(node.core.layout.nodes) - 1 + shared.gateways,
-                    ),
-                }
-                for name, extension in self._extensions.items():
-                    if extension.task is not None:
-                        services[f"extension {name}"] = functools.partial(
-                            extension.task, node, emit
-                        )
-                background.start_soon(keep_all_running, services, emit)
+                connect_queries(node.core, extensions)
+                background.start_soon(
+                    keep_all_running, self._list_services(node, config), self._emit
+                )
                 await self._serve(node, background)
                 background.cancel_scope.cancel()
         for name in (ENDPOINT_FILE, SOCKET):
             with suppress(OSError):  # the next start replaces it
                 remove_mirrored(self._state / name)
+
+    def _list_services(
+        self, node: Node, config: Config
+    ) -> dict[str, Callable[[], Awaitable[None]]]:
+        """Returns the background tasks that the layers above the store add, by their names in the log."""
+        services: dict[str, Callable[[], Awaitable[None]]] = {
+            "replacements": functools.partial(run_replacements, node, self._emit),
+            "expiry": functools.partial(self._expire, node, _expirer(config, node, self._runtime)),
+            "event loop lag": measure_loop_lag,
+            "idle memory": functools.partial(
+                free_memory_when_idle,
+                node.core.drop_caches,
+                lambda: len(node.core.layout.nodes) - 1 + self._shared.gateways,
+            ),
+        }
+        for name, extension in self._extensions.items():
+            if extension.task is not None:
+                services[f"extension {name}"] = functools.partial(extension.task, node, self._emit)
+        return services
 
     def _connect_import(self, node: Node) -> None:
         if self._launch.volume_import is not None:
@@ -316,9 +331,9 @@ class _Running:
     async def _drain(self, node: Node, admin: HttpServer) -> None:
         for scope in self._creating:
             scope.cancel()
-        for one in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
-            if one is not None:
-                one.stop()
+        for component in (*self._appliers, admin, self._admin_listener, *self._s3_servers):
+            if component is not None:
+                component.stop()
         # The drives stay open for the uploads of other nodes that are in flight.
         await node.core.maintenance.drain(self._config.stop_seconds)
         for server in self._s3_servers:
@@ -345,9 +360,8 @@ class _Running:
 
     async def _expire(self, node: Node, expirer: Expirer) -> None:
         await self._is_imported.wait()
-        while (
-            node.layout.import_stage == "keys"
-        ):  # its listings would do the work of the sweep, without its throttle
+        # While keys are being imported, the listings of expiry would do the work of the import without its throttle.
+        while node.layout.import_stage == "keys":
             await node.core.agreement.wait_for(node.layout.epoch + 1, math.inf)
         await expirer.run()
 
@@ -427,18 +441,20 @@ class _Running:
     def _make_s3_servers(
         self, service: AdminService, front_end: FrontEnd
     ) -> list[FrontEnd | GatewayPool]:
-        config = self._config
-        runtime = self._runtime
-        shared = self._shared
-        health = NodeHealth(service.node)
+        """Returns what accepts the clients of the S3 port: the gateways, this process, or both."""
         servers: list[FrontEnd | GatewayPool] = []
         if self._supervisor is not None:
-            servers.append(
-                GatewayPool(
-                    service, health, config, runtime, shared, self._supervisor, self._certificate
-                )
+            pool = GatewayPool(
+                service,
+                NodeHealth(service.node),
+                self._config,
+                self._runtime,
+                self._shared,
+                self._supervisor,
+                self._certificate,
             )
-        if shared.storage_serves:
+            servers.append(pool)
+        if self._shared.storage_serves:
             servers.append(front_end)
         return servers
 

@@ -50,7 +50,7 @@ def become_owner(
 
     The process stays root if that user could not read `files` or create the drives, or if it may not change its user.
     """
-    if os.geteuid():
+    if os.geteuid() != 0:
         return None
     home = find_nearest_existing(state).stat()
     user = _find_owner(state, drives) or home.st_uid
@@ -60,14 +60,15 @@ def become_owner(
     old_group = os.getegid()
     old_groups = os.getgroups()
     try:
-        os.setgroups([one for one in old_groups if one])
+        os.setgroups([gid for gid in old_groups if gid != 0])
         os.setresgid(group, group, group)
         os.setresuid(user, user, 0)  # the saved id keeps the way back open
     except OSError as error:  # a container without CAP_SETUID or CAP_SETGID
         obstacle = f"take over this process ({error.strerror})"
     else:
         obstacle = _find_obstacle(state, drives, files)
-        os.setresuid(*[0 if obstacle else user] * 3)
+        final_user = 0 if obstacle else user
+        os.setresuid(final_user, final_user, final_user)
     # After a change of its user, a process cannot read all its own files in /proc; see prctl(2).
     ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, 1)
     if not obstacle:
@@ -85,7 +86,8 @@ def _find_obstacle(state: Path, drives: Sequence[Path], files: Sequence[Path]) -
         if not os.access(path, os.R_OK):
             return f"read {path}"
     # In an existing store, a drive that cannot be written has failed, which is no reason to be root.
-    for path in map(find_nearest_existing, [state] if own else [state, *drives]):
+    written = [state] if own else [state, *drives]
+    for path in map(find_nearest_existing, written):
         if not os.access(path, os.W_OK | os.X_OK):
             return f"write to {path}"
     return ""
@@ -105,7 +107,7 @@ def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False)
     """
     marker = state / _ROOT_MARKER
     paths = shlex.join(str(path) for path in (state, *drives))
-    if os.geteuid():
+    if os.geteuid() != 0:
         if not os.access(marker, os.F_OK):
             return
         if not os.access(marker, os.R_OK | os.W_OK):
@@ -114,7 +116,9 @@ def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False)
                 f"Run as root: chown -R {_user_name(os.geteuid())} {paths}"
             )
         marker.unlink()
-    elif (owner := _find_owner(state, drives)) and not _is_squashed_to(owner, state, drives):
+        return
+    owner = _find_owner(state, drives)
+    if owner != 0 and not _is_squashed_to(owner, state, drives):
         user = _user_name(owner)
         if not allow_root:
             raise ConfigError(
@@ -148,8 +152,8 @@ def _find_owner(state: Path, drives: Sequence[Path]) -> int:
     owner = _owner_of(state / NODE_FILE)
     if owner is not None:
         return owner
-    found = call_for_directories(lambda drive: _owner_of(drive / COPIES[0]), drives)
-    return max((owner or 0 for owner in found.values()), default=0)
+    owners = call_for_directories(lambda drive: _owner_of(drive / COPIES[0]), drives)
+    return max((owner or 0 for owner in owners.values()), default=0)
 
 
 def _is_squashed_to(owner: int, state: Path, drives: Sequence[Path]) -> bool:
@@ -161,10 +165,10 @@ def _is_squashed_to(owner: int, state: Path, drives: Sequence[Path]) -> bool:
         return []
 
     marks = [state / NODE_FILE, *(drive / COPIES[0] for drive in drives)]
-    found = call_for_directories(
+    by_mark = call_for_directories(
         lambda mark: find_creator(mark.parent) if _owner_of(mark) == owner else [], marks
     )
-    return {creator for creators in found.values() for creator in creators} == {owner}
+    return {creator for creators in by_mark.values() for creator in creators} == {owner}
 
 
 def _owner_of(path: Path) -> int | None:

@@ -23,7 +23,10 @@ _T = TypeVar("_T")
 _THREADS = 8  # mostly for CPU-bound work; drives have their own threads
 _CALLS_SHOWN = 6
 _RANDOM_BYTES = 4096
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
+# The parameters of mallopt, from <malloc.h>.
+_M_TRIM_THRESHOLD = -1
+_M_MMAP_THRESHOLD = -3
+_M_ARENA_MAX = -8
 _FILES_PER_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
@@ -100,14 +103,14 @@ def deadline(seconds: float, before_exit: Callable[[], None]) -> Iterator[None]:
 
 def waiting_tasks(task: trio.lowlevel.Task) -> list[str]:
     """Returns the await stack of each leaf task under this one, innermost call last. Callable from any thread."""
-    found = []
+    stacks = []
     for nursery in list(task.child_nurseries):
         for child in list(nursery.child_tasks):
-            found += waiting_tasks(child)
-    if not found:
+            stacks += waiting_tasks(child)
+    if not stacks:
         frames = [(frame.f_code.co_name, line) for frame, line in task.iter_await_frames()]
-        found = [" > ".join(f"{name}:{line}" for name, line in frames[-_CALLS_SHOWN:])]
-    return found
+        stacks = [" > ".join(f"{name}:{line}" for name, line in frames[-_CALLS_SHOWN:])]
+    return stacks
 
 
 class BufferedRandom(random.SystemRandom):

@@ -37,7 +37,9 @@ class SharedState:
         self.admin_port = memoryview(mmap.mmap(-1, _PORT_BYTES)).cast("H")
         self.write_locks = ProcessLocks() if self.gateways else None
         self.connections = ConnectionCounts(1 + self.gateways)
-        self.address_rates, self.key_rates, self.bucket_rates = (RateTable() for _ in range(3))
+        self.address_rates = RateTable()
+        self.key_rates = RateTable()
+        self.bucket_rates = RateTable()
 
     def for_process(self, config: Config) -> Config:
         """Returns the settings of one process, which gets an equal share of the node's buffers."""

@@ -88,9 +88,13 @@ def start_node(
     reserve_standard_streams()
     tune_malloc()
     with exit_on_error():
-        files = token_file, secret_file
-        damaged = {file: reason for file in files if file and (reason := _find_damage(file))}
-        options = _options(bootstrap, seeds, *(None if one in damaged else one for one in files))
+        damaged = _find_damaged_files(token_file, secret_file)
+        options = _options(
+            bootstrap,
+            seeds,
+            token_file=None if token_file in damaged else token_file,
+            secret_file=None if secret_file in damaged else secret_file,
+        )
         options = attrs.evolve(
             options, take_over_from=take_over_from, adopts_root=launch.adopts_root
         )
@@ -101,13 +105,7 @@ def start_node(
                 "node.replace_volumes needs a cluster secret: give the node --seed and --secret-file, or remove the "
                 "setting, and replace drives with `storectl drive replace`"
             )
-        extensions = load_extensions(
-            config.enabled_extensions, config.extension_settings, config.disabled_extensions
-        ) | dict(launch.extensions)
-        if config.stateful_set or config.fixed_zone is None:
-            from ext.kubernetes.extension import setup_kubernetes  # noqa: PLC0415 - other nodes need not load it
-
-            extensions["kubernetes"], options = setup_kubernetes(config, options)
+        extensions, options = _load_extensions(config, launch, options)
         _read_root_variables(config, has_minio="minio" in extensions)
         _log_events(config, *launch.events)
         shared = SharedState(choose_workers(config))
@@ -128,13 +126,33 @@ def start_node(
         _warn_of_exposed_secrets(config, state, token_file, secret_file)
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
-        os.umask(0o077)  # the index holds small objects in plaintext
-        use_batch_scheduling()
-        raise_open_file_limit()
+        _tune_process()
         if shared.gateways:
             _run_with_gateways(settings, options, shared, extensions, launch)
         else:
             trio.run(serve, settings, options, shared, extensions, launch)
+
+
+def _load_extensions(
+    config: Config, launch: Launch, options: StartOptions
+) -> tuple[dict[str, Extension], StartOptions]:
+    """Returns the node's extensions by name, and the options, which Kubernetes may complete. Raises ConfigError."""
+    configured = load_extensions(
+        config.enabled_extensions, config.extension_settings, config.disabled_extensions
+    )
+    extensions = {**configured, **launch.extensions}
+    if config.stateful_set or config.fixed_zone is None:
+        from ext.kubernetes.extension import setup_kubernetes  # noqa: PLC0415 - other nodes need not load it
+
+        extensions["kubernetes"], options = setup_kubernetes(config, options)
+    return extensions, options
+
+
+def _tune_process() -> None:
+    """Sets what the children and the threads of this process inherit."""
+    os.umask(0o077)  # the index holds small objects in plaintext
+    use_batch_scheduling()
+    raise_open_file_limit()
 
 
 def _with_redirect(console: Extension, config: Config, shared: SharedState) -> Extension:
@@ -235,8 +253,7 @@ def _log_events(config: Config, *events: object) -> None:
 
 def _rejoin_if_wanted(config: Config, state: Path, join: JoinOptions) -> None:
     """Lets a member with new disks start as a new node. Raises ConfigError."""
-    now_ms = system_ms()
-    rejoins = prepare_rejoin(config, StateDirectory(state), join.token, now_ms)
+    rejoins = prepare_rejoin(config, StateDirectory(state), join.token, system_ms())
     if rejoins is not None:
         _log_events(config, rejoins)
 
@@ -249,17 +266,27 @@ def _wait_for_disks(config: Config, paths: Sequence[DriveLocation]) -> None:
     is_reported = False
     while True:
         inspected = inspect_directories(paths)  # takes some seconds if a disk hangs
-        hung = [str(found.path) for found in inspected if found.detail == NO_ANSWER]
+        hung = [str(directory.path) for directory in inspected if directory.detail == NO_ANSWER]
         causes = [f"the disks of {', '.join(hung)} do not answer"] if hung else []
-        away = [found for found in inspected if found.content is DirectoryContent.UNREACHABLE]
-        causes += [f"{found.path} {found.detail}" for found in away]
-        if not causes or any(found.format for found in inspected):
+        away = [
+            directory
+            for directory in inspected
+            if directory.content is DirectoryContent.UNREACHABLE
+        ]
+        causes += [f"{directory.path} {directory.detail}" for directory in away]
+        if not causes or any(directory.format for directory in inspected):
             return
         if not is_reported:
             is_reported = True
             _log_events(config, NodeWaits("its drives", "; ".join(causes)))
         if away:
             time.sleep(RETRY_SECONDS)  # noqa: TID251 - no event loop runs yet
+
+
+def _find_damaged_files(*files: Path | None) -> dict[Path, str]:
+    """Returns those of the given files that a disk has damaged, each with the reason."""
+    reasons = {file: _find_damage(file) for file in files if file is not None}
+    return {file: reason for file, reason in reasons.items() if reason}
 
 
 def _find_damage(file: Path) -> str:

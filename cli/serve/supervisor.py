@@ -22,7 +22,8 @@ from pathlib import Path
 STORAGE_NAME = "storectl-store"
 GATEWAY_NAME = "storectl-gw"
 _SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD})
-_PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15  # <linux/prctl.h>
+_PR_SET_PDEATHSIG = 1  # <linux/prctl.h>
+_PR_SET_NAME = 15
 _MAX_SOCKETS = 253  # per message: Linux's SCM_MAX_FD
 START_GATEWAY = struct.Struct("H")  # the gateway's number; its sockets are attached
 GATEWAY_EXIT = struct.Struct("Hh")  # its number, and its exit status or negated signal
@@ -30,11 +31,11 @@ GATEWAY_EXIT = struct.Struct("Hh")  # its number, and its exit status or negated
 
 def find_children(node: int) -> dict[str, int]:
     """Finds the storage process and the gateways of the node with this process id, by name. Raises OSError."""
-    found = {}
+    children = {}
     for pid in Path(f"/proc/{node}/task/{node}/children").read_text().split():
         with suppress(OSError):  # it has just ended
-            found[Path(f"/proc/{pid}/comm").read_text().strip()] = int(pid)
-    return found
+            children[Path(f"/proc/{pid}/comm").read_text().strip()] = int(pid)
+    return children
 
 
 def describe_exit(status: int) -> str:
@@ -58,7 +59,7 @@ def supervise(
         The exit status of the storage process, or the negated number of the signal that has killed it.
     """
     signals = _catch_signals()
-    (ours, theirs) = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
         storage = _fork(STORAGE_NAME, partial(run_storage, theirs))
     for sock in handed_over:
@@ -72,9 +73,13 @@ def supervise(
                 if key.fileobj is ours:
                     if not _start_gateway(ours, gateways, run_gateway):
                         selector.unregister(ours)
-                elif (number := os.read(signals, 1)[0]) != signal.SIGCHLD:
-                    os.kill(storage, number)
-                elif (status := _reap(storage, gateways, ours)) is not None:
+                    continue
+                signal_number = os.read(signals, 1)[0]
+                if signal_number != signal.SIGCHLD:
+                    os.kill(storage, signal_number)
+                    continue
+                status = _reap(storage, gateways, ours)
+                if status is not None:
                     for pid in gateways:
                         os.kill(pid, signal.SIGKILL)
                         os.waitpid(pid, 0)
@@ -108,15 +113,16 @@ def _start_gateway(
 
 def _reap(storage: int, gateways: dict[int, int], reports: socket.socket) -> int | None:
     """Reaps the children that have exited. Returns the status of the storage process if it is one of them."""
-    while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-        pid = ended[0]
-        status = os.waitstatus_to_exitcode(ended[1])
+    while True:
+        pid, wait_status = os.waitpid(-1, os.WNOHANG)
+        if pid == 0:
+            return None
+        status = os.waitstatus_to_exitcode(wait_status)
         if pid == storage:
             return status
         if pid in gateways:
             with suppress(OSError):  # the report is only used for logging
                 reports.send(GATEWAY_EXIT.pack(gateways.pop(pid), status), socket.MSG_DONTWAIT)
-    return None
 
 
 def _catch_signals() -> int:

@@ -26,7 +26,7 @@ def run_temporary_node(directory: Path, listen: str) -> None:
 
 
 def _end_with_parent(directory: Path) -> None:
-    # a buffered read would hold a lock that interpreter shutdown needs
+    # A buffered read would hold a lock that the interpreter needs to shut down.
     os.read(sys.stdin.fileno(), 1)
     while directory.exists():  # the node may write while its files are removed
         shutil.rmtree(directory, ignore_errors=True)
