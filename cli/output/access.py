@@ -32,26 +32,33 @@ def print_buckets(rows: list[BucketInfo]) -> None:
 
 def print_usage(rows: list[BucketUsage]) -> None:
     """Prints the output of `bucket usage`, with a total if there are several buckets."""
-    names = [(row.bucket, row.account) for row in rows]
-    numbers: list[tuple[int, ...]] = [
-        (row.objects, row.versions, row.delete_markers, row.uploads, row.bytes, row.tiered_bytes)
-        for row in rows
-    ]
-    sizes = ("size", "on tiers") if any(row.tiered_bytes for row in rows) else ("size",)
+    header = ["bucket", "account", "objects", "versions", "delete markers", "uploads", "size"]
+    has_tiers = any(row.tiered_bytes for row in rows)
+    if has_tiers:
+        header.append("on tiers")
+    cells = [[row.bucket, row.account, *_sum_usage([row], has_tiers=has_tiers)] for row in rows]
     if len(rows) > 1:
-        names.append(("(all)", ""))
-        numbers.append(tuple(map(sum, zip(*numbers, strict=True))))
-    table(
-        ("bucket", "account", "objects", "versions", "delete markers", "uploads", *sizes),
-        [
-            (
-                *name,
-                *(f"{count:,}" for count in row[:4]),
-                *map(format_size, row[4 : 4 + len(sizes)]),
-            )
-            for name, row in zip(names, numbers, strict=True)
-        ],
-    )
+        cells.append(["(all)", "", *_sum_usage(rows, has_tiers=has_tiers)])
+    table(header, cells)
+    _print_savings(rows)
+
+
+def _sum_usage(rows: list[BucketUsage], *, has_tiers: bool) -> list[str]:
+    """Returns the cells with the total usage of these buckets."""
+    cells = [
+        f"{sum(row.objects for row in rows):,}",
+        f"{sum(row.versions for row in rows):,}",
+        f"{sum(row.delete_markers for row in rows):,}",
+        f"{sum(row.uploads for row in rows):,}",
+        format_size(sum(row.bytes for row in rows)),
+    ]
+    if has_tiers:
+        cells.append(format_size(sum(row.tiered_bytes for row in rows)))
+    return cells
+
+
+def _print_savings(rows: list[BucketUsage]) -> None:
+    """Prints what deduplication saves. The buckets of an account share their data, so they share one line."""
     sharing: dict[tuple[str, int, int], list[str]] = {}
     for row in rows:
         if row.account_shared_bytes is not None:
@@ -174,8 +181,10 @@ def print_providers(rows: list[providers.ProviderInfo]) -> None:
 
 
 def _granted(settings: providers.ProviderSettings) -> str:
-    by_claim = [f"by the claim {settings.policy_claim}"] if settings.policy_claim else []
-    return ", ".join([*sorted({grant.policy for grant in settings.grants}), *by_claim])
+    sources = sorted({grant.policy for grant in settings.grants})
+    if settings.policy_claim:
+        sources.append(f"by the claim {settings.policy_claim}")
+    return ", ".join(sources)
 
 
 def print_encryption_keys(rows: list[iam.EncryptionKeyInfo]) -> None:

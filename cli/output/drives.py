@@ -1,53 +1,67 @@
 """Prints drives, and the plans for replacing and retiring them."""
 
+from collections.abc import Callable
+
 from cli.output.console import WorkLeft, paragraph, print_warning, short_id, table
 from cli.output.text import format_count, format_size, format_time, plural
 from cli.output.topology import names_machines
 from cluster.admin.api import drives as api
 from cluster.admin.api.nodes import NodeRetirement
 
+# The columns of the list of drives, each with the function that makes its cell.
+_COLUMNS: dict[str, Callable[[api.DriveInfo], str]] = {
+    "drive": lambda row: short_id(row.drive),
+    "node": lambda row: row.node_name,
+    "machine": lambda row: row.machine.removeprefix("machine "),
+    "state": lambda row: row.state,
+    "size": lambda row: format_size(row.total_bytes),
+    "used": lambda row: _format_share(row.used_bytes, row.total_bytes),
+    "free": lambda row: format_size(row.free_bytes),
+    "repair": lambda row: format_count(row.missing_shards),
+    "errors r/w/c": lambda row: _count_errors(row.disk_errors),
+    "path": lambda row: row.path,
+    "index": lambda row: row.index.directory if row.index else "-",
+}
+
 
 def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None:
     """Prints the output of `drive list`. The summary in `cluster status` shows free space instead of sizes."""
     rows = sorted(rows, key=lambda row: row.node_name)
-    columns: dict[str, list[object]] = {"drive": [short_id(row.drive) for row in rows]}
-    has_nodes = len({row.node for row in rows}) > 1
-    if has_nodes:
-        columns["node"] = [row.node_name for row in rows]
-    if names_machines(rows) and not is_summary:
-        columns["machine"] = [row.machine.removeprefix("machine ") for row in rows]
-    columns["state"] = [row.state for row in rows]
-    if not is_summary:
-        columns["size"] = [format_size(row.total_bytes) for row in rows]
-    if not (is_summary and has_nodes):
-        columns["used"] = [_used(row) for row in rows]
-    if is_summary:
-        columns["free"] = [format_size(row.free_bytes) for row in rows]
-    columns["repair"] = [format_count(row.missing_shards) for row in rows]
-    if any(row.disk_errors and row.disk_errors.last for row in rows):
-        columns["errors r/w/c"] = [_count_errors(row.disk_errors) for row in rows]
-    columns["path"] = [row.path for row in rows]
-    if any(row.index for row in rows):
-        columns["index"] = [row.index.directory if row.index else "-" for row in rows]
-    table(list(columns), zip(*columns.values(), strict=True))
+    names = _choose_columns(rows, is_summary=is_summary)
+    table(names, [[_COLUMNS[name](row) for name in names] for row in rows])
+
+
+def _choose_columns(rows: list[api.DriveInfo], *, is_summary: bool) -> list[str]:
+    """Leaves out the columns that say nothing about these drives, so that the table fits into a terminal."""
+    has_several_nodes = len({row.node for row in rows}) > 1
+    is_shown = {
+        "node": has_several_nodes,
+        "machine": names_machines(rows) and not is_summary,
+        "size": not is_summary,
+        "used": not (is_summary and has_several_nodes),
+        "free": is_summary,
+        "errors r/w/c": any(row.disk_errors and row.disk_errors.last for row in rows),
+        "index": any(row.index for row in rows),
+    }
+    return [name for name in _COLUMNS if is_shown.get(name, True)]
 
 
 def _count_errors(errors: api.DiskErrorCounts | None) -> str:
     return "-" if errors is None else f"{errors.read}/{errors.write}/{errors.checksum}"
 
 
-def _used(row: api.DriveInfo) -> str:
-    return f"{(row.used_bytes or 0) / row.total_bytes:.0%}" if row.total_bytes else "-"
+def _format_share(part: int | None, whole: int | None) -> str:
+    return f"{(part or 0) / whole:.0%}" if whole else "-"
 
 
 def print_drive(drive: api.DriveInfo) -> None:
     """Prints the output of `drive info`."""
     scrub = drive.scrub
     state = drive.state + (f": {drive.reason}" if drive.reason else "")
-    rows = [
-        ("node", drive.node_name),
-        ("path", drive.path),
-        *([("device", drive.device)] if drive.device else []),
+    rows = [("node", drive.node_name), ("path", drive.path)]
+    if drive.device:
+        rows.append(("device", drive.device))
+    rows += [
         ("state", state),
         ("size", format_size(drive.total_bytes)),
         ("free", format_size(drive.free_bytes)),
@@ -61,7 +75,8 @@ def print_drive(drive: api.DriveInfo) -> None:
     ]
     if errors := drive.disk_errors:
         counts = f"{errors.read:,} read, {errors.write:,} write, {errors.checksum:,} checksum"
-        rows.append(("disk errors", counts + "; growing, so replace the disk" * errors.is_growing))
+        advice = "; growing, so replace the disk" if errors.is_growing else ""
+        rows.append(("disk errors", counts + advice))
         if errors.last_ms is not None:
             rows.append(("last error", f"{format_time(errors.last_ms)} UTC, {errors.last}"))
     if index := drive.index:
@@ -157,14 +172,18 @@ def print_drive_retirement(plan: api.DriveRetirement) -> None:
 
 def print_node_retirement(name: str, plans: list[NodeRetirement]) -> None:
     """Prints what `node retire` is about to do. There is one plan for each node that the name stands for."""
-    count = sum(plan.positions for plan in plans)
+    positions = sum(plan.positions for plan in plans)
     paragraph(
         f"The data of node {name} moves to the other nodes."
-        if count
+        if positions
         else f"Node {name} holds no objects."
     )
-    risks = [(one.tolerates, one.tolerates_then) for plan in plans for one in plan.degraded_sets]
+    risks = [
+        (degraded.tolerates, degraded.tolerates_then)
+        for plan in plans
+        for degraded in plan.degraded_sets
+    ]
     if risks:
         paragraph(_describe_risk(*min(risks)))
-    elif count:
+    elif positions:
         paragraph("Its drives serve their data until the others have all of it.")

@@ -84,7 +84,8 @@ def _print_lost_keys(report: RepairReport) -> None:
             "you accept the loss with `storectl heal give-up-keys DRIVE`."
         )
         rows = [
-            (short_id(one.drive), one.bucket or "-", _name_keys(one)) for one in report.lost_keys
+            (short_id(lost.drive), lost.bucket or "-", _name_keys(lost))
+            for lost in report.lost_keys
         ]
         table(("drive", "bucket", "keys"), rows)
 
@@ -95,9 +96,16 @@ def _name_keys(lost: LostKeys) -> str:
     if lost.kind == "other":
         return "parts of uploads, old versions, or keys of unknown buckets"
     # A key followed by a zero byte is the smallest key after it.
-    start = f"after {lost.start[:-1]!r}" if lost.start.endswith("\0") else f"from {lost.start!r}"
-    stop = f"up to {lost.stop[:-1]!r}" if lost.stop.endswith("\0") else f"before {lost.stop!r}"
-    return ", ".join(filter(None, [lost.start and start, lost.stop and stop])) or "all"
+    bounds = []
+    if lost.start.endswith("\0"):
+        bounds.append(f"after {lost.start[:-1]!r}")
+    elif lost.start:
+        bounds.append(f"from {lost.start!r}")
+    if lost.stop.endswith("\0"):
+        bounds.append(f"up to {lost.stop[:-1]!r}")
+    elif lost.stop:
+        bounds.append(f"before {lost.stop!r}")
+    return ", ".join(bounds) or "all"
 
 
 def _print_lost_copies(report: RepairReport) -> None:
@@ -111,7 +119,10 @@ def _print_lost_copies(report: RepairReport) -> None:
         "The following versions cannot be read unless they are restored. Put the copies back on the remote, and run "
         "`storectl scrub start`. If that is impossible, upload the objects again, and delete these versions."
     )
-    rows = [(one.tier, one.bucket, one.key, one.version_id, one.copy) for one in report.lost_copies]
+    rows = [
+        (lost.tier, lost.bucket, lost.key, lost.version_id, lost.copy)
+        for lost in report.lost_copies
+    ]
     table(("tier", "bucket", "key", "version", "copy"), rows)
     if report.lost_copy_count > len(rows):
         paragraph("The node that scrubs the tiers has logged each of the others as TierCopyLost.")
@@ -120,13 +131,13 @@ def _print_lost_copies(report: RepairReport) -> None:
 def describe_repairs_left(
     missing_shards: int | None, drives: Sequence[DriveInfo]
 ) -> WorkLeft | None:
-    """Describes what the drives of the erasure sets still have to repair, or returns None if that is nothing."""
-    if losers := [drive for drive in drives if drive.lost_ranges]:
-        return WorkLeft(f"restoring the lost metadata of drive {losers[0].drive[:8]}")
+    """Describes what these drives still have to repair, or returns None if that is nothing."""
+    if damaged := [drive for drive in drives if drive.lost_ranges]:
+        return WorkLeft(f"restoring the lost metadata of drive {damaged[0].drive[:8]}")
     if missing_shards == 0 and all(drive.is_complete for drive in drives):
         return None
-    if out := [drive for drive in drives if drive.missing_shards is None]:
-        return WorkLeft(f"waiting for drive {out[0].drive[:8]}, which is {out[0].state}")
+    if silent := [drive for drive in drives if drive.missing_shards is None]:
+        return WorkLeft(f"waiting for drive {silent[0].drive[:8]}, which is {silent[0].state}")
     if not missing_shards:  # a new or returning drive is still finding out what it lacks
         return WorkLeft("looking for missing shards")
     return WorkLeft(f"missing shards: {missing_shards}", missing_shards)
@@ -142,10 +153,8 @@ def print_scrubs(report: ScrubReport) -> None:
             short_id(row.drive),
             row.node_name,
             "unknown" if row.progress is None else f"{row.progress:.0%}",
-            "-" if row.end_ms is None else format_duration((row.end_ms - report.now_ms) / 1000),
-            "-"
-            if row.checked_ms is None
-            else format_duration((report.now_ms - row.checked_ms) / 1000),
+            _format_interval(report.now_ms, row.end_ms),
+            _format_interval(row.checked_ms, report.now_ms),
             format_count(row.corruptions),
             row.path,
         )
@@ -165,6 +174,12 @@ def print_scrubs(report: ScrubReport) -> None:
             print_warning(warning)
 
 
+def _format_interval(start_ms: int | None, end_ms: int | None) -> str:
+    if start_ms is None or end_ms is None:
+        return "-"
+    return format_duration((end_ms - start_ms) / 1000)
+
+
 def print_scrub_window(window: str | None) -> None:
     """Prints when drives are scrubbed."""
     paragraph(f"the scrub window is {window} UTC" if window else "the scrub may run at any time")
@@ -178,9 +193,8 @@ def format_tier_scrub(scrub: TierScrub, now_ms: int) -> str:
     if scrub.checked_ms is None:
         return f"tier {scrub.tier} has not been scrubbed yet"
     age = format_duration(max(2, (now_ms - scrub.checked_ms) / 1000))
-    return f"tier {scrub.tier} was scrubbed within the last {age}" + (
-        "" if scrub.is_running else f" ({done})"
-    )
+    line = f"tier {scrub.tier} was scrubbed within the last {age}"
+    return line if scrub.is_running else f"{line} ({done})"
 
 
 def describe_scrub_age(scrub: ScrubSummary, drives: Iterable[ScrubProgress]) -> str:

@@ -12,15 +12,15 @@ def print_layout_plan(plan: LayoutPlan) -> None:
     _print_outlooks({"now": plan.before, "afterwards": plan.after})
     cells = [
         (
-            short_id(one.drive) if one.drive else "new",
-            one.node_name,
-            *map(format_size, (one.capacity, one.stored_bytes, one.full_bytes)),
+            short_id(drive.drive) if drive.drive else "new",
+            drive.node_name,
+            *map(format_size, (drive.capacity, drive.stored_bytes, drive.full_bytes)),
         )
-        for one in plan.drives
+        for drive in plan.drives
     ]
     table(("drive", "node", "size", "will hold", "when the store is full"), cells)
     paragraph(f"About {format_size(plan.moved_bytes)} will move.")
-    if any(one.stored_bytes > one.capacity for one in plan.drives):
+    if any(drive.stored_bytes > drive.capacity for drive in plan.drives):
         paragraph("the present data would not fit", label="warning: ", colour="yellow")
     if (advice := plan.buy_next) is not None:
         place = f"node {advice.node_name}" if advice.node_name else "a new machine"
@@ -34,10 +34,11 @@ def print_layout_plan(plan: LayoutPlan) -> None:
 
 def print_code_plan(plan: CodePlan) -> None:
     """Prints the store before, during and after a change of the erasure code."""
-    on_the_way = {"on the way": plan.on_the_way} if plan.on_the_way != plan.after else {}
-    before = f"now ({plan.code_before})"
-    after = f"afterwards ({plan.code})"
-    _print_outlooks({before: plan.before, **on_the_way, after: plan.after})
+    outlooks = {f"now ({plan.code_before})": plan.before}
+    if plan.on_the_way != plan.after:
+        outlooks["on the way"] = plan.on_the_way
+    outlooks[f"afterwards ({plan.code})"] = plan.after
+    _print_outlooks(outlooks)
     if plan.new_drives:
         paragraph(f"The store begins to use {plural(plan.new_drives, 'new drive')}.")
     paragraph(
@@ -49,21 +50,25 @@ def print_code_plan(plan: CodePlan) -> None:
 
 def _print_outlooks(columns: Mapping[str, Outlook]) -> None:
     outlooks = columns.values()
-    shares_disks = any(one.tolerates_disks not in {None, one.tolerates_drives} for one in outlooks)
-    drives = [str(one.tolerates_drives) for one in outlooks]
+    shares_disks = any(
+        outlook.tolerates_disks not in {None, outlook.tolerates_drives} for outlook in outlooks
+    )
+    drives = [str(outlook.tolerates_drives) for outlook in outlooks]
     losses = [("drives that may fail", *drives)]
     if shares_disks:
         losses = [
-            ("disks that may fail", *(str(one.tolerates_disks) for one in outlooks)),
+            ("disks that may fail", *(str(outlook.tolerates_disks) for outlook in outlooks)),
             ("directories that may fail", *drives),
         ]
     rows = [
-        ("usable space", *(format_size(one.usable_bytes) for one in outlooks)),
+        ("usable space", *(format_size(outlook.usable_bytes) for outlook in outlooks)),
         *losses,
-        ("machines that may fail", *(str(one.tolerates_machines) for one in outlooks)),
+        ("machines that may fail", *(str(outlook.tolerates_machines) for outlook in outlooks)),
     ]
-    if all(one.tolerates_zones is not None for one in outlooks):
-        rows.append(("zones that may fail", *(str(one.tolerates_zones) for one in outlooks)))
+    if all(outlook.tolerates_zones is not None for outlook in outlooks):
+        rows.append(
+            ("zones that may fail", *(str(outlook.tolerates_zones) for outlook in outlooks))
+        )
     table(("store", *columns), rows)
     if shares_disks:
         paragraph(

@@ -29,8 +29,12 @@ def print_directory(info: api.LdapInfo | None) -> None:
         table(
             ("group", "state", "policies"),
             [
-                (one.group, "missing" if one.is_missing else "active", ", ".join(one.policies))
-                for one in info.groups
+                (
+                    group.group,
+                    "missing" if group.is_missing else "active",
+                    ", ".join(group.policies),
+                )
+                for group in info.groups
             ],
         )
     if settings.allow_plaintext and any(url.startswith("ldap:") for url in settings.urls):

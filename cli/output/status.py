@@ -91,11 +91,11 @@ def _print_other_space(status: ClusterStatus) -> None:
     if status.queues is None:
         paragraph("backlogs of notifications and replication: unknown")
         return
-    for one in status.queues.backlogs:
-        if one.changes:
+    for backlog in status.queues.backlogs:
+        if backlog.changes:
             paragraph(
-                f"backlog of {one.name}: {plural(one.changes, 'change')}, about {format_size(one.bytes)}, waiting for "
-                f"{format_duration(one.oldest_seconds)}"
+                f"backlog of {backlog.name}: {plural(backlog.changes, 'change')}, "
+                f"about {format_size(backlog.bytes)}, waiting for {format_duration(backlog.oldest_seconds)}"
             )
     if status.queues.unlisted:
         paragraph(f"and {plural(status.queues.unlisted, 'more backlog')}")
@@ -191,17 +191,17 @@ def describe_zone_tolerance(counts: FaultTolerance) -> str:
 
 def format_code_change(change: CodeChangeInfo) -> str:
     """Returns the step and the progress of a change of the erasure code."""
-    if (
-        change.step == "recoding"
-        and change.progress.left_bytes == 0
-        and not change.progress.waits_because
-    ):
+    progress = change.progress
+    if change.step != "recoding":
+        text = _CODE_STEPS[change.step]
+        return (
+            f"{text}; it waits, because {progress.waits_because}"
+            if progress.waits_because
+            else text
+        )
+    if progress.left_bytes == 0 and not progress.waits_because:
         return "waiting for uploads that began with the old code"
-    if change.step == "recoding":
-        return f"rewriting objects, {_describe_moves(change.progress)}"
-    text = _CODE_STEPS[change.step]
-    obstacle = change.progress.waits_because
-    return f"{text}; it waits, because {obstacle}" if obstacle else text
+    return f"rewriting objects, {_describe_moves(progress)}"
 
 
 def _describe_moves(moves: MoveInfo) -> str:
@@ -223,32 +223,33 @@ def _describe_repairs(shards: int | None) -> str:
     return f"{plural(shards, 'shard')} to rebuild" if shards else "empty"
 
 
-def print_object(found: ObjectPlacement) -> None:
+def print_object(placement: ObjectPlacement) -> None:
     """Prints the output of `object inspect`."""
-    version = found.version
-    paragraph(f"{found.bucket.name}/{found.key}   {version.size} bytes   ETag {version.etag}")
+    version = placement.version
+    paragraph(
+        f"{placement.bucket.name}/{placement.key}   {version.size} bytes   ETag {version.etag}"
+    )
     storage = "inline" if version.inline else "sharded"
     if version.external:
         storage = "only in MinIO's files"
     if version.tier is not None:
-        storage = (
-            f"{'restored from' if found.parts else 'on'} tier {version.tier} as {version.copy}"
-        )
+        relation = "restored from" if placement.parts else "on"
+        storage = f"{relation} tier {version.tier} as {version.copy}"
     paragraph(f"storage: {storage}")
     if version.copy_state is not None:
         paragraph(f"the copy on the tier is {version.copy_state}")
-    for part in found.parts:
+    for part in placement.parts:
         paragraph(
             f"part {part.number}: {part.size} bytes, data {part.data_id}, code {part.code}"
             + (", shared" if part.shared else "")
         )
         shards = [
             (
-                one.position,
-                short_id(one.drive),
-                "written" if one.staged_at_commit else "missing",
-                one.state,
+                shard.position,
+                short_id(shard.drive),
+                "written" if shard.staged_at_commit else "missing",
+                shard.state,
             )
-            for one in part.shards
+            for shard in part.shards
         ]
         table(("pos", "drive", "at upload", "now"), shards)

@@ -30,10 +30,10 @@ def format_size(count: int | None) -> str:
 
 def parse_size(text: str) -> int:
     """Parses a number of bytes with an optional binary unit, such as "1.5 GiB" or "10G". Raises ValueError."""
-    found = re.fullmatch(r"([0-9]{1,15}(?:\.[0-9]{1,3})?) ?([KMGTP]?)(?:i?B)?", text, re.IGNORECASE)
-    if found is None:
+    match = re.fullmatch(r"([0-9]{1,15}(?:\.[0-9]{1,3})?) ?([KMGTP]?)(?:i?B)?", text, re.IGNORECASE)
+    if match is None:
         raise ValueError(f"{text!r} is not a size such as 500, 10G or 1.5TiB")
-    return int(float(found[1]) * (1 << _SIZE_SHIFTS[found[2].upper()]))
+    return int(float(match[1]) * (1 << _SIZE_SHIFTS[match[2].upper()]))
 
 
 def format_duration(seconds: float) -> str:

@@ -12,27 +12,29 @@ from cluster.admin.api.nodes import NodeInfo
 
 def print_nodes(rows: list[NodeInfo]) -> None:
     """Prints the output of `node list`."""
-    has_machines = names_machines(rows)
-    has_zones = any(row.zone for row in rows)
-    cells = [
-        (
-            row.name,
-            _node_state(row),
-            row.drives if row.is_up else "-",
-            "this node" if row.is_asked else _connections(row.connected_over),
-            "-" if row.clock_ahead_ms is None else f"{row.clock_ahead_ms / 1000:+.2f} s",
-            row.version,
-            *([row.machine or "-"] if has_machines else []),
-            *([row.zone or "-"] if has_zones else []),
-            row.address or "-",
-        )
-        for row in sorted(rows, key=lambda row: row.name)
-    ]
-    domains = ["machine"] * has_machines + ["zone"] * has_zones
-    table(
-        ("node", "state", "drives", "connected over", "clock", "version", *domains, "address"),
-        cells,
-    )
+    names = ["node", "state", "drives", "connected over", "clock", "version"]
+    if names_machines(rows):
+        names.append("machine")
+    if any(row.zone for row in rows):
+        names.append("zone")
+    names.append("address")
+    nodes = [_describe_node(row) for row in sorted(rows, key=lambda row: row.name)]
+    table(names, [[cells[name] for name in names] for cells in nodes])
+
+
+def _describe_node(row: NodeInfo) -> dict[str, object]:
+    """Returns the cells of a node, by column."""
+    return {
+        "node": row.name,
+        "state": _node_state(row),
+        "drives": row.drives if row.is_up else "-",
+        "connected over": "this node" if row.is_asked else _connections(row.connected_over),
+        "clock": "-" if row.clock_ahead_ms is None else f"{row.clock_ahead_ms / 1000:+.2f} s",
+        "version": row.version,
+        "machine": row.machine or "-",
+        "zone": row.zone or "-",
+        "address": row.address or "-",
+    }
 
 
 def names_machines(rows: Sequence[NodeInfo | DriveInfo]) -> bool:
