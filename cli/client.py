@@ -95,8 +95,10 @@ def send_request(state: Path | None, request: AdminRequest[_R]) -> _R:
     headers = {"content-type": "application/json"}
     if request.has_body():
         body = json.dumps(fields)
-    elif given := {name: value for name, value in fields.items() if value is not None}:
-        target += "?" + urlencode(given, doseq=True, errors="surrogateescape", quote_via=quote)
+    else:
+        query = {name: value for name, value in fields.items() if value is not None}
+        if query:
+            target += "?" + urlencode(query, doseq=True, errors="surrogateescape", quote_via=quote)
     try:
         with exchange(state, method, target, headers, body.encode()) as response:
             if response.getheader("content-type") != "application/json":

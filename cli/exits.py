@@ -38,25 +38,26 @@ def require_linux() -> None:
 @contextmanager
 def exit_on_error() -> Iterator[None]:
     """Ends the process with a message if a starting node raises an error that the operator has to resolve."""
-    found: tuple[str, int] | None = None
+    failure: tuple[str, int] | None = None
     try:
         yield
     except* ConfigError as group:
-        found = _first(group), CONFIG
+        failure = _first_message(group), CONFIG
     except* UnavailableError as group:
-        found = f"the store cannot be opened: {_first(group)}", UNAVAILABLE
+        failure = f"the store cannot be opened: {_first_message(group)}", UNAVAILABLE
     except* ClusterError as group:
-        found = f"{_first(group)}. See the troubleshooting guide", FAILED
+        failure = f"{_first_message(group)}. See the troubleshooting guide", FAILED
     except* OSError as group:
-        found = _first(group), FAILED
         if group.subgroup(lambda error: isinstance(error, OSError) and is_unsupported(error)):
-            found = f"{_first(group)}. {UNSUPPORTED_ADVICE}", CONFIG
+            failure = f"{_first_message(group)}. {UNSUPPORTED_ADVICE}", CONFIG
+        else:
+            failure = _first_message(group), FAILED
     # Debian 12's Python wraps an exit from within `except*` in a group, and the process ends with a traceback.
-    if found is not None:
-        fail(*found)
+    if failure is not None:
+        fail(*failure)
 
 
-def _first(group: BaseExceptionGroup[Any]) -> str:
+def _first_message(group: BaseExceptionGroup[Any]) -> str:
     error: BaseException = group
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]

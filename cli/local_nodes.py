@@ -44,14 +44,14 @@ def mark_as_node(state: Path) -> None:
 def list_running_nodes() -> list[RunningNode]:
     """Returns the nodes below STORECTL_SEARCH_ROOT, without touching their disks. Root also sees other users' nodes."""
     root = os.path.realpath(os.environ.get("STORECTL_SEARCH_ROOT") or "/")
-    found: dict[tuple[Path, int, Path], RunningNode] = {}
-    for process in sorted(_PROCESSES.glob("[0-9]*"), key=lambda one: int(one.name)):
+    nodes: dict[tuple[Path, int, Path], RunningNode] = {}
+    for process in sorted(_PROCESSES.glob("[0-9]*"), key=lambda entry: int(entry.name)):
         with suppress(OSError):  # the process has ended, or is another user's
             node = _inspect(process)
             if node is not None and node.state.is_relative_to(root):
                 # A node that has just forked counts once, but equal paths in two containers count twice.
-                found.setdefault((node.state, node.user, (process / "ns/mnt").readlink()), node)
-    return sorted(found.values())
+                nodes.setdefault((node.state, node.user, (process / "ns/mnt").readlink()), node)
+    return sorted(nodes.values())
 
 
 def _inspect(process: Path) -> RunningNode | None:

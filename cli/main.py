@@ -138,8 +138,8 @@ def _keep_summaries_whole(command: click.Command) -> None:
     """Lets lists of commands wrap the first sentence of each help text, which click would cut off."""
     command.short_help = command.get_short_help_str(limit=sys.maxsize)
     if isinstance(command, click.Group) and not isinstance(command.commands, _Commands):
-        for one in command.commands.values():
-            _keep_summaries_whole(one)
+        for subcommand in command.commands.values():
+            _keep_summaries_whole(subcommand)
 
 
 def _accept_both_verbs(group: click.Command) -> None:
@@ -160,10 +160,12 @@ class _Sections(click.Group):
         added = [name for name in self.list_commands(ctx) if name not in _GROUPS]
         width = max(map(len, self.commands))
         for title, names in (*_SECTIONS.items(), ("Other commands", added)):
-            commands = ((name.ljust(width), self.commands[name]) for name in names)
-            if rows := [
-                (name, one.get_short_help_str()) for name, one in commands if not one.hidden
-            ]:
+            rows = []
+            for name in names:
+                command = self.commands[name]
+                if not command.hidden:
+                    rows.append((name.ljust(width), command.get_short_help_str()))
+            if rows:
                 with formatter.section(title):
                     formatter.write_dl(rows)
 

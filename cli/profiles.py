@@ -30,16 +30,21 @@ class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
 
 def normalize_url(url: str) -> str:
     """Returns the URL of an admin listener without a trailing slash. Raises ConfigError if it is not one."""
-    try:
-        parts = urlsplit(url)
-        is_valid = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0
-    except ValueError:
-        is_valid = False
-    else:
-        is_valid = is_valid and url.rstrip("/") == f"{parts.scheme}://{parts.netloc}"
-    if not is_valid or "@" in url or not url.isascii():
+    if not _is_origin(url):
         raise ConfigError("the endpoint must look like https://HOST:PORT or http://HOST:PORT")
     return url.rstrip("/")
+
+
+def _is_origin(url: str) -> bool:
+    """Returns whether a URL consists of an HTTP scheme, a host and an optional port, and of nothing else."""
+    try:
+        parts = urlsplit(url)
+        if parts.scheme not in {"http", "https"} or not parts.hostname or parts.port == 0:
+            return False
+    except ValueError:
+        return False
+    has_no_path = url.rstrip("/") == f"{parts.scheme}://{parts.netloc}"
+    return has_no_path and "@" not in url and url.isascii()
 
 
 def endpoint_from_environment(url: str, environment: Mapping[str, str]) -> Endpoint:

@@ -17,11 +17,12 @@ _CONNECT_SECONDS = 10.0
 def connect_to(endpoint: Endpoint, seconds: float) -> http.client.HTTPConnection:
     """Opens a connection on which each read may take `seconds`. Raises OSError, with advice for errors of TLS."""
     address = urlsplit(endpoint.url)
-    connection = (
-        http.client.HTTPSConnection(address.netloc, context=_tls_context(endpoint.ca_file))
-        if address.scheme == "https"
-        else http.client.HTTPConnection(address.netloc)
-    )
+    connection: http.client.HTTPConnection
+    if address.scheme == "https":
+        context = _tls_context(endpoint.ca_file)
+        connection = http.client.HTTPSConnection(address.netloc, context=context)
+    else:
+        connection = http.client.HTTPConnection(address.netloc)
     connection.timeout = _CONNECT_SECONDS
     try:
         connection.connect()

@@ -91,12 +91,13 @@ def send_s3(
     parameters = {name: value for name, value in address.items() if value} | dict(query or {})
     target = f"/s3?{urlencode(parameters, errors='surrogateescape', quote_via=quote)}"
     with exchange(state, method, target, headers or {}, body) as response:
-        names = {name.lower(): value for name, value in response.getheaders()}
-        answer = S3Answer(response.status, names, response.read())
-    is_xml = names.get("content-type") == "application/xml" and answer.body
+        received = {name.lower(): value for name, value in response.getheaders()}
+        answer = S3Answer(response.status, received, response.read())
     # A long operation that has already sent status 200 reports its error in the body.
-    if is_xml and b"<Error>" in answer.body and (root := answer.xml()).tag == "Error":
-        raise S3Refusal(answer.status, root.findtext("Code", ""), root.findtext("Message", ""))
+    if received.get("content-type") == "application/xml" and b"<Error>" in answer.body:
+        root = answer.xml()
+        if root.tag == "Error":
+            raise S3Refusal(answer.status, root.findtext("Code", ""), root.findtext("Message", ""))
     if answer.status >= 300:
         raise S3Refusal(answer.status, "", answer.body.decode(errors="replace").strip())
     return answer

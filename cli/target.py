@@ -74,9 +74,10 @@ def choose_state(context: click.Context, _: click.Parameter, state: Path | None)
         if is_flag:
             raise click.UsageError("give --state or a remote endpoint, not both")
         return None
-    for variable in () if is_flag else (_VARIABLES["endpoint"], _VARIABLES["profile"]):
-        if os.environ.get(variable):
-            raise click.UsageError(f"STORECTL_STATE and {variable} are both set: unset one")
+    if not is_flag:
+        for variable in (_VARIABLES["endpoint"], _VARIABLES["profile"]):
+            if os.environ.get(variable):
+                raise click.UsageError(f"STORECTL_STATE and {variable} are both set: unset one")
     from cluster.state.relocation import refuse_moved  # noqa: PLC0415 - remote commands need not wait
 
     state = find_state_within(state)
@@ -137,9 +138,12 @@ def find_state_within(directory: Path) -> Path:
     """Returns the state directory in the DIR of `node start DIR`, or else the directory itself."""
     from cluster.state.directory import DEFAULT_STATE, HIDDEN_HOME, NODE_FILE, SOCKET  # noqa: PLC0415 - remote commands need not wait
 
-    is_state = any(os.access(directory / name, os.F_OK) for name in (NODE_FILE, SOCKET))
-    inner = () if is_state else (directory / DEFAULT_STATE, directory / HIDDEN_HOME / DEFAULT_STATE)
-    return next((one for one in inner if os.access(one, os.F_OK)), directory)
+    if any(os.access(directory / name, os.F_OK) for name in (NODE_FILE, SOCKET)):
+        return directory
+    for inner in (directory / DEFAULT_STATE, directory / HIDDEN_HOME / DEFAULT_STATE):
+        if os.access(inner, os.F_OK):
+            return inner
+    return directory
 
 
 def refuse_remote(reason: str) -> None:
@@ -168,15 +172,15 @@ def find_endpoint() -> "Endpoint":
         if given["endpoint"] and not given["profile"]:
             endpoint = profiles.endpoint_from_environment(given["endpoint"], os.environ)
         else:
-            found = profiles.read_profiles().get(given["profile"] or profiles.DEFAULT_PROFILE)
-            if found is None and given["profile"]:
+            saved = profiles.read_profiles().get(given["profile"] or profiles.DEFAULT_PROFILE)
+            if saved is None and given["profile"]:
                 fail(
                     f"there is no profile {given['profile']} in {profiles.profiles_path()}",
                     exits.CONFIG,
                 )
-            if found is None:
+            if saved is None:
                 fail_without_node(", or a remote node with --endpoint URL or --profile NAME")
-            endpoint = replace(found, url=profiles.normalize_url(given["endpoint"] or found.url))
+            endpoint = replace(saved, url=profiles.normalize_url(given["endpoint"] or saved.url))
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
     return replace(endpoint, ca_file=flags.get("ca_file") or endpoint.ca_file or given["ca_file"])
@@ -202,9 +206,8 @@ def _remember(context: click.Context, option: click.Parameter, value: str | None
 def _has_default_profile() -> bool:
     from cli import profiles  # noqa: PLC0415 - commands with --state need not wait for it
 
-    with (
-        exits.exit_on_error()
-    ):  # a service user may have no home directory, or that of sudo's caller
+    # A service user may have no home directory, or that of sudo's caller, so the file may be out of reach.
+    with exits.exit_on_error():
         return (
             os.access(profiles.profiles_path(), os.F_OK)
             and profiles.DEFAULT_PROFILE in profiles.read_profiles()

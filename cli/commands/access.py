@@ -104,8 +104,10 @@ def user_password(
     """Set the password with which a user signs in to the console. The user's sign-ins end."""
     if remove and password_file is not None:
         fail("give --password-file or --none, but not both", exits.USAGE)
-    if remove or password_file is not None:
-        password = None if remove else read_secret(password_file)
+    if remove:
+        password = None
+    elif password_file is not None:
+        password = read_secret(password_file)
     elif sys.stdin.isatty():
         password = click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)
     else:
@@ -193,14 +195,16 @@ def key_limit(
     state: Path | None,
 ) -> None:
     """Change the expiry or the policy of an access key. What is not given stays as it is."""
-    if unlimited == (expires is not None or policy_file is not None):
+    has_limit = expires is not None or policy_file is not None
+    if unlimited == has_limit:
         fail("give --expires, --policy-file or both, or --none to remove them", exits.USAGE)
     expires_ms = _expiry(expires)
     document = read_text(policy_file)
-    for old in () if unlimited else call_node(state, api.ListAccessKeys()):
-        if old.access_key == access_key:
-            expires_ms = expires_ms or old.expires_ms
-            document = document or old.policy or ""
+    if not unlimited:
+        for old in call_node(state, api.ListAccessKeys()):
+            if old.access_key == access_key:
+                expires_ms = expires_ms or old.expires_ms
+                document = document or old.policy or ""
     call_node(state, api.LimitAccessKey(access_key, expires_ms, document))
     paragraph(f"key {access_key} has {'no' if unlimited else 'new'} limits")
 

@@ -72,15 +72,15 @@ def prepare_backup(
     with _exit_on_error():
         if file.exists():
             fail(f"{file} exists: name another file", exits.FAILED)
-        collect()
+        collect()  # so that a problem is reported before the prompt for the passphrase
         passphrase = backups.check_passphrase(_read_passphrase(passphrase_file, is_new=True))
 
     def write() -> None:
         with _exit_on_error():
-            found = collect()
-            write_private(file, backups.encrypt_backup(found, passphrase))
-        backups.note_backup(found, directory)
-        print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")
+            contents = collect()
+            write_private(file, backups.encrypt_backup(contents, passphrase))
+        backups.note_backup(contents, directory)
+        print(f"{file} is the backup of cluster {contents.cluster.hex()[:8]}.")
         print("Keep it, and the passphrase, apart from the nodes and their drives.")
 
     return write
@@ -101,17 +101,16 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
 
     directory = _state_directory(state)
     with _exit_on_error():
-        found = read_backup(file, passphrase_file)
-        written = backups.restore_backup(found, directory)
-        mismatch = backups.describe_other_authority(found, directory)
+        contents = read_backup(file, passphrase_file)
+        written = backups.restore_backup(contents, directory)
+        mismatch = backups.describe_other_authority(contents, directory)
     if mismatch and not written:
         fail(f"nothing was changed: {mismatch}", exits.CONFIG)
     if mismatch:
         warn(mismatch)
+    name = f"cluster {contents.cluster.hex()[:8]}"
     if written:
-        backups.note_backup(found, directory)
-    name = f"cluster {found.cluster.hex()[:8]}"
-    if written:
+        backups.note_backup(contents, directory)
         print(f"Restored {' and '.join(map(str, written))} of {name}.")
         print("Start the node with its drives, unless it is running.")
     else:
@@ -137,14 +136,17 @@ def new_authority(drive: str, state: Path | None) -> None:
 
     directory = _state_directory(state)
     with _exit_on_error():
-        (found,) = inspect_directories([parse_location(drive)])
-    if found.format is None:
+        (inspected,) = inspect_directories([parse_location(drive)])
+    if inspected.format is None:
         fail(
-            f"{found.path} {found.detail or 'is empty'}: name a drive of the cluster", exits.CONFIG
+            f"{inspected.path} {inspected.detail or 'is empty'}: name a drive of the cluster",
+            exits.CONFIG,
         )
     with _exit_on_error():
-        path = create_authority(directory, found.format.cluster, system_ms())
-    print(f"{path} is the new certificate authority of cluster {found.format.cluster.hex()[:8]}.")
+        path = create_authority(directory, inspected.format.cluster, system_ms())
+    print(
+        f"{path} is the new certificate authority of cluster {inspected.format.cluster.hex()[:8]}."
+    )
     print("Copy it into the state directories of all other nodes, then start the nodes.")
     print("If they wait for the master key, run `storectl cluster replace-key` on one of them.")
 

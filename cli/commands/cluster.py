@@ -67,9 +67,10 @@ def cluster_status(*, watch: bool, state: Path | None, as_json: bool) -> None:
 def _exit_status(status: ClusterStatus) -> int:
     if not status.has_quorum:
         return exits.UNAVAILABLE
-    # After a forced recovery a set may have its quorum, and still too few drives to decode its objects.
-    is_readable = status.tolerates.read_drives != -1 and not status.unreadable.objects
-    is_readable &= not any(tier.lost for tier in status.tiers or ())
+    # After a forced recovery a partition may have its quorum, and still too few drives to decode its objects.
+    has_too_few_drives = status.tolerates.read_drives == -1
+    has_lost_copies = any(tier.lost for tier in status.tiers or ())
+    is_readable = not (has_too_few_drives or status.unreadable.objects or has_lost_copies)
     return exits.OK if status.ready and is_readable else exits.FAILED
 
 
@@ -145,7 +146,9 @@ def config_show(*, config_file: Path | None, as_json: bool) -> None:
     refuse_remote("it reads the settings on this machine; `config in-force` asks the nodes")
     try:
         config = load_config(config_file, os.environ, {})
-        drives = tuple(str(parse_location(one)) if is_url(one) else one for one in config.drives)
+        drives = tuple(
+            str(parse_location(drive)) if is_url(drive) else drive for drive in config.drives
+        )
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
     config = attrs.evolve(config, drives=drives)  # without the passwords of URLs

@@ -101,11 +101,13 @@ def export_command(state: Path | None) -> None:
 
 
 def _print_steps(steps: Sequence["PlanStep"]) -> None:
-    for subject, of_subject in groupby(steps, key=lambda step: step.subject):
-        first, *others = of_subject
-        click.secho(escaped(f"{first.verb} {subject}"), bold=True)
-        for line in (line for step in (first, *others) for line in step.details):
-            click.secho(f"    {escaped(line)}", fg=_COLOURS.get(line[0]))
+    """Prints consecutive steps on one subject under one heading, which has the verb of the first."""
+    for subject, group in groupby(steps, key=lambda step: step.subject):
+        of_subject = list(group)
+        click.secho(escaped(f"{of_subject[0].verb} {subject}"), bold=True)
+        for step in of_subject:
+            for line in step.details:
+                click.secho(f"    {escaped(line)}", fg=_COLOURS.get(line[0]))
 
 
 @contextmanager

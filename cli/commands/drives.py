@@ -117,14 +117,20 @@ def drive_replace(
         call_node(state, api.ReplaceDrive(plan.old.drive, new, node, force, accept_data_loss))
         for plan in plans.planned
     ]
-    for one in () if as_json else begun:
-        filling = "is being rebuilt" if one.set is not None else "gets its share of the data"
-        paragraph(f"drive {one.drive[:8]} has replaced drive {one.old[:8]}, and {filling}")
-    if not no_wait and (rebuilt := {one.drive for one in begun if one.set is not None}):
+    if not as_json:
+        for replacement in begun:
+            filling = (
+                "gets its share of the data" if replacement.set is None else "is being rebuilt"
+            )
+            paragraph(
+                f"drive {replacement.drive[:8]} has replaced drive {replacement.old[:8]}, and {filling}"
+            )
+    rebuilt = {replacement.drive for replacement in begun if replacement.set is not None}
+    if rebuilt and not no_wait:
         _follow_rebuilds(state, rebuilt, quiet=as_json)
     if as_json:
         rows = {row.drive: asdict(row) for row in call_node(state, api.ListDrives())}
-        print_json([asdict(one) | rows.get(one.drive, {}) for one in begun])
+        print_json([asdict(replacement) | rows.get(replacement.drive, {}) for replacement in begun])
 
 
 @drive.command("add")
@@ -154,21 +160,21 @@ def drive_add(
     """
     if any(map(is_url, directories)):
         fail("a URL can become a drive only at a node's first start, with --drives", exits.USAGE)
-    paths = [str(Path(one).absolute()) if state else one for one in directories]
+    paths = [str(Path(directory).absolute()) if state else directory for directory in directories]
     planned = [call_node(state, api.PlanDriveAddition(path, node, force)) for path in paths]
-    for one in () if as_json else planned:
-        paragraph(
-            f"{one.directory} ({format_size(one.total_bytes)}) becomes a drive of node {one.node_name}"
-        )
-    if not as_json and (warning := next((one.warning for one in planned if one.warning), "")):
-        print_warning(warning)
+    if not as_json:
+        for plan in planned:
+            size = format_size(plan.total_bytes)
+            paragraph(f"{plan.directory} ({size}) becomes a drive of node {plan.node_name}")
+        if warnings := [plan.warning for plan in planned if plan.warning]:
+            print_warning(warnings[0])
     confirm(yes=yes)
     added = [call_node(state, api.AddDrive(path, node, force)) for path in paths]
     if as_json:
         print_json({"added": added})
         return
-    for one in added:
-        paragraph(f"drive {one.drive:.8} is {one.directory}")
+    for addition in added:
+        paragraph(f"drive {addition.drive:.8} is {addition.directory}")
 
 
 @drive.command("retire")
@@ -226,7 +232,7 @@ def _follow_retirement(state: Path | None, drive_id: str, *, quiet: bool) -> boo
 
     def poll() -> WorkLeft | None:
         rows = call_node(state, api.ListDrives())
-        row = next((one for one in rows if one.drive == drive_id), None)
+        row = next((row for row in rows if row.drive == drive_id), None)
         if row is None:
             return None
         if row.set is not None and not row.is_retiring:
@@ -243,8 +249,9 @@ def _follow_rebuilds(state: Path | None, drive_ids: set[str], *, quiet: bool) ->
     recent = deque[int](maxlen=_STALLED_POLLS)
 
     def poll() -> WorkLeft | None:
-        rows = [one for one in call_node(state, api.ListDrives()) if one.drive in drive_ids]
-        if drive_ids - {row.drive for row in rows if row.state not in {"free", "leaving"}}:
+        rows = [row for row in call_node(state, api.ListDrives()) if row.drive in drive_ids]
+        placed = {row.drive for row in rows if row.state not in {"free", "leaving"}}
+        if placed != drive_ids:
             fail(
                 "the new drive has lost its position: `storectl layout history` shows why",
                 exits.FAILED,
@@ -252,8 +259,9 @@ def _follow_rebuilds(state: Path | None, drive_ids: set[str], *, quiet: bool) ->
         unfinished = [row for row in rows if not row.is_complete]
         missing = sum(row.missing_shards or 0 for row in rows)
         recent.append(missing)
+        is_stalled = recent.count(missing) == _STALLED_POLLS
         # A rebuild also ends without the objects that are damaged beyond repair (ADR 80).
-        if missing and (not unfinished or recent.count(missing) == _STALLED_POLLS):
+        if missing and (is_stalled or not unfinished):
             recent.clear()
             if call_node(state, GetRepairStatus()).lost:
                 fail(

@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -120,9 +121,9 @@ def fork(
 
 def _find_directories(patterns: tuple[str, ...], state: StateDirectory) -> list[Path]:
     locations = expand_drives(patterns)
-    for url in (location for location in locations if isinstance(location, DriveUrl)):
+    if urls := [location for location in locations if isinstance(location, DriveUrl)]:
         raise ConfigError(
-            f"only directories can be forked, and {url} is not one. Copy the objects to another store instead"
+            f"only directories can be forked, and {urls[0]} is not one. Copy the objects to another store instead"
         )
     if set(locations) & {state.path, *state.path.parents}:
         raise ConfigError(f"{state.path} is on a drive: choose another state directory")
@@ -138,7 +139,7 @@ def _choose_identity(
 
     begun = node.find_interrupted()
     own = node.find_own_identity()
-    form = node.newest
+    newest = node.newest
     if given is not None:
         return read_fork_identity(given)
     if to_write is not None and to_write.exists():
@@ -151,18 +152,17 @@ def _choose_identity(
         return written
     if begun is not None:
         return begun
-    # The drives of a fork can be forked again, unless the operator evidently means the earlier step.
-    if own is not None and (
-        _names(confirmation, own.parent)
-        or any(f.cluster == own.parent for f in node.formats.values())
-    ):
-        return own
+    if own is not None:
+        # The drives of a fork can be forked again, unless the operator evidently means the earlier step.
+        is_partly_forked = any(copy.cluster == own.parent for copy in node.formats.values())
+        if is_partly_forked or _names(confirmation, own.parent):
+            return own
     if to_write is None and len(node.layout.members) > 1:
         raise ConfigError(
             f"the cluster has {len(node.layout.members)} nodes, which all need the same new identity. Give "
             "--write-identity FILE for the first node that you fork, and that file as --identity for the others"
         )
-    return make_fork_identity((*form.ancestors, form.cluster), system_ms())
+    return make_fork_identity((*newest.ancestors, newest.cluster), system_ms())
 
 
 def _refuse_originals(node: "CopiedNode", identity: "ForkIdentity", *, same_paths: bool) -> None:
@@ -247,8 +247,12 @@ def promote(
         fail("name what to turn on, or give --all", exits.USAGE)
     kinds = kinds or tuple(OUTBOUND_WORK)
     status = call_node(state, GetClusterStatus())
-    off = OUTBOUND_WORK if status.sign_of_copy else status.fork.turned_off if status.fork else ()
-    work = [OUTBOUND_WORK[kind] for kind in off if kind in kinds]
+    turned_off: Sequence[Outbound] = ()
+    if status.sign_of_copy:
+        turned_off = tuple(OUTBOUND_WORK)
+    elif status.fork:
+        turned_off = status.fork.turned_off
+    work = [OUTBOUND_WORK[kind] for kind in turned_off if kind in kinds]
     if work and not yes:
         click.echo("From now on, this store acts in the place of its original:", err=True)
         for text in work:

@@ -52,7 +52,7 @@ def heal_status(*, wait: bool, state: Path | None, as_json: bool) -> None:
 @YES
 @STATE
 @JSON
-def heal_give_up(*, yes: bool, state: Path | None, as_json: bool, **item: Any) -> None:
+def heal_give_up(*, yes: bool, state: Path | None, as_json: bool, **fields: Any) -> None:
     """Permanently delete an object that is damaged beyond repair, even if it is locked.
 
     `storectl heal status` lists such objects with the options that identify them. The command is refused if the data
@@ -63,7 +63,7 @@ def heal_give_up(*, yes: bool, state: Path | None, as_json: bool, **item: Any) -
             "This deletes the intact ranges of the data too, regardless of any retention or legal hold."
         )
     confirm(yes=yes)
-    request = api.GiveUpObject(**item)
+    request = api.GiveUpObject(**fields)
     call_node(state, request)
     show(request, lambda _: paragraph("the damaged data has been given up"), as_json=as_json)
 
@@ -166,7 +166,8 @@ def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) ->
     call_node(state, api.StartScrub(drive))
     _wait(partial(_poll_scrubs, state, before), "the scrub has ended", quiet=as_json)
     tiers = call_node(state, api.GetScrubStatus()).tiers
-    if not drive and (tiers is None or tiers):
+    may_have_tiers = tiers is None or len(tiers) > 0  # None: unknown without a quorum
+    if may_have_tiers and not drive:
         _wait(partial(_poll_tiers, state), "the scrub of the tiers has ended", quiet=as_json)
     report = call_node(state, api.GetScrubStatus())
     show(report, print_scrubs, as_json=as_json)
@@ -200,10 +201,10 @@ def scrub_window(*, hours: str | None, state: Path | None, as_json: bool) -> Non
     With `always`, the scrub is spread evenly over `healing.scrub_days`.
     """
     if hours is None:
-        found = call_node(state, api.GetScrubWindow())
+        setting = call_node(state, api.GetScrubWindow())
     else:
-        found = call_node(state, api.SetScrubWindow(None if hours == "always" else hours))
-    show(found, lambda one: print_scrub_window(one.window), as_json=as_json)
+        setting = call_node(state, api.SetScrubWindow(None if hours == "always" else hours))
+    show(setting, lambda answer: print_scrub_window(answer.window), as_json=as_json)
 
 
 def _wait(poll: Callable[[], WorkLeft | None], end: str, *, quiet: bool) -> None:
@@ -215,7 +216,7 @@ def _poll_repairs(state: Path | None) -> WorkLeft | None:
     """Ends the command if the repair cannot finish without the operator."""
     status = call_node(state, GetClusterStatus())
     drives = [drive for drive in status.drives if drive.set is not None]
-    has_lost_keys = not status.has_parity and any(one.lost_ranges for one in drives)
+    has_lost_keys = not status.has_parity and any(drive.lost_ranges for drive in drives)
     if status.unreadable.objects or has_lost_keys:
         fail("some objects cannot be repaired now: `storectl heal status` lists them", exits.FAILED)
     left = describe_repairs_left(status.missing_shards, drives)
@@ -237,7 +238,7 @@ def _poll_scrubs(state: Path | None, before: Mapping[str, int | None]) -> WorkLe
     if not any(left):
         return None
     _refuse_pause(report)
-    description = f"drives that are being scrubbed: {sum(map(bool, left))}"
+    description = f"drives that are being scrubbed: {sum(share != 0 for share in left)}"
     return WorkLeft(description, math.ceil(1000 * sum(left)))
 
 

@@ -127,7 +127,8 @@ def layout_code(
 def _poll_code_change(state: Path | None, code: str) -> WorkLeft | None:
     status = call_node(state, GetClusterStatus())
     change = status.code_change
-    if (target := status.code if change is None else change.code) != code:
+    target = status.code if change is None else change.code
+    if target != code:
         fail(f"another command has changed the code to {target} meanwhile", exits.FAILED)
     if change is None:
         return None

@@ -45,13 +45,9 @@ def drive_move_index(
     Without DRIVE, it moves those of all drives of one node. One drive at a time leaves service while its index is
     copied, and only when the store can do without it. If the command is interrupted, run it again.
     """
-    fields = (
-        tuple(map(absolute_drive, names)),
-        node,
-        str(Path(to).absolute()) if to and state else to,
-        back,
-        force,
-    )
+    if to and state:  # the paths of a remote node are passed on as they are
+        to = str(Path(to).absolute())
+    fields = (tuple(map(absolute_drive, names)), node, to, back, force)
     plan = call_node(state, PlanIndexMoves(*fields))
     shown = ""
     if not as_json:

@@ -70,7 +70,8 @@ def node_accept_clock(*, node: str, state: Path | None, as_json: bool) -> None:
 def _find_nodes(state: Path | None, typed: str) -> tuple[list[str], str]:
     """Returns the id of the named node or the ids of all nodes of the named machine, and the name to show."""
     rows = call_node(state, api.FindNodes(typed))
-    return [str(row.node) for row in rows], rows[0].name if len(rows) == 1 else typed
+    name = rows[0].name if len(rows) == 1 else typed
+    return [str(row.node) for row in rows], name
 
 
 @click.command("remove")
@@ -164,11 +165,11 @@ def node_retire(
         progress[:] = [
             call_node(state, api.PlanNodeRetirement(node, force=force)) for node in nodes
         ]
-        if not all(one.is_draining or one.is_empty for one in progress):
+        if not all(plan.is_draining or plan.is_empty for plan in progress):
             fail("the retirement has been cancelled", exits.FAILED)
-        if count := sum(one.positions for one in progress):
+        if count := sum(plan.positions for plan in progress):
             return WorkLeft(f"pieces of data left on node {name}: {count}", count)
-        is_empty = all(one.is_empty for one in progress)
+        is_empty = all(plan.is_empty for plan in progress)
         return None if is_empty else WorkLeft("rebuilding the last drives", 0)
 
     if not no_wait:
@@ -203,7 +204,7 @@ def node_ok_to_stop(
     machine; the default is the node that is asked. Nothing is changed or reserved, so before a restart use `node
     maintenance on`, which makes the same check.
     """
-    seconds = timeout if timeout is not None else math.inf if wait else 0
+    seconds = _choose_timeout(timeout, wait=wait, default=0)
     verdict = _retry(lambda: call_node(state, api.CheckNodeStop(name, zone or UNSET)), seconds)
     show(verdict, lambda _: paragraph(_describe(verdict, zone)), as_json=as_json)
     if not verdict.ok:
@@ -233,20 +234,29 @@ def node_maintenance(
     The exit status is 1 if that is not possible. In maintenance the node continues to serve, but /-/ready answers 503,
     new objects are stored without its drives, and other nodes do not count on it. `off` or a restart ends maintenance.
     """
-    if (wanted == "off" or force) and (wait or timeout is not None):
+    is_checked = wanted == "on" and not force
+    if not is_checked and (wait or timeout is not None):
         fail("--wait and --timeout can only be used with `on`, and not with --force", exits.USAGE)
-    seconds = timeout if timeout is not None else math.inf if wait else _MAINTENANCE_SECONDS
+    seconds = _choose_timeout(timeout, wait=wait, default=_MAINTENANCE_SECONDS)
     verdict = _retry(lambda: call_node(state, api.SetMaintenance(wanted, force, node)), seconds)
     if not verdict.ok:
         again = "" if verdict.is_permanent else "--wait waits until it can; "
         fail(f"{_describe(verdict)}. {again}--force begins maintenance anyway", exits.FAILED)
-    can_stop = f": node {verdict.name} can be stopped" if wanted == "on" and not force else ""
+    can_stop = f": node {verdict.name} can be stopped" if is_checked else ""
     show(verdict, lambda _: paragraph(f"maintenance is {wanted}{can_stop}"), as_json=as_json)
+
+
+def _choose_timeout(timeout: float | None, *, wait: bool, default: float) -> float:
+    """Returns the seconds to keep trying, given the options --timeout and --wait."""
+    if timeout is not None:
+        return timeout
+    return math.inf if wait else default
 
 
 def _retry(attempt: Callable[[], _V], seconds: float) -> _V:
     """Repeats an attempt until it succeeds, can never succeed, or the time is up. Returns its last verdict."""
-    deadline, reason = time.monotonic() + seconds, ""  # noqa: TID251 - a command has no event loop
+    deadline = time.monotonic() + seconds  # noqa: TID251 - a command has no event loop
+    reason = ""
     while True:
         verdict = attempt()
         if verdict.ok or verdict.is_permanent or time.monotonic() >= deadline:  # noqa: TID251

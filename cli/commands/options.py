@@ -124,7 +124,8 @@ def absolute_drive(name: str) -> str:
             fail(str(error), exits.USAGE)
     if is_remote():
         return name
-    return str(Path(name).absolute()) if "/" in name or (name and Path(name).is_dir()) else name
+    is_path = "/" in name or (name != "" and Path(name).is_dir())
+    return str(Path(name).absolute()) if is_path else name
 
 
 def quota_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -167,10 +168,10 @@ def _parse_duration(
 ) -> int | None:
     if text is None:
         return None
-    found = re.fullmatch(r"([0-9]{1,9})([smhd])", text)
-    if found is None:
+    match = re.fullmatch(r"([0-9]{1,9})([smhd])", text)
+    if match is None:
         raise click.BadParameter(f"{text!r}: give a number followed by s, m, h or d")
-    return int(found[1]) * _TIME_UNITS[found[2]]
+    return int(match[1]) * _TIME_UNITS[match[2]]
 
 
 def parse_size_option(_context: click.Context, _option: click.Parameter, text: str | None) -> int:

@@ -55,7 +55,8 @@ def drive_readmit(
     try:
         if state is None or node or _is_running(state):
             request = ReadmitDrives(tuple(map(absolute_drive, names)), node)
-            rows = call_node(state, request, if_silent="" if node or not state else _NOT_ANSWERING)
+            holds_lock = state is not None and not node  # so the node runs, even if it is silent
+            rows = call_node(state, request, if_silent=_NOT_ANSWERING if holds_lock else "")
         else:
             rows = _verify_stopped(state, _select(state, names))
     except ConfigError as error:
@@ -82,19 +83,19 @@ def _select(state: Path, names: Sequence[str]) -> list[str]:
     known = {} if record is None else {drive.hex(): path for drive, path in record.drives.items()}
     selected = []
     for text in names:
-        found = [
+        matches = [
             drive
             for drive, path in known.items()
             if path == parse_location(text)
             or (len(text) >= _SHORTEST_ID and drive.startswith(text.lower()))
         ]
-        if len({known[drive] for drive in found}) != 1:
+        if len({known[drive] for drive in matches}) != 1:
             shown = parse_location(text) if is_url(text) else text
             fail(
-                f"{shown} matches {len(found)} drives of this node. The node is stopped, so it cannot reach others",
+                f"{shown} matches {len(matches)} drives of this node. The node is stopped, so it cannot reach others",
                 exits.NOT_FOUND,
             )
-        selected += found
+        selected += matches
     return list(dict.fromkeys(selected or known))
 
 

@@ -15,6 +15,7 @@ from cli.output.console import paragraph, print_warning, short_id, show, table
 from cli.output.text import escaped
 from cluster.admin.api import recovery as api
 
+# By what a recovery may undo, from the least to the worst.
 _VERDICTS = {
     "none": "No acknowledged write or deletion is undone: the survivors include a read quorum for all data.",
     "deletions": (
@@ -86,7 +87,8 @@ def resume_collection(*, state: Path | None, as_json: bool) -> None:
 def _list_undecodable(
     state: Path | None, plan: api.RecoveryPlan
 ) -> Iterator[api.UndecodableVersion]:
-    for set_id in (one.set for one in plan.sets if isinstance(one.set, int)):
+    object_sets = [row.set for row in plan.sets if isinstance(row.set, int)]
+    for set_id in object_sets:
         start: str | None = ""
         while start is not None:
             page = call_node(state, api.ListUndecodableObjects(plan.survivors, set_id, start))
@@ -108,6 +110,25 @@ def _confirm() -> None:
 
 
 def _show_plan(plan: api.RecoveryPlan, undecodable: Iterator[api.UndecodableVersion]) -> None:
+    """Prints what a recovery gives up, which quorums remain, and what that means for the data."""
+    _print_losses(plan)
+    click.echo()
+    _print_quorums(plan)
+    click.echo()
+    _print_undecodable(undecodable)
+    risks = {row.may_undo for row in plan.sets}
+    worst = max(risks, key=list(_VERDICTS).index)
+    paragraph(_VERDICTS[worst])
+    if plan.warning:
+        print_warning(plan.warning)
+    if not all(row.surviving for row in plan.sets):
+        paragraph(
+            "Some keys have lost all their drives, and cannot be listed. Requests for them, and listings of their "
+            "buckets, fail until those drives are replaced."
+        )
+
+
+def _print_losses(plan: api.RecoveryPlan) -> None:
     for node in plan.lost_nodes:
         paragraph(f"Node {node.name} and its drives are given up permanently: {node.reason}")
     excluded = {row.node for row in plan.lost_nodes}
@@ -120,38 +141,35 @@ def _show_plan(plan: api.RecoveryPlan, undecodable: Iterator[api.UndecodableVers
         paragraph(
             f"{_name_drive(row)} has lost the metadata of some keys, and does not count as intact."
         )
-    click.echo()
+
+
+def _print_quorums(plan: api.RecoveryPlan) -> None:
     rows = [
         (
-            "configuration" if one.set == "system" else "objects",
-            f"{one.surviving} of {one.drives}",
-            one.intact_voters,
-            one.read_quorum,
-            _MAY_UNDO[one.may_undo],
+            "configuration" if row.set == "system" else "objects",
+            f"{row.surviving} of {row.drives}",
+            row.intact_voters,
+            row.read_quorum,
+            _MAY_UNDO[row.may_undo],
         )
-        for one in plan.sets
+        for row in plan.sets
     ]
     table(("data", "drives left", "intact voters", "read quorum", "may be undone"), rows)
-    click.echo()
+
+
+def _print_undecodable(undecodable: Iterator[api.UndecodableVersion]) -> None:
     count = 0
-    for count, found in enumerate(undecodable, 1):  # noqa: B007 - the last number is the total
-        version = f" (version {found.version_id})" if found.version_id else ""
-        name = escaped(f"{found.bucket}/{found.key}{version}")
-        click.echo(f"cannot be decoded: {name}: {found.shards} of {found.needed} shards")
-    paragraph(
-        f"Objects that cannot be decoded: {count:,}. They stay listed until they are deleted or overwritten."
-        if count
-        else "Every object that the survivors know of can be decoded."
-    )
-    risks = {one.may_undo for one in plan.sets}
-    paragraph(next(_VERDICTS[risk] for risk in reversed(_VERDICTS) if risk in risks))
-    if plan.warning:
-        print_warning(plan.warning)
-    if not all(one.surviving for one in plan.sets):
+    for row in undecodable:
+        count += 1
+        version = f" (version {row.version_id})" if row.version_id else ""
+        name = escaped(f"{row.bucket}/{row.key}{version}")
+        click.echo(f"cannot be decoded: {name}: {row.shards} of {row.needed} shards")
+    if count:
         paragraph(
-            "Some keys have lost all their drives, and cannot be listed. Requests for them, and listings of their "
-            "buckets, fail until those drives are replaced."
+            f"Objects that cannot be decoded: {count:,}. They stay listed until they are deleted or overwritten."
         )
+    else:
+        paragraph("Every object that the survivors know of can be decoded.")
 
 
 def _name_drive(row: api.AffectedDrive) -> str:

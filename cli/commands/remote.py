@@ -64,7 +64,9 @@ def profile_list(*, as_json: bool) -> None:
     with exit_on_error():
         profiles = read_profiles()
     columns = ("profile", "endpoint", "credential")
-    rows = [(name, one.url, one.access_key or "token") for name, one in profiles.items()]
+    rows = [
+        (name, endpoint.url, endpoint.access_key or "token") for name, endpoint in profiles.items()
+    ]
     if as_json:
         print_json([dict(zip(columns, row, strict=True)) for row in rows])
     else:
@@ -117,11 +119,10 @@ def completion(context: click.Context, shell: str) -> None:
 
 
 def _read_secret(what: str) -> str:
-    secret = (
-        str(click.prompt(what, hide_input=True, err=True))
-        if sys.stdin.isatty()
-        else sys.stdin.read()
-    ).strip()
+    if sys.stdin.isatty():
+        secret = str(click.prompt(what, hide_input=True, err=True)).strip()
+    else:
+        secret = sys.stdin.read().strip()
     if not secret or not secret.isprintable():
         fail(f"the {what.lower()} must be one line of text", exits.USAGE)
     return secret

@@ -48,10 +48,10 @@ def role_list(*, state: Path | None, as_json: bool) -> None:
 @STATE
 def role_show(name: str, state: Path | None) -> None:
     """Print the trust policy of a role."""
-    found = next((one for one in call_node(state, api.ListRoles()) if one.role == name), None)
-    if found is None:
+    roles = {row.role: row for row in call_node(state, api.ListRoles())}
+    if name not in roles:
         fail(f"no such role: {name}", CONFIG)
-    print(json.dumps(json.loads(found.trust_policy), indent=2))
+    print(json.dumps(json.loads(roles[name].trust_policy), indent=2))
 
 
 @role.command("trust")

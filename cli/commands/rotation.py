@@ -78,24 +78,36 @@ def rotate(
     rotation = call_node(state, api.GetSecretsStatus()).rotation
     if rotation is None and not names:
         fail("no rotation is in progress: name the secrets to rotate", exits.USAGE)
-    needs_backup = rotation is None or rotation.step in {"distribute", "backup"}
-    write_backup = prepare_backup(file, passphrase_file, state) if file and needs_backup else None
-    if file and not needs_backup:
-        paragraph(f"The new secrets have a backup already, so {file} is not written.")
-    if rotation is None and key_server:
+    write_backup = None
+    if file is not None:
+        if rotation is None or rotation.step in {"distribute", "backup"}:
+            write_backup = prepare_backup(file, passphrase_file, state)
+        else:
+            paragraph(f"The new secrets have a backup already, so {file} is not written.")
+    _start(state, rotation, frozenset(names), key_server=key_server, yes=yes)
+    _follow(state, write_backup, keep_sessions=keep_sessions, yes=yes)
+
+
+def _start(
+    state: Path | None,
+    running: api.RotationStatus | None,
+    names: frozenset[api.SecretName],
+    *,
+    key_server: bool | None,
+    yes: bool,
+) -> None:
+    """Asks for a rotation, unless the command only continues the one that is running."""
+    if running is not None:
+        if key_server is None and names.issubset(running.secrets):
+            return
+        names = names or frozenset(running.secrets)
+    elif key_server:
         paragraph(
             "The certificate authority is rotated, too. The nodes will remove root-credentials.json, so keep the "
             "root key pair elsewhere."
         )
         confirm(yes=yes)
-    if rotation is None or key_server is not None or not set(names) <= set(rotation.secrets):
-        call_node(
-            state,
-            api.StartRotation(
-                frozenset(names or (rotation.secrets if rotation else ())), key_server
-            ),
-        )
-    _follow(state, write_backup, keep_sessions=keep_sessions, yes=yes)
+    call_node(state, api.StartRotation(names, key_server))
 
 
 def _follow(
@@ -161,12 +173,12 @@ def _print_status(status: api.SecretsStatus) -> None:
         ("secret", "fingerprint", "rotated", "kept by"),
         [
             (
-                one.secret,
-                one.fingerprint[:16],
-                format_time(one.rotated_ms) if one.rotated_ms else "never",
-                "key server" if one.is_on_key_server else "nodes",
+                row.secret,
+                row.fingerprint[:16],
+                format_time(row.rotated_ms) if row.rotated_ms else "never",
+                "key server" if row.is_on_key_server else "nodes",
             )
-            for one in status.secrets
+            for row in status.secrets
         ],
     )
     if (rotation := status.rotation) is not None:

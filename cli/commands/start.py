@@ -3,6 +3,7 @@
 import os
 import sys
 from pathlib import Path
+from typing import Any
 
 import attrs
 import click
@@ -111,25 +112,15 @@ from cli.target import refuse_remote
 def node_start(
     *,
     directories: tuple[str, ...],
-    drives: tuple[str, ...],
-    name: str | None,
-    listen: str | None,
-    admin_listen: str | None,
-    grpc_listen: str | None,
-    peer_listen: str | None,
-    peer_address: str | None,
-    machine: str | None,
-    workers: int | None,
     state: Path | None,
-    erasure: str | None,
     bootstrap: int | None,
     seeds: tuple[str, ...],
     token_file: Path | None,
     secret_file: Path | None,
     take_over_from: str,
-    allow_root: bool,
     memory: bool,
     config_file: Path | None,
+    **settings: Any,
 ) -> None:
     """Start a node.
 
@@ -141,34 +132,19 @@ def node_start(
     """
     refuse_remote("it starts a node on this machine")
     require_linux()
-    flags = {
-        "drives": drives or None,
-        "name": name,
-        "listen": listen,
-        "admin_listen": admin_listen,
-        "grpc_listen": grpc_listen,
-        "peer_listen": peer_listen,
-        "peer_address": peer_address,
-        "machine": machine,
-        "workers": workers,
-        "state": str(state) if state is not None else None,
-        "erasure": erasure,
-        "allow_root": allow_root or None,
+    # The remaining options override the settings of the same names. None means that one was not given.
+    flags = settings | {
+        "drives": settings["drives"] or None,
+        "allow_root": settings["allow_root"] or None,
+        "state": None if state is None else str(state),
     }
     source = click.get_current_context().get_parameter_source("state")
     if (memory or directories) and source is ParameterSource.ENVIRONMENT:
         flags["state"] = None  # see cli.serve.directories
     if memory:
-        others = [
-            directories,
-            bootstrap,
-            seeds,
-            token_file,
-            secret_file,
-            take_over_from,
-            config_file,
-        ]
-        if any([*(flags | {"listen": None}).values(), *others]):
+        listen = flags.pop("listen")
+        joining = (bootstrap, seeds, token_file, secret_file, take_over_from)
+        if directories or config_file or any(joining) or any(flags.values()):
             fail("--memory can only be combined with --listen", exits.USAGE)
         _run_in_memory(listen or "127.0.0.1:0")
         return

@@ -55,5 +55,5 @@ def access_log_list(*, state: Path | None, as_json: bool) -> None:
 
 
 def _print_logs(logs: list[AccessLogInfo]) -> None:
-    rows = [(one.bucket, one.target_bucket, one.target_prefix) for one in logs]
+    rows = [(log.bucket, log.target_bucket, log.target_prefix) for log in logs]
     table(("BUCKET", "TARGET", "PREFIX"), rows)

@@ -106,12 +106,12 @@ def _print_remotes(remotes: Sequence[api.RemoteInfo]) -> None:
         ("remote", "url", "access key", "bandwidth", "used by"),
         (
             (
-                one.remote,
-                one.settings.url,
-                one.settings.access_key,
-                f"{format_size(one.settings.bandwidth)}/s" if one.settings.bandwidth else "-",
-                ", ".join(one.used_by) or "-",
+                row.remote,
+                row.settings.url,
+                row.settings.access_key,
+                f"{format_size(row.settings.bandwidth)}/s" if row.settings.bandwidth else "-",
+                ", ".join(row.used_by) or "-",
             )
-            for one in remotes
+            for row in remotes
         ),
     )

@@ -55,10 +55,10 @@ def replication_show_status(*, bucket: str, wait: bool, state: Path | None, as_j
     request = api.GetReplicationStatus(bucket)
     if wait:
         _wait(state, request, quiet=as_json)
-    found = call_node(state, request)
-    if bucket and not found:
+    destinations = call_node(state, request)
+    if bucket and not destinations:
         fail(f"the bucket {bucket} has no enabled replication rule", exits.NOT_FOUND)
-    show(found, _print_status, as_json=as_json)
+    show(destinations, _print_status, as_json=as_json)
 
 
 @replication.command("resync")
@@ -95,25 +95,27 @@ def replication_verify(
     changes nothing. The exit status is 1 if something is missing or differs, which includes versions that are still on
     their way.
     """
-    count = 0
-    found = 0
+    compared = 0
+    differing = 0
     differences: list[api.ReplicaDifference] = []
     after: str | None = ""
     while after is not None:
         page = call_node(state, api.VerifyReplication(bucket, destination, replicas, after))
-        count = count + page.versions
-        found = found + len(page.differences)
+        compared += page.versions
+        differing += len(page.differences)
         after = page.resume
         if as_json:
             differences += page.differences
             continue
-        for one in page.differences:
-            paragraph(f"{one.destination}: {one.key} ({one.version_id}) {one.problem}")
+        for difference in page.differences:
+            paragraph(
+                f"{difference.destination}: {difference.key} ({difference.version_id}) {difference.problem}"
+            )
     if as_json:
-        print_json({"versions": count, "differences": differences})
+        print_json({"versions": compared, "differences": differences})
     else:
-        paragraph(f"{plural(count, 'version')} compared, {plural(found, 'difference')}")
-    raise SystemExit(exits.FAILED if found else exits.OK)
+        paragraph(f"{plural(compared, 'version')} compared, {plural(differing, 'difference')}")
+    raise SystemExit(exits.FAILED if differing else exits.OK)
 
 
 def _wait(
@@ -121,18 +123,18 @@ def _wait(
 ) -> None:
     """Waits until the high-water marks have passed the present. Ends the command at Ctrl-C."""
     ask = partial(call_node, state, request)
-    now_ms = max((one.as_of_ms for one in ask()), default=0)
+    now_ms = max((status.as_of_ms for status in ask()), default=0)
     if not now_ms:
         return
 
     def poll() -> WorkLeft | None:
-        found = [one for one in ask() if not only or one.destination in only]
-        behind = [one for one in found if (one.high_water_ms or 0) < now_ms]
+        awaited = [status for status in ask() if not only or status.destination in only]
+        behind = [status for status in awaited if (status.high_water_ms or 0) < now_ms]
         if not behind:
             return None
-        count = sum(one.backlog + one.scan_backlog for one in behind)
-        reasons = [one.problem for one in behind if one.problem]
-        reasons += [f"{key.key}: {key.reason}" for one in behind for key in one.failing_keys]
+        count = sum(status.backlog + status.scan_backlog for status in behind)
+        reasons = [status.problem for status in behind if status.problem]
+        reasons += [f"{key.key}: {key.reason}" for status in behind for key in status.failing_keys]
         return WorkLeft("; ".join([f"{plural(count, 'change')} waiting", *reasons[:1]]))
 
     end = "the destinations have caught up"
@@ -140,22 +142,22 @@ def _wait(
         raise SystemExit(exits.FAILED)
 
 
-def _print_status(found: Sequence[api.DestinationStatus]) -> None:
+def _print_status(rows: Sequence[api.DestinationStatus]) -> None:
     table(
         ("bucket", "destination", "backlog", "lag", "complete until (UTC)"),
         (
             (
-                one.bucket,
-                one.destination,
-                one.backlog + one.scan_backlog,
-                format_duration(one.lag_seconds),
-                format_time(one.high_water_ms) if one.high_water_ms else "(scanning)",
+                row.bucket,
+                row.destination,
+                row.backlog + row.scan_backlog,
+                format_duration(row.lag_seconds),
+                format_time(row.high_water_ms) if row.high_water_ms else "(scanning)",
             )
-            for one in found
+            for row in rows
         ),
     )
-    for one in found:
-        if one.problem:
-            print_warning(f"{one.bucket} to {one.destination}: {one.problem}")
-        for key in one.failing_keys:
-            print_warning(f"{one.bucket}/{key.key} to {one.destination}: {key.reason}")
+    for row in rows:
+        if row.problem:
+            print_warning(f"{row.bucket} to {row.destination}: {row.problem}")
+        for key in row.failing_keys:
+            print_warning(f"{row.bucket}/{key.key} to {row.destination}: {key.reason}")

@@ -50,7 +50,9 @@ def share(
         fail("--expires must be from 1s to 7d, the limit of a presigned URL", exits.USAGE)
     if upload and version_id:
         fail("an upload creates a new version, so --upload excludes --version", exits.USAGE)
-    host = "" if state is not None else urlsplit(find_endpoint().url).hostname or ""
+    host = ""
+    if state is None:  # the link should name the host by which the operator reaches the node
+        host = urlsplit(find_endpoint().url).hostname or ""
     request = CreateShareLink(bucket, key, version_id, "PUT" if upload else "GET", expires, host)
     show(call_node(state, request), _print_link, as_json=as_json)
 

@@ -176,23 +176,23 @@ def _print_targets(targets: Sequence[api.TargetInfo]) -> None:
         ("ARN", "url", "topic", "pending", "oldest", "dead letters", "buckets"),
         (
             (
-                one.arn,
-                one.settings.url,
-                one.settings.topic or "-",
-                one.pending,
-                format_duration(one.oldest_seconds) if one.pending else "-",
-                one.dead_letters,
-                ", ".join(one.buckets) or "-",
+                row.arn,
+                row.settings.url,
+                row.settings.topic or "-",
+                row.pending,
+                format_duration(row.oldest_seconds) if row.pending else "-",
+                row.dead_letters,
+                ", ".join(row.buckets) or "-",
             )
-            for one in targets
+            for row in targets
         ),
     )
-    for one in targets:
-        if one.problem:
-            print_warning(f"deliveries to {one.name} fail: {one.problem}")
-        if one.dropped:
+    for row in targets:
+        if row.problem:
+            print_warning(f"deliveries to {row.name} fail: {row.problem}")
+        if row.dropped:
             print_warning(
-                f"events for {one.name} that were dropped at the limit of the queues: {one.dropped:,}"
+                f"events for {row.name} that were dropped at the limit of the queues: {row.dropped:,}"
             )
 
 
@@ -201,12 +201,12 @@ def _print_dead_letters(letters: Sequence[api.DeadLetter]) -> None:
         ("id", "refused", "event", "object", "reason"),
         (
             (
-                one.id,
-                format_time(one.failed_ms),
-                one.event.name,
-                f"{one.event.bucket}/{one.event.key}",
-                one.reason,
+                letter.id,
+                format_time(letter.failed_ms),
+                letter.event.name,
+                f"{letter.event.bucket}/{letter.event.key}",
+                letter.reason,
             )
-            for one in letters
+            for letter in letters
         ),
     )

@@ -91,19 +91,22 @@ def _print_tiers(tiers: Sequence[api.TierInfo]) -> None:
         ("tier", "remote", "bucket", "prefix", "pending cleanups", "lost copies"),
         (
             (
-                f"{one.tier} (being removed)" if one.is_being_removed else one.tier,
-                one.location.remote,
-                one.location.bucket,
-                one.location.prefix or "-",
-                f"{one.cleanups:,}{'+' if one.cleanups >= api.MOST_TASKS_COUNTED else ''}",
-                format_count(None if one.scrub is None else one.scrub.lost),
+                f"{row.tier} (being removed)" if row.is_being_removed else row.tier,
+                row.location.remote,
+                row.location.bucket,
+                row.location.prefix or "-",
+                f"{row.cleanups:,}{'+' if row.cleanups >= api.MOST_TASKS_COUNTED else ''}",
+                format_count(None if row.scrub is None else row.scrub.lost),
             )
-            for one in tiers
+            for row in tiers
         ),
     )
-    for warning in (text for one in tiers if one.scrub for text in one.scrub.warnings):
-        warn(warning)
-    for name in (one.tier for one in tiers if one.is_being_removed):
+    for row in tiers:
+        if row.scrub is not None:
+            for warning in row.scrub.warnings:
+                warn(warning)
+    being_removed = [row.tier for row in tiers if row.is_being_removed]
+    for name in being_removed:
         warn(
             f"tier {name} takes no new data: finish its removal with `storectl tier remove {name}`, or keep it by "
             "repeating its `storectl tier add`"

@@ -51,10 +51,12 @@ def uploads_list(
     if bucket is not None:
         buckets = [bucket]
     else:
-        buckets = [one.bucket for one in call_node(state, ListBucketUsage()) if one.uploads]
-    found = [one for name in buckets for one in _find_uploads(state, name, prefix, older_than)]
-    measured = [_measure(state, upload) for upload in found]
-    show([one for one in measured if one is not None], _print_uploads, as_json=as_json)
+        buckets = [usage.bucket for usage in call_node(state, ListBucketUsage()) if usage.uploads]
+    listed = [
+        upload for name in buckets for upload in _find_uploads(state, name, prefix, older_than)
+    ]
+    measured = [_measure(state, upload) for upload in listed]
+    show([upload for upload in measured if upload is not None], _print_uploads, as_json=as_json)
 
 
 @uploads.command("abort")
@@ -103,8 +105,8 @@ def _find_uploads(
     query = {"uploads": "", "prefix": prefix, "encoding-type": "url"}
     while True:
         answer = call_s3(state, "GET", bucket, query=query)
-        # The node's clock has dated the uploads, and this machine's may differ.
         page = answer.xml()
+        # The node's clock has dated the uploads, and this machine's may differ.
         now = parsedate_to_datetime(answer.headers["date"]).timestamp()
         for entry in page.iterfind("Upload"):
             begun = datetime.fromisoformat(entry.findtext("Initiated", "")).timestamp()
@@ -139,13 +141,13 @@ def _measure(state: Path | None, upload: OpenUploadInfo) -> OpenUploadInfo | Non
 def _print_uploads(rows: Sequence[OpenUploadInfo]) -> None:
     cells = [
         (
-            one.bucket,
-            one.upload_id,
-            format_time(one.begun_ms, "minutes"),
-            one.parts,
-            format_size(one.bytes),
-            one.key,
+            row.bucket,
+            row.upload_id,
+            format_time(row.begun_ms, "minutes"),
+            row.parts,
+            format_size(row.bytes),
+            row.key,
         )
-        for one in rows
+        for row in rows
     ]
     table(("bucket", "upload id", "begun", "parts", "size", "key"), cells)

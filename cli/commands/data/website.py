@@ -43,8 +43,8 @@ def website_enable(
     from s3.protocol.xml import document  # noqa: PLC0415
 
     if redirect_to is None:
-        found = call_s3(state, "GET", bucket, query=_QUERY, accept="NoSuchWebsiteConfiguration")
-        old = rules.parse_website(found.body) if found.status == 200 else rules.Website()
+        answer = call_s3(state, "GET", bucket, query=_QUERY, accept="NoSuchWebsiteConfiguration")
+        old = rules.parse_website(answer.body) if answer.status == 200 else rules.Website()
         new = replace(
             old,
             index_suffix=index or old.index_suffix or "index.html",
@@ -83,12 +83,12 @@ def website_list(*, state: Path | None, as_json: bool) -> None:
 def _print_websites(websites: list[WebsiteInfo]) -> None:
     rows = [
         (
-            one.bucket,
-            one.index_document or f"(redirects to {one.redirects_to})",
-            one.error_document or "-",
-            one.routing_rules,
-            ", ".join(one.hosts) or "none: set ext.website.domains",
+            site.bucket,
+            site.index_document or f"(redirects to {site.redirects_to})",
+            site.error_document or "-",
+            site.routing_rules,
+            ", ".join(site.hosts) or "none: set ext.website.domains",
         )
-        for one in websites
+        for site in websites
     ]
     table(("BUCKET", "INDEX", "ERROR", "RULES", "HOSTS"), rows)

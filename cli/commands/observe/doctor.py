@@ -58,7 +58,8 @@ def doctor(*, bundle: Path | None, strict: bool, state: Path | None, as_json: bo
         note = f", except for {', '.join(missing)} (see problems.json)" if missing else ""
         print(f"{bundle} holds the bundle{note}.", file=sys.stderr)
     fatal = {"warning", "error"} if strict else {"error"}
-    sys.exit(exits.FAILED if any(one.severity in fatal for one in diagnosis.findings) else exits.OK)
+    has_failed = any(finding.severity in fatal for finding in diagnosis.findings)
+    sys.exit(exits.FAILED if has_failed else exits.OK)
 
 
 def _print_diagnosis(diagnosis: Diagnosis) -> None:
@@ -67,7 +68,8 @@ def _print_diagnosis(diagnosis: Diagnosis) -> None:
         text = f"{finding.check:<13}{where}{finding.message}"
         paragraph(text, label=f"{finding.severity:<9}", colour=_COLOURS[finding.severity])
     severities = [finding.severity for finding in diagnosis.findings]
-    errors, warnings = (plural(severities.count(name), name) for name in ("error", "warning"))
+    errors = plural(severities.count("error"), "error")
+    warnings = plural(severities.count("warning"), "warning")
     print(f"\n{errors} and {warnings} on {plural(len(diagnosis.nodes), 'node')}")
 
 

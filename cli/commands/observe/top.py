@@ -50,7 +50,7 @@ def top(*, interval: float, once: bool, state: Path | None, as_json: bool) -> No
         while True:
             if is_screen:
                 click.clear()
-                _print_report(report, (shutil.get_terminal_size().lines - _OTHER_LINES))
+                _print_report(report, shutil.get_terminal_size().lines - _OTHER_LINES)
             time.sleep(interval)  # noqa: TID251 - a command has no event loop
             ask = call_node if once else poll_node
             report = _Report(ask(state, traffic), ask(state, activity))
@@ -65,7 +65,7 @@ def _print_report(report: _Report, rows: int = 1000) -> None:
     """Prints all nodes. The three other tables share what that leaves of `rows`."""
     traffic = report.traffic
     activity = report.activity
-    total = report.traffic.current
+    total = traffic.current
     most = max(1, (rows - len(traffic.nodes)) // 3)
     paragraph(
         f"{format_time(traffic.now_ms)} UTC   {total.requests_per_second:,.1f} requests/s   "
@@ -76,36 +76,47 @@ def _print_report(report: _Report, rows: int = 1000) -> None:
         print_warning(f"the figures lack {', '.join(silent)}, which did not answer")
     print()
     nodes = [
-        (one.node_name, *_traffic_cells(one), f"{one.cpu_cores:.0%}", format_size(one.memory_bytes))
-        for one in traffic.nodes
+        (
+            node.node_name,
+            *_traffic_cells(node),
+            f"{node.cpu_cores:.0%}",
+            format_size(node.memory_bytes),
+        )
+        for node in traffic.nodes
     ]
     table(("node", *_TRAFFIC_COLUMNS, "CPU", "memory"), nodes)
     print()
-    operations = [(one.operation, *_traffic_cells(one)) for one in traffic.operations[:most]]
+    operations = [(row.operation, *_traffic_cells(row)) for row in traffic.operations[:most]]
     table(("operation", *_TRAFFIC_COLUMNS), operations)
     print()
-    clients = [(one.name, one.remote, *_share_cells(one)) for one in activity.clients[:most]]
+    clients = [
+        (client.name, client.remote, *_share_cells(client)) for client in activity.clients[:most]
+    ]
     table(("client", "address", *_SHARE_COLUMNS), clients)
     print()
     table(
         ("bucket", *_SHARE_COLUMNS),
-        [(one.name, *_share_cells(one)) for one in activity.buckets[:most]],
+        [(bucket.name, *_share_cells(bucket)) for bucket in activity.buckets[:most]],
     )
 
 
-def _traffic_cells(one: TrafficRates) -> Sequence[str]:
-    counts = one.requests_per_second, one.client_errors_per_second, one.server_errors_per_second
+def _traffic_cells(rates: TrafficRates) -> Sequence[str]:
+    counts = (
+        rates.requests_per_second,
+        rates.client_errors_per_second,
+        rates.server_errors_per_second,
+    )
     return (
         *(f"{count:,.1f}" for count in counts),
-        *map(_rate, (one.received_bytes_per_second, one.sent_bytes_per_second)),
-        *map(_latency, (one.p50_seconds, one.p99_seconds)),
+        *map(_rate, (rates.received_bytes_per_second, rates.sent_bytes_per_second)),
+        *map(_latency, (rates.p50_seconds, rates.p99_seconds)),
     )
 
 
-def _share_cells(one: ActiveShare) -> Sequence[str]:
+def _share_cells(share: ActiveShare) -> Sequence[str]:
     return (
-        *(f"{count:,.1f}" for count in (one.requests_per_second, one.errors_per_second)),
-        *map(_rate, (one.received_bytes_per_second, one.sent_bytes_per_second)),
+        *(f"{count:,.1f}" for count in (share.requests_per_second, share.errors_per_second)),
+        *map(_rate, (share.received_bytes_per_second, share.sent_bytes_per_second)),
     )
 
 

@@ -25,7 +25,8 @@ from cluster.admin.api.feed import (
 )
 
 _POLL_SECONDS = 0.5
-_RECENT, _PAGE = 100, 5000  # records
+_RECENT = 100  # records with which --recent begins
+_PAGE = 5000  # records in one response
 
 
 @click.command("trace")
@@ -85,7 +86,8 @@ def trace(
                 )
             for record in page.records:
                 print(msgspec.json.encode(record).decode() if as_json else format_record(record))
-                if not (left := left - 1):
+                left -= 1
+                if left == 0:
                     return
             sys.stdout.flush()
             time.sleep(_POLL_SECONDS)  # noqa: TID251 - a command has no event loop

@@ -49,7 +49,8 @@ def watch(*, count: int | None, state: Path | None, as_json: bool, **filters: An
                 print_note(f"at least {page.skipped} events were skipped: use filters, or a target")
             for event in page.events:
                 print(msgspec.json.encode(event).decode() if as_json else _format_event(event))
-                if not (left := left - 1):
+                left -= 1
+                if left == 0:
                     return
             sys.stdout.flush()
             time.sleep(WATCH_POLL_SECONDS)  # noqa: TID251 - a command has no event loop
