@@ -67,13 +67,15 @@ def _parse_versioning(body: bytes) -> str | None:
 
 def _format_lock(lock: DeclaredLock) -> bytes:
     has_rule = lock.mode or lock.days or lock.years
-    defaults = LockDefaults(True, lock.mode or ("?" if has_rule else ""), lock.days, lock.years)
+    # A period without a mode gets an invalid one, so that the parser refuses the rule instead of ignoring it.
+    mode = lock.mode or ("?" if has_rule else "")
+    defaults = LockDefaults(True, mode, lock.days, lock.years)
     return document("ObjectLockConfiguration", defaults_xml(defaults))
 
 
 def _parse_lock(body: bytes) -> DeclaredLock:
-    found: Any = parse_defaults(body)
-    return DeclaredLock(mode=found.mode, days=found.days, years=found.years)
+    defaults: Any = parse_defaults(body)
+    return DeclaredLock(mode=defaults.mode, days=defaults.days, years=defaults.years)
 
 
 def _format_encryption(declared: DeclaredEncryption) -> bytes:
@@ -103,10 +105,9 @@ def _parse_block(body: bytes) -> dict[str, bool]:
 
 def _format_website(declared: JsonObject) -> bytes:
     # Unlike other lists, the routing rules have an element of their own.
-    nested = (
-        {"RoutingRules": {"RoutingRules": rules}} if (rules := declared.get("RoutingRules")) else {}
-    )
-    return document(_WEBSITE, _content_of(declared | nested))
+    if rules := declared.get("RoutingRules"):
+        declared = {**declared, "RoutingRules": {"RoutingRules": rules}}
+    return document(_WEBSITE, _content_of(declared))
 
 
 def _parse_website(body: bytes) -> JsonObject:
@@ -159,8 +160,8 @@ def _rules(
         return document(root, _content_of({f"{rule}s": list(rules)}))
 
     def parse_rules(body: bytes) -> tuple[JsonObject, ...]:
-        found = parse_document(document(root, normalize(body)), root, schema)
-        return tuple(_value_of(found, schema)[f"{rule}s"])
+        parsed = parse_document(document(root, normalize(body)), root, schema)
+        return tuple(_value_of(parsed, schema)[f"{rule}s"])
 
     return BucketSetting(query, format_rules, parse_rules)
 
@@ -169,15 +170,17 @@ def _content_of(fields: Mapping[str, Any]) -> str:
     """Formats the AWS CLI's form of a document as XML. A list such as Tags becomes one Tag element for each item."""
     content = ""
     for name, value in fields.items():
-        is_list = isinstance(value, list)
-        tag = name.removesuffix("s") if is_list else name
-        for item in value if is_list else [value]:
-            content += (
-                f"<{tag}>{_content_of(item)}</{tag}>"
-                if isinstance(item, dict)
-                else element(tag, item)
-            )
+        if isinstance(value, list):
+            content += "".join(_element_of(name.removesuffix("s"), item) for item in value)
+        else:
+            content += _element_of(name, value)
     return content
+
+
+def _element_of(tag: str, value: Any) -> str:
+    if isinstance(value, dict):
+        return f"<{tag}>{_content_of(value)}</{tag}>"
+    return element(tag, value)
 
 
 def _value_of(node: Element, schema: ElementSchema) -> Any:

@@ -20,11 +20,11 @@ from s3.protocol.names import check_bucket_name
 
 def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | None]) -> None:
     """Plans the buckets. Only an empty one can be deleted. Raises ConfigError, and the errors of `current`."""
-    found = current.read_buckets(plan.state)
+    existing = current.read_buckets(plan.state)
     access_logs: list[PlanStep] = []  # they come last, because they name other buckets
     for name, entry in declared.items():
         subject = f"bucket {name}"
-        old = found.get(name)
+        old = existing.get(name)
         new = entry or DeclaredBucket()
         wanted = _wanted_settings(name, new)
         if old is None:
@@ -37,25 +37,29 @@ def plan_buckets(plan: DeclarationPlan, declared: Mapping[str, DeclaredBucket | 
         plan.set_quota(
             subject, old.quota if old else None, new.quota, partial(SetBucketQuota, name)
         )
-        was = bool(old and old.dedup)
+        had_dedup = bool(old and old.dedup)
         dedup = bool(new.dedup)
-        if new.dedup is not UNSET and dedup != was:
-            plan.add("change", subject, SetBucketDedup(name, dedup), *diff("dedup", was, dedup))
+        if new.dedup is not UNSET and dedup != had_dedup:
+            plan.add(
+                "change", subject, SetBucketDedup(name, dedup), *diff("dedup", had_dedup, dedup)
+            )
         settings = {} if old is None else current.read_settings(plan.state, name, wanted)
         for field, value in wanted.items():
             if value != settings.get(field):
-                setting = BUCKET_SETTINGS[field]
-                method, body = setting.removal if value is None else ("PUT", setting.format(value))
-                write = partial(
-                    send_s3, plan.state, method, name, query={setting.query: ""}, body=body
-                )
-                details = tuple(diff(field, settings.get(field), value))
                 steps = access_logs if field == "access_log" else plan.changes
-                steps.append(PlanStep("change", subject, details, write))
+                steps.append(_change_setting(plan, name, field, settings.get(field), value))
     plan.changes += access_logs
-    for name in plan.pruned(found, declared):
+    for name in plan.pruned(existing, declared):
         delete = partial(send_s3, plan.state, "DELETE", name)
         plan.deletions.append(PlanStep("delete", f"bucket {name}", (), delete))
+
+
+def _change_setting(plan: DeclarationPlan, bucket: str, field: str, old: Any, new: Any) -> PlanStep:
+    """Returns the step that writes one setting of a bucket, or removes it if `new` is None."""
+    setting = BUCKET_SETTINGS[field]
+    method, body = setting.removal if new is None else ("PUT", setting.format(new))
+    write = partial(send_s3, plan.state, method, bucket, query={setting.query: ""}, body=body)
+    return PlanStep("change", f"bucket {bucket}", tuple(diff(field, old, new)), write)
 
 
 def _wanted_settings(name: str, bucket: DeclaredBucket) -> dict[str, Any]:

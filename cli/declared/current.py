@@ -37,37 +37,37 @@ from ext.notifications.api import ListTargets
 
 def read_encryption_keys(state: Path | None) -> tuple[str, ...]:
     """Returns the names of the encryption keys."""
-    return tuple(one.encryption_key for one in send_request(state, iam.ListEncryptionKeys()))
+    return tuple(key.encryption_key for key in send_request(state, iam.ListEncryptionKeys()))
 
 
 def read_policies(state: Path | None) -> dict[str, JsonObject]:
     """Returns the policies that are not built in."""
-    names = [one.policy for one in send_request(state, iam.ListPolicies()) if not one.built_in]
+    names = [row.policy for row in send_request(state, iam.ListPolicies()) if not row.built_in]
     return {name: json.loads(send_request(state, iam.GetPolicy(name)).document) for name in names}
 
 
 def read_policy_details(state: Path | None) -> dict[str, EntityDetails | None]:
     """Returns the details of those policies that have any."""
-    found = send_request(state, iam.ListPolicies())
-    return {one.policy: one.details for one in found if _details_of(one)}
+    rows = send_request(state, iam.ListPolicies())
+    return {row.policy: row.details for row in rows if _details_of(row)}
 
 
 def read_accounts(state: Path | None) -> dict[str, DeclaredAccount]:
     """Returns all accounts, including `root`."""
-    found = send_request(state, buckets.ListAccounts())
-    return {one.account: DeclaredAccount(quota=_quota_of(one)) for one in found}
+    rows = send_request(state, buckets.ListAccounts())
+    return {row.account: DeclaredAccount(quota=_quota_of(row)) for row in rows}
 
 
 def read_groups(state: Path | None) -> dict[str, DeclaredGroup]:
     """Returns the groups."""
     return {
-        one.group: DeclaredGroup(
-            policies=tuple(sorted(one.policies)),
-            disabled=one.disabled,
-            inline_policies=_read_inline(state, "group", one.group, one.inline_policies),
-            details=_details_of(one),
+        row.group: DeclaredGroup(
+            policies=tuple(sorted(row.policies)),
+            disabled=row.disabled,
+            inline_policies=_read_inline(state, "group", row.group, row.inline_policies),
+            details=_details_of(row),
         )
-        for one in send_request(state, groups.ListGroups())
+        for row in send_request(state, groups.ListGroups())
     }
 
 
@@ -81,18 +81,18 @@ def read_users(state: Path | None) -> dict[str, DeclaredUser]:
             disabled=key.disabled,
         )
     return {
-        one.user: DeclaredUser(
-            account=one.account,
-            policies=tuple(sorted(one.policies)),
-            groups=tuple(sorted(one.groups)),
-            disabled=one.disabled,
-            quota=_quota_of(one),
-            password=UNSET if one.has_password else None,
-            keys=keys.get(one.user, {}),
-            inline_policies=_read_inline(state, "user", one.user, one.inline_policies),
-            details=_details_of(one),
+        row.user: DeclaredUser(
+            account=row.account,
+            policies=tuple(sorted(row.policies)),
+            groups=tuple(sorted(row.groups)),
+            disabled=row.disabled,
+            quota=_quota_of(row),
+            password=UNSET if row.has_password else None,
+            keys=keys.get(row.user, {}),
+            inline_policies=_read_inline(state, "user", row.user, row.inline_policies),
+            details=_details_of(row),
         )
-        for one in send_request(state, iam.ListUsers())
+        for row in send_request(state, iam.ListUsers())
     }
 
 
@@ -104,70 +104,70 @@ def without_ldap(users: dict[str, DeclaredUser]) -> dict[str, DeclaredUser]:
 def read_roles(state: Path | None) -> dict[str, DeclaredRole]:
     """Returns the roles."""
     return {
-        one.role: DeclaredRole(
-            account=one.account,
-            trust_policy=json.loads(one.trust_policy),
-            max_session_seconds=one.max_session_seconds,
-            policies=one.policies,
-            inline_policies=_read_inline(state, "role", one.role, one.inline_policies),
-            details=_details_of(one),
+        row.role: DeclaredRole(
+            account=row.account,
+            trust_policy=json.loads(row.trust_policy),
+            max_session_seconds=row.max_session_seconds,
+            policies=row.policies,
+            inline_policies=_read_inline(state, "role", row.role, row.inline_policies),
+            details=_details_of(row),
         )
-        for one in send_request(state, roles.ListRoles())
+        for row in send_request(state, roles.ListRoles())
     }
 
 
 def read_providers(state: Path | None) -> dict[str, DeclaredProvider]:
     """Returns the OpenID Connect providers."""
-    found = send_request(state, providers.ListProviders())
-    return {one.provider: DeclaredProvider(settings=one.settings) for one in found}
+    rows = send_request(state, providers.ListProviders())
+    return {row.provider: DeclaredProvider(settings=row.settings) for row in rows}
 
 
 def read_remotes(state: Path | None) -> dict[str, DeclaredRemote]:
     """Returns the remotes."""
     return {
-        one.remote: DeclaredRemote(
-            replace(one.settings, accounts=tuple(sorted(one.settings.accounts)))
+        row.remote: DeclaredRemote(
+            replace(row.settings, accounts=tuple(sorted(row.settings.accounts)))
         )
-        for one in send_request(state, remotes.ListRemotes())
+        for row in send_request(state, remotes.ListRemotes())
     }
 
 
 def read_tiers(state: Path | None) -> dict[str, tiers.TierLocation]:
     """Returns the tiers."""
-    return {one.tier: one.location for one in send_request(state, tiers.ListTiers())}
+    return {row.tier: row.location for row in send_request(state, tiers.ListTiers())}
 
 
 def read_targets(state: Path | None) -> dict[str, DeclaredTarget]:
     """Returns the notification targets. Their URLs lack the query, which may hold a secret."""
     return {
-        one.name: DeclaredTarget(
-            replace(one.settings, accounts=tuple(sorted(one.settings.accounts)))
+        row.name: DeclaredTarget(
+            replace(row.settings, accounts=tuple(sorted(row.settings.accounts)))
         )
-        for one in send_request(state, ListTargets())
+        for row in send_request(state, ListTargets())
     }
 
 
 def read_buckets(state: Path | None) -> dict[str, DeclaredBucket]:
     """Returns the buckets with accounts, quotas and `dedup`. `read_settings` costs a request for each setting."""
     return {
-        one.bucket: DeclaredBucket(account=one.account, quota=_quota_of(one), dedup=one.dedup)
-        for one in send_request(state, buckets.ListAllBuckets())
+        row.bucket: DeclaredBucket(account=row.account, quota=_quota_of(row), dedup=row.dedup)
+        for row in send_request(state, buckets.ListAllBuckets())
     }
 
 
 def read_settings(state: Path | None, bucket: str, names: Iterable[str]) -> dict[str, Any]:
     """Returns the named settings of a bucket. Those that it does not have are None."""
-    found = dict.fromkeys(names)
-    for name in found:
+    values = dict.fromkeys(names)
+    for name in values:
         setting = BUCKET_SETTINGS[name]
         try:
-            found[name] = setting.parse(
+            values[name] = setting.parse(
                 send_s3(state, "GET", bucket, query={setting.query: ""}).body
             )
         except S3Refusal as error:
             if error.status != 404:
                 raise
-    return found
+    return values
 
 
 def _read_inline(

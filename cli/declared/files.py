@@ -37,7 +37,9 @@ class _Loader(yaml.SafeLoader):
 
 def _construct_scalar(loader: _Loader, node: Any) -> object:
     text = loader.construct_scalar(node)
-    return int(text) if re.fullmatch("0|-?[1-9][0-9]*", text) else _BOOLEANS.get(text.lower(), text)
+    if re.fullmatch("0|-?[1-9][0-9]*", text):
+        return int(text)
+    return _BOOLEANS.get(text.lower(), text)
 
 
 for _kind in ("bool", "float", "int", "timestamp"):
@@ -60,27 +62,33 @@ def read_declaration(path: Path) -> Declaration:
 
 
 def _convert(content: object) -> Declaration:
-    """Validates each entry by itself first, because msgspec's errors do not name the keys of a mapping."""
-    for section, entries in content.items() if isinstance(content, dict) else ():
-        for name, entry in entries.items() if isinstance(entries, dict) else ():
-            try:
-                msgspec.convert({section: {name: entry}}, Declaration)
-            except msgspec.ValidationError as error:
-                raise ValueError(str(error).replace("[...]", f".{name}", 1)) from error
+    if isinstance(content, dict):
+        for section, entries in content.items():
+            if isinstance(entries, dict):
+                _validate_entries(section, entries)
     return msgspec.convert(content, Declaration)
+
+
+def _validate_entries(section: object, entries: Mapping[object, object]) -> None:
+    """Validates each entry by itself, because msgspec's errors do not name the keys of a mapping."""
+    for name, entry in entries.items():
+        try:
+            msgspec.convert({section: {name: entry}}, Declaration)
+        except msgspec.ValidationError as error:
+            raise ValueError(str(error).replace("[...]", f".{name}", 1)) from error
 
 
 def resolve_secret(source: SecretSource, directory: Path, environment: Mapping[str, str]) -> str:
     """Returns a secret. A relative file is in `directory`, and its final line break is ignored. Raises ConfigError."""
     try:
-        secret = (
-            (directory / source.file).read_text()
-            if source.file
-            else environment.get(source.env, "")
-        )
+        if source.file:
+            secret = (directory / source.file).read_text()
+        else:
+            secret = environment.get(source.env, "")
     except (OSError, ValueError) as error:
         raise ConfigError(f"the secret in {source.file} cannot be read: {error}") from error
-    if not (secret := secret.rstrip("\r\n")):
+    secret = secret.rstrip("\r\n")
+    if not secret:
         raise ConfigError(f"the secret in {source.file or f'${source.env}'} is missing or empty")
     return secret
 

@@ -21,7 +21,7 @@ from cli.declared.model import (
     DeclaredUser,
     JsonObject,
 )
-from cli.declared.steps import DeclarationPlan, diff, given
+from cli.declared.steps import DeclarationPlan, diff, diff_if_changed, given
 from cluster.admin.api import buckets, groups, iam, inline_policies as inline, providers, roles
 from cluster.admin.api.details import EntityDetails, UpdateDetails
 from cluster.base.errors import ConfigError
@@ -55,16 +55,16 @@ def plan_encryption_keys(plan: DeclarationPlan, declared: tuple[str, ...]) -> No
 
 def plan_policies(plan: DeclarationPlan, declared: Mapping[str, JsonObject]) -> None:
     """Plans the policies."""
-    found = current.read_policies(plan.state)
+    existing = current.read_policies(plan.state)
     for name, policy in declared.items():
         subject = f"policy {name}"
-        old = found.get(name)
+        old = existing.get(name)
         request = iam.SetPolicy(name, policy_text(subject, policy))
         if policy != old:
             plan.add(
                 "change" if old else "create", subject, request, *diff("document", old, policy)
             )
-    for name in plan.pruned(found, declared):
+    for name in plan.pruned(existing, declared):
         plan.add("delete", f"policy {name}", iam.RemovePolicy(name))
 
 
@@ -72,9 +72,9 @@ def plan_policy_details(
     plan: DeclarationPlan, declared: Mapping[str, EntityDetails | None]
 ) -> None:
     """Plans the paths, descriptions and tags of policies."""
-    found = current.read_policy_details(plan.state)
-    for name in (*declared, *plan.pruned(found, declared)):
-        _plan_details(plan, "policy", name, found.get(name), declared.get(name))
+    existing = current.read_policy_details(plan.state)
+    for name in (*declared, *plan.pruned(existing, declared)):
+        _plan_details(plan, "policy", name, existing.get(name), declared.get(name))
 
 
 def _plan_details(
@@ -122,52 +122,52 @@ def _plan_holder(
 
 def plan_accounts(plan: DeclarationPlan, declared: Mapping[str, DeclaredAccount | None]) -> None:
     """Plans the accounts."""
-    found = current.read_accounts(plan.state)
+    existing = current.read_accounts(plan.state)
     for name, entry in declared.items():
         subject = f"account {name}"
-        old = found.get(name)
+        old = existing.get(name)
         new = entry or DeclaredAccount()
         if old is None:
             plan.add("create", subject, buckets.CreateAccount(name))
         plan.set_quota(
             subject, old.quota if old else None, new.quota, partial(buckets.SetAccountQuota, name)
         )
-    for name in plan.pruned(found, [*declared, DEFAULT_ACCOUNT]):
+    for name in plan.pruned(existing, [*declared, DEFAULT_ACCOUNT]):
         plan.add("delete", f"account {name}", buckets.RemoveAccount(name))
 
 
 def plan_groups(plan: DeclarationPlan, declared: Mapping[str, DeclaredGroup | None]) -> None:
     """Plans the groups."""
-    found = current.read_groups(plan.state)
+    existing = current.read_groups(plan.state)
     for name, entry in declared.items():
         subject = f"group {name}"
-        old = found.get(name, DeclaredGroup())
+        old = existing.get(name, DeclaredGroup())
         new = entry or DeclaredGroup()
-        if name not in found:
+        if name not in existing:
             plan.add("create", subject, groups.AddGroup(name))
         _plan_holder(plan, "group", name, old, new)
         plan.set_disabled(
             subject, old.disabled, new.disabled, groups.DisableGroup(name), groups.EnableGroup(name)
         )
-    for name in plan.pruned(found, declared):
+    for name in plan.pruned(existing, declared):
         plan.add("delete", f"group {name}", groups.RemoveGroup(name))
 
 
 def plan_users(plan: DeclarationPlan, declared: Mapping[str, DeclaredUser | None]) -> None:
     """Plans the users and their keys."""
-    found = current.read_users(plan.state)
-    check_key_owners(found, declared)
+    existing = current.read_users(plan.state)
+    check_key_owners(existing, declared)
     for name, entry in declared.items():
-        plan_user(plan, name, found.get(name), entry or DeclaredUser())
-    for name in plan.pruned(current.without_ldap(found), declared):
+        plan_user(plan, name, existing.get(name), entry or DeclaredUser())
+    for name in plan.pruned(current.without_ldap(existing), declared):
         plan.add("delete", f"user {name}", iam.RemoveUser(name))
 
 
 def check_key_owners(
-    found: Mapping[str, DeclaredUser], declared: Mapping[str, DeclaredUser | None]
+    existing: Mapping[str, DeclaredUser], declared: Mapping[str, DeclaredUser | None]
 ) -> None:
     """Raises ConfigError if a key is declared for another user than the one who has it."""
-    owners = {key: name for name, user in found.items() for key in given(user.keys, {})}
+    owners = {key: name for name, user in existing.items() for key in given(user.keys, {})}
     for name, entry in declared.items():
         for key in given((entry or DeclaredUser()).keys, {}):
             if owners.setdefault(key, name) != name:
@@ -175,12 +175,12 @@ def check_key_owners(
 
 
 def plan_user(
-    plan: DeclarationPlan, name: str, found: DeclaredUser | None, new: DeclaredUser
+    plan: DeclarationPlan, name: str, existing: DeclaredUser | None, new: DeclaredUser
 ) -> None:
     """Plans one user and its keys."""
     subject = f"user {name}"
-    old = found or DeclaredUser(password=None)
-    if found is None:
+    old = existing or DeclaredUser(password=None)
+    if existing is None:
         plan.add("create", subject, iam.AddUser(name, account=given(new.account, "")))
     elif new.account not in {UNSET, old.account}:
         raise ConfigError(f"{subject}: it is in account {old.account}, and cannot be moved")
@@ -207,19 +207,20 @@ def plan_user(
 
 
 def _plan_key(
-    plan: DeclarationPlan, user: str, key_id: str, found: DeclaredKey | None, new: DeclaredKey
+    plan: DeclarationPlan, user: str, key_id: str, existing: DeclaredKey | None, new: DeclaredKey
 ) -> None:
     subject = f"key {key_id}"
-    old = found or DeclaredKey()
-    expires = given(new.expires, old.expires or None)
-    policy = given(new.policy, old.policy or None)
+    old = existing or DeclaredKey()
+    old_expires = old.expires or None
+    old_policy = old.policy or None
+    expires = given(new.expires, old_expires)
+    policy = given(new.policy, old_policy)
     expires_ms = round(expires.timestamp() * 1000) if expires else None
     text = "" if policy is None else policy_text(subject, policy)
-    limits = diff("policy", old.policy, policy) if policy != (old.policy or None) else []
-    if expires != (old.expires or None):
-        limits += diff("expires", old.expires, expires)
-    secret = plan.secret(new.secret) if new.secret else ""
-    if found is None:
+    limits = diff_if_changed("policy", old_policy, policy)
+    limits += diff_if_changed("expires", old_expires, expires)
+    secret = plan.optional_secret(new.secret)
+    if existing is None:
         if expires and expires <= plan.now:  # it cannot be created, and nobody could use it
             return
         if not secret:
@@ -242,33 +243,35 @@ def _plan_key(
 
 def plan_roles(plan: DeclarationPlan, declared: Mapping[str, DeclaredRole | None]) -> None:
     """Plans the roles."""
-    found = current.read_roles(plan.state)
+    existing = current.read_roles(plan.state)
     for name, entry in declared.items():
-        _plan_role(plan, name, found.get(name), entry or DeclaredRole())
-    for name in plan.pruned(found, declared):
+        _plan_role(plan, name, existing.get(name), entry or DeclaredRole())
+    for name in plan.pruned(existing, declared):
         plan.add("delete", f"role {name}", roles.RemoveRole(name))
 
 
 def _plan_role(
-    plan: DeclarationPlan, name: str, found: DeclaredRole | None, new: DeclaredRole
+    plan: DeclarationPlan, name: str, existing: DeclaredRole | None, new: DeclaredRole
 ) -> None:
     subject = f"role {name}"
-    old = found or DeclaredRole(max_session_seconds=roles.ROLE_SESSION_SECONDS)
-    if found is not None and new.account not in {UNSET, old.account}:
+    old = existing or DeclaredRole(max_session_seconds=roles.ROLE_SESSION_SECONDS)
+    if existing is not None and new.account not in {UNSET, old.account}:
         raise ConfigError(f"{subject}: it is in account {old.account}, and cannot be moved")
     if new.trust_policy is not UNSET and new.trust_policy != old.trust_policy:
         try:
-            validate_trust_policy(text := json.dumps(new.trust_policy))
+            text = json.dumps(new.trust_policy)
+            validate_trust_policy(text)
         except (PolicyError, TypeError, ValueError) as error:
             raise ConfigError(f"{subject}: the trust policy is invalid: {error}") from error
         details = diff("trust_policy", old.trust_policy, new.trust_policy)
-        if found is None:
+        if existing is None:
             plan.add("create", subject, roles.AddRole(name, text, given(new.account, "")), *details)
         else:
             plan.add("change", subject, roles.SetTrustPolicy(name, text), *details)
-    elif found is None:
+    elif existing is None:
         raise ConfigError(f"{subject}: it does not exist yet, so it needs a `trust_policy`")
-    if (seconds := new.max_session_seconds) is not UNSET and seconds != old.max_session_seconds:
+    seconds = new.max_session_seconds
+    if seconds is not UNSET and seconds != old.max_session_seconds:
         details = diff("max_session_seconds", old.max_session_seconds, seconds)
         plan.add("change", subject, roles.LimitRoleSessions(name, seconds), *details)
     _plan_holder(plan, "role", name, old, new)
@@ -276,26 +279,32 @@ def _plan_role(
 
 def plan_providers(plan: DeclarationPlan, declared: Mapping[str, DeclaredProvider]) -> None:
     """Plans the OpenID Connect providers."""
-    found = current.read_providers(plan.state)
+    existing = current.read_providers(plan.state)
     for name, new in declared.items():
-        subject = f"provider {name}"
-        old = found[name].settings if name in found else None
-        settings = replace(
-            new.settings,
-            account=new.settings.account or DEFAULT_ACCOUNT,
-            tags=new.settings.tags or UNSET,
-        )
-        secret = plan.secret(new.client_secret) if new.client_secret else ""
-        details = diff("settings", old, settings) if settings != old else []
-        has_secret = old is not None and plan.has_secret("provider", name, secret)
-        if secret and not has_secret:
-            details.append("+ client_secret (hidden)")
-        elif plan.has_all_secrets and old is not None and not has_secret:
-            details.append("- client_secret")
-        elif details and old is not None and not has_secret:  # the file omits its secret
-            raise ConfigError(f"{subject}: changing it needs its `client_secret`")
-        if details:
-            request = providers.SetProvider(name, settings, secret)
-            plan.add("create" if old is None else "change", subject, request, *details)
-    for name in plan.pruned(found, declared):
+        _plan_provider(plan, name, existing[name].settings if name in existing else None, new)
+    for name in plan.pruned(existing, declared):
         plan.add("delete", f"provider {name}", providers.RemoveProvider(name))
+
+
+def _plan_provider(
+    plan: DeclarationPlan, name: str, old: providers.ProviderSettings | None, new: DeclaredProvider
+) -> None:
+    subject = f"provider {name}"
+    settings = replace(
+        new.settings,
+        account=new.settings.account or DEFAULT_ACCOUNT,
+        tags=new.settings.tags or UNSET,
+    )
+    secret = plan.optional_secret(new.client_secret)
+    details = diff_if_changed("settings", old, settings)
+    secret_differs = bool(secret) if old is None else not plan.has_secret("provider", name, secret)
+    if secret_differs:
+        if secret:
+            details.append("+ client_secret (hidden)")
+        elif plan.has_all_secrets:
+            details.append("- client_secret")
+        elif details:  # replacing the provider would drop the secret that the file omits
+            raise ConfigError(f"{subject}: changing it needs its `client_secret`")
+    if details:
+        request = providers.SetProvider(name, settings, secret)
+        plan.add("create" if old is None else "change", subject, request, *details)

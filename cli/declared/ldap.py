@@ -18,7 +18,7 @@ from cli.client import send_request
 from cli.declared import current
 from cli.declared.identities import check_key_owners, plan_user
 from cli.declared.model import DeclaredLdap, DeclaredUser
-from cli.declared.steps import DeclarationPlan, PlanStep, Verb, diff
+from cli.declared.steps import DeclarationPlan, PlanStep, Verb, diff, diff_if_changed
 from cluster.admin.api import ldap as api
 from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.admin.api.iam import RemoveUser
@@ -32,30 +32,31 @@ _T = TypeVar("_T")
 
 def read_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
     """Returns the directory, with those of its users that have anything of their own."""
-    if (found := send_request(state, api.GetLdap())) is None:
+    directory = send_request(state, api.GetLdap())
+    if directory is None:
         return UNSET
     users = current.read_users(state)
     return DeclaredLdap(
-        settings=found.settings,
-        groups={one.group: one.policies for one in found.groups if not one.is_missing},
+        settings=directory.settings,
+        groups={group.group: group.policies for group in directory.groups if not group.is_missing},
         users={
-            one.dn: replace(users[one.user], account=UNSET)
-            for one in _list_people(state)
-            if one.state != "left" and _has_anything(users.get(one.user))
+            person.dn: replace(users[person.user], account=UNSET)
+            for person in _list_people(state)
+            if person.state != "left" and _has_anything(users.get(person.user))
         },
     )
 
 
 def plan_ldap(plan: DeclarationPlan, declared: DeclaredLdap | None) -> None:
     """Plans the directory. None removes it, but takes its users with it only if the plan prunes."""
-    found = send_request(plan.state, api.GetLdap())
+    directory = send_request(plan.state, api.GetLdap())
     if declared is None:
-        if found is not None:
+        if directory is not None:
             plan.add("delete", _SUBJECT, api.RemoveLdap(force=plan.prunes))
         return
-    settings = _plan_settings(plan, None if found is None else found.settings, declared)
+    settings = _plan_settings(plan, None if directory is None else directory.settings, declared)
     if declared.groups is not UNSET:
-        _plan_groups(plan, found.groups if found else [], declared.groups)
+        _plan_groups(plan, directory.groups if directory else [], declared.groups)
     if declared.users is not UNSET:
         _plan_users(plan, settings.account, declared.users)
 
@@ -67,12 +68,14 @@ def _plan_settings(
     if given is None:
         raise ConfigError(f"{_SUBJECT}: there is none yet, so it needs its `settings`")
     settings = replace(given, account=given.account or DEFAULT_ACCOUNT)
-    password = plan.secret(new.bind_password) if new.bind_password else ""
-    details = diff("settings", old, settings) if settings != old else []
+    password = plan.optional_secret(new.bind_password)
+    details = diff_if_changed("settings", old, settings)
     if details and settings.bind_dn and not password:
         raise ConfigError(f"{_SUBJECT}: creating or changing it needs its `bind_password`")
-    if password and not (old and send_request(plan.state, api.CompareLdapSecret(password))):
-        details.append("+ bind_password (hidden)")
+    if password:
+        is_stored = old and send_request(plan.state, api.CompareLdapSecret(password))
+        if not is_stored:
+            details.append("+ bind_password (hidden)")
     if details:
         plan.add("change" if old else "create", _SUBJECT, api.SetLdap(settings, password), *details)
     return settings
@@ -81,12 +84,14 @@ def _plan_settings(
 def _plan_groups(
     plan: DeclarationPlan, groups: list[api.LdapGroupInfo], declared: Mapping[str, tuple[str, ...]]
 ) -> None:
-    found = {one.group: one.policies for one in sorted(groups, key=lambda one: not one.is_missing)}
+    missing = {group.group: group.policies for group in groups if group.is_missing}
+    present = {group.group: group.policies for group in groups if not group.is_missing}
+    existing = missing | present  # a group that is present hides a missing one with its name
     wanted = _by_normalized_dn(declared)
     spellings = {normalize_dn(dn): dn for dn in declared}
     for dn, names in wanted.items():
         subject = f"LDAP group {dn}"
-        old = found.get(dn, ())
+        old = existing.get(dn, ())
         new = tuple(sorted({*names}))
         if new != old:
             details = diff("policies", old or None, new or None)
@@ -97,7 +102,7 @@ def _plan_groups(
                 *details,
             )
             plan.references.setdefault("policy", {}).update(dict.fromkeys(new, subject))
-    for dn in plan.pruned((one.group for one in groups if not one.is_missing), wanted):
+    for dn in plan.pruned(present, wanted):
         plan.add("delete", f"LDAP group {dn}", api.SetLdapGroup(dn))
 
 
@@ -106,15 +111,17 @@ def _plan_users(
 ) -> None:
     people = _list_people(plan.state)
     spellings = {normalize_dn(dn): dn for dn in declared}
-    names = {one.dn: one.user for one in sorted(people, key=lambda one: one.state != "left")}
-    found = current.read_users(plan.state)
+    # A person who is in the directory hides one with the same name who has left.
+    names = {person.dn: person.user for person in people if person.state == "left"}
+    names |= {person.dn: person.user for person in people if person.state != "left"}
+    existing = current.read_users(plan.state)
     wanted = _by_normalized_dn(declared)
-    check_key_owners(found, {names.get(dn, dn): user for dn, user in wanted.items()})
+    check_key_owners(existing, {names.get(dn, dn): user for dn, user in wanted.items()})
     for dn, user in wanted.items():
         if dn in names:
             if not exact_dn(spellings[dn]).isascii() and spellings[dn] != dn:
                 _check_meaning(plan, spellings[dn], names[dn])
-            plan_user(plan, names[dn], found.get(names[dn]), user or DeclaredUser())
+            plan_user(plan, names[dn], existing.get(names[dn]), user or DeclaredUser())
         else:
             of_user = _NewUserPlan(**attrs.asdict(plan, recurse=False))
             of_user.add_user(spellings[dn])
@@ -122,7 +129,9 @@ def _plan_users(
                 of_user, dn, DeclaredUser(account=account, password=None), user or DeclaredUser()
             )
     present = [
-        one.dn for one in people if one.state != "left" and _has_anything(found.get(one.user))
+        person.dn
+        for person in people
+        if person.state != "left" and _has_anything(existing.get(person.user))
     ]
     for dn in plan.pruned(present, wanted):
         plan.add("delete", f"user {names[dn]}", RemoveUser(names[dn]))
@@ -131,7 +140,9 @@ def _plan_users(
 def _list_people(state: Path | None) -> list[api.LdapUserInfo]:
     """Lists the users, without those whose distinguished name can be mistaken for that of another entry."""
     return [
-        one for one in send_request(state, api.ListLdapUsers()) if one.dn == normalize_dn(one.dn)
+        person
+        for person in send_request(state, api.ListLdapUsers())
+        if person.dn == normalize_dn(person.dn)
     ]
 
 

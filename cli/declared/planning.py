@@ -76,15 +76,18 @@ def _check_references(plan: DeclarationPlan, declaration: Declaration) -> None:
     declared = {"policy": {*(declaration.policies or ())}, "group": {*(declaration.groups or ())}}
     for noun, request in listings.items():
         subjects = plan.references.get(noun, {})
-        if undeclared := subjects.keys() - declared[noun]:
-            try:
-                found = {getattr(one, noun) for one in send_request(plan.state, request)}
-            except AdminError as error:
-                if error.status == 403:
-                    continue
-                raise
-            for name in sorted(undeclared - found):
-                raise ConfigError(f"{subjects[name]}: there is no {noun} {name}")
+        undeclared = subjects.keys() - declared[noun]
+        if not undeclared:
+            continue
+        try:
+            existing = {getattr(row, noun) for row in send_request(plan.state, request)}
+        except AdminError as error:
+            if error.status == 403:
+                continue
+            raise
+        if unknown := undeclared - existing:
+            name = min(unknown)
+            raise ConfigError(f"{subjects[name]}: there is no {noun} {name}")
 
 
 def export_declaration(state: Path | None) -> Declaration:
@@ -115,9 +118,10 @@ def export_declaration(state: Path | None) -> Declaration:
 
 
 def _export_ldap(state: Path | None) -> DeclaredLdap | UnsetType:
-    if (found := read_ldap(state)) is UNSET:
+    directory = read_ldap(state)
+    if directory is UNSET:
         return UNSET
-    return msgspec.structs.replace(found, users=_without_defaults(given(found.users, {})))
+    return msgspec.structs.replace(directory, users=_without_defaults(given(directory.users, {})))
 
 
 def _if_served(read: Callable[[Path | None], _T], state: Path | None) -> _T | UnsetType:

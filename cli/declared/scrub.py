@@ -18,5 +18,6 @@ def read_scrub_window(state: Path | None) -> str | UnsetType:
 def plan_scrub_window(plan: DeclarationPlan, declared: str | None) -> None:
     """Adds the step that changes the window, if that is necessary. Raises ConfigError."""
     new = None if declared is None else str(parse_scrub_window(declared))
-    if new != (old := read_scrub_window(plan.state) or None):
+    old = read_scrub_window(plan.state) or None
+    if new != old:
         plan.add("change", "scrub window", SetScrubWindow(new), *diff("scrub_window", old, new))

@@ -77,15 +77,22 @@ class DeclarationPlan:
     def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:
         """Adds a step that is an admin operation."""
         step = PlanStep(verb, subject, details, partial(send_request, self.state, request))
-        (self.deletions if verb == "delete" else self.changes).append(step)
+        if verb == "delete":
+            self.deletions.append(step)
+        else:
+            self.changes.append(step)
 
-    def pruned(self, found: Iterable[str], declared: Iterable[str]) -> list[str]:
-        """Returns the names to delete."""
-        return sorted({*found} - {*declared}) if self.prunes else []
+    def pruned(self, existing: Iterable[str], declared: Iterable[str]) -> list[str]:
+        """Returns the existing names that are not declared, in order, or none unless the plan prunes."""
+        return sorted({*existing} - {*declared}) if self.prunes else []
 
     def secret(self, source: SecretSource) -> str:
         """Returns a secret. Raises ConfigError."""
         return resolve_secret(source, self.directory, self.environment)
+
+    def optional_secret(self, source: SecretSource | UnsetType) -> str:
+        """Like `secret`, but returns "" if the declaration omits it."""
+        return self.secret(source) if source else ""
 
     def has_secret(
         self, kind: Literal["key", "password", "provider"], name: str, secret: str
@@ -140,10 +147,12 @@ class DeclarationPlan:
         enable: AdminRequest[None],
     ) -> None:
         """Adds the step that disables or enables something, if that is necessary."""
-        if new is not UNSET and new != bool(old):
-            self.add(
-                "change", subject, disable if new else enable, f"{'+' if new else '-'} disabled"
-            )
+        if new is UNSET or new == bool(old):
+            return
+        if new:
+            self.add("change", subject, disable, "+ disabled")
+        else:
+            self.add("change", subject, enable, "- disabled")
 
 
 def given(value: _T | UnsetType, default: _T) -> _T:
@@ -153,9 +162,17 @@ def given(value: _T | UnsetType, default: _T) -> _T:
 
 def diff(name: str, old: object, new: object) -> list[str]:
     """Returns the lines of two values in YAML, marked with "- ", "+ " or two spaces. None and UNSET have no lines."""
-    before, after = (
-        [] if value is None or value is UNSET else format_yaml({name: value}).splitlines()
-        for value in (old, new)
-    )
-    lines = list(difflib.unified_diff(before, after, lineterm="", n=4))[2:]
-    return [f"{line[0]} {line[1:]}" for line in lines if not line.startswith("@@")]
+    lines = difflib.unified_diff(_yaml_lines(name, old), _yaml_lines(name, new), lineterm="", n=4)
+    without_file_names = list(lines)[2:]
+    return [f"{line[0]} {line[1:]}" for line in without_file_names if not line.startswith("@@")]
+
+
+def diff_if_changed(name: str, old: object, new: object) -> list[str]:
+    """Like `diff`, but has no lines for equal values, even if their YAML differs, as with the order of keys."""
+    return [] if old == new else diff(name, old, new)
+
+
+def _yaml_lines(name: str, value: object) -> list[str]:
+    if value is None or value is UNSET:
+        return []
+    return format_yaml({name: value}).splitlines()
