@@ -106,7 +106,8 @@ class ClientStats:
     def add(self, kind: str, seconds: float, error: str, tries: int = 1) -> None:
         """Records an operation."""
         self.operations[kind] += 1
-        self.failed_first += bool(error) or tries > 1
+        if error or tries > 1:
+            self.failed_first += 1
         self.longest_seconds = max(self.longest_seconds, seconds)
         if error:
             self.errors[f"{kind}: {error}"] += 1
@@ -199,17 +200,18 @@ class ChaosClient(threading.Thread):
 
     def read(self, key: str) -> bool:
         """Reads a key, and checks the response. Returns False if all attempts have failed."""
-        (status, body, _), _ = self._request("get", "GET", f"/{self.bucket}/{key}")
-        if status in {200, 404}:
-            self.records.check_body(key, body if status == 200 else None)
-        return status in {200, 404}
+        reply, _ = self._request("get", "GET", f"/{self.bucket}/{key}")
+        if reply.status not in {200, 404}:
+            return False
+        self.records.check_body(key, reply.body if reply.status == 200 else None)
+        return True
 
     def _list(self) -> None:
         query = f"list-type=2&max-keys=1000&prefix={self._number}%2F"
-        (status, body, _), _ = self._request("list", "GET", f"/{self.bucket}", query=query)
-        if status == 200 and b"<IsTruncated>false" in body:
-            found = _LISTED.findall(body)
-            self.records.check_listing({unescape(key.decode()): int(size) for key, size in found})
+        reply, _ = self._request("list", "GET", f"/{self.bucket}", query=query)
+        if reply.status == 200 and b"<IsTruncated>false" in reply.body:
+            listed = _LISTED.findall(reply.body)
+            self.records.check_listing({unescape(key.decode()): int(size) for key, size in listed})
 
     def _connect(self, attempt: int) -> ClientConnection:
         """Chooses a node that is not drained, and closes the connections to drained nodes."""
@@ -233,7 +235,7 @@ class ChaosClient(threading.Thread):
     ) -> tuple[HttpReply, int]:
         """Sends a request with retries. Returns the last response, and the number of attempts."""
         begun = time.monotonic()
-        at = self._rng.randrange(len(self._nodes))
+        first_node = self._rng.randrange(len(self._nodes))
         pause = _FIRST_PAUSE
         reply = HttpReply()
         error = ""
@@ -241,12 +243,13 @@ class ChaosClient(threading.Thread):
         for tries in range(1, _TRIES + 1):
             try:
                 request = HttpRequest(method, path, query, body, headers or {})
-                reply = self._connect(at + tries).send(request)
+                reply = self._connect(first_node + tries).send(request)
                 status = reply.status
                 is_expected = status in {200, 204} or (status == 404 and method == "GET")
                 error = "" if is_expected else f"status {status}"
             except (OSError, http.client.HTTPException) as problem:
-                reply, error = HttpReply(), type(problem).__name__
+                reply = HttpReply()
+                error = type(problem).__name__
             if not error or 400 <= reply.status < 500:
                 break
             time.sleep(pause * (0.5 + self._rng.random()))

@@ -70,16 +70,16 @@ class ChaosCluster:
         return KeyPair(access_key=pair["access_key"], secret_key=pair["secret_key"])
 
     def drives(self) -> list[ChaosDrive]:
-        """Returns the drives that belong to an erasure set, sorted by path."""
+        """Returns the drives that hold objects, sorted by path."""
         rows = [row for row in self.status().drives if row.set is not None]
         nodes = {node.directory: node for node in self.nodes}
         return [
             ChaosDrive(row.drive, nodes[Path(row.path).parent], Path(row.path))
-            for row in sorted(rows, key=lambda one: one.path)
+            for row in sorted(rows, key=lambda row: row.path)
         ]
 
     def choose_drive(self) -> ChaosDrive:
-        """Returns a random drive that belongs to an erasure set."""
+        """Returns a random drive that holds objects."""
         return self.rng.choice(self.drives())
 
     def start_scrub(self, node: LocalNode) -> None:
@@ -94,14 +94,14 @@ class ChaosCluster:
 
     def _is_scrubbed(self) -> bool:
         """Returns whether all drives were scrubbed since the last corruption, which is undetected until then."""
-        if self._scrubs_before is not None:
-            scrubs = self._finished_scrubs()
-            before = self._scrubs_before
-            if len(scrubs) < NODES * DRIVES or any(
-                scrubs[name] == before.get(name) for name in scrubs
-            ):
-                return False
-            self._scrubs_before = None
+        before = self._scrubs_before
+        if before is None:
+            return True
+        scrubs = self._finished_scrubs()
+        scrubbed_again = [name for name, begun_ms in scrubs.items() if begun_ms != before.get(name)]
+        if len(scrubs) < NODES * DRIVES or len(scrubbed_again) < len(scrubs):
+            return False
+        self._scrubs_before = None
         return True
 
     def status(self) -> ClusterStatus:
@@ -150,13 +150,15 @@ class ChaosCluster:
             )
 
         progress = 0.0
-        while (recovered := self.wait(has_recovered)) is None and self._scrubs_before is not None:
+        while True:
+            recovered = self.wait(has_recovered)
+            if recovered is not None or self._scrubs_before is None:
+                return recovered
             before = progress
             with suppress(OSError):  # no node answers
                 progress = self.status().scrub.progress or 0.0
             if progress <= before:
-                break
-        return recovered
+                return None
 
 
 def _is_healthy(status: ClusterStatus) -> bool:

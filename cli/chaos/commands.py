@@ -113,9 +113,8 @@ def chaos_node() -> None:
 def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
     """Returns the state directory. Exits unless faults may be injected into its store."""
     state = require_state(state, _ONLY_LOCAL)
-    if not i_may_lose_data and not any(
-        (directory / faults.MARK).exists() for directory in state.absolute().parents
-    ):
+    marks = (directory / faults.MARK for directory in state.absolute().parents)
+    if not i_may_lose_data and not any(mark.exists() for mark in marks):
         fail(
             f"the store of {state} was not made by `storectl chaos`: add --i-may-lose-data if you want to break it",
             exits.CONFIG,
@@ -153,11 +152,11 @@ def _drive_command(name: str, help_text: str, work: Callable[[_Drive], None]) ->
     @NAMED_STATE
     def command(*, drive: str, i_may_lose_data: bool, state: Path | None) -> None:
         directory = _find_store(state, i_may_lose_data=i_may_lose_data)
-        found = _find_drive(directory, drive)
+        chosen = _find_drive(directory, drive)
         try:
-            work(found)
+            work(chosen)
         except (OSError, AdminError) as error:
-            fail(f"{found.directory}: {error}", exits.FAILED)
+            fail(f"{chosen.directory}: {error}", exits.FAILED)
 
 
 def _on_directory(work: Callable[[Path], None]) -> Callable[[_Drive], None]:

@@ -30,7 +30,9 @@ def start_copy(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     shutil.copytree(original.directory, copy.directory, ignore=shutil.ignore_patterns(SOCKET))
     try:
         original.start()
-        if cluster.wait(lambda status: original.is_ready() and all(n.is_up for n in status.nodes)):
+        if cluster.wait(
+            lambda status: original.is_ready() and all(node.is_up for node in status.nodes)
+        ):
             time.sleep(_SEEN_SECONDS)
             _expect_refusal(cluster, copy, "runs")
             _kill(original)

@@ -65,7 +65,7 @@ def show_verdict(verdict: Verdict) -> None:
             failed = fault.stats.failed_first
             paragraph(f"requests that failed at the first attempt in a {fault.what}: {failed}")
     outcomes = ", ".join(
-        f"{n} {outcome}" for outcome, n in sorted(verdict.version_outcomes.items())
+        f"{times} {outcome}" for outcome, times in sorted(verdict.version_outcomes.items())
     )
     paragraph(f"operations on versions, without retries, checked for linearizability: {outcomes}")
     paragraph(

@@ -31,7 +31,7 @@ def grow_and_shrink(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     name = f"node{extra.number}"
 
     def has_share(layout: LayoutInfo) -> bool:
-        return any(p.node_name == name for one in layout.sets for p in one.positions)
+        return any(position.node_name == name for row in layout.sets for position in row.positions)
 
     try:
         write_private(token, send_request(host.state, CreateJoinToken(1, 3600)).token.encode())
@@ -60,7 +60,7 @@ def grow_and_shrink(cluster: ChaosCluster, drive: ChaosDrive) -> None:
 
 
 def _is_settled(layout: LayoutInfo) -> bool:
-    return not layout.is_system_changing and not any(one.moves for one in layout.sets)
+    return not layout.is_system_changing and not any(row.moves for row in layout.sets)
 
 
 def _wait(

@@ -115,7 +115,7 @@ def _on_many_drives(kind: DriveFaultKind, state: str, counts: Sequence[int]) -> 
         drives = cluster.rng.sample(cluster.drives(), cluster.rng.choice(counts))
         for drive in drives:
             faults.pretend(drive.node.state, drive.name, kind)
-        cluster.wait(lambda status: any(_state_of(status, one) == state for one in drives))
+        cluster.wait(lambda status: any(_state_of(status, drive) == state for drive in drives))
         time.sleep(5)
         for drive in drives:
             faults.pretend(drive.node.state, drive.name, "none")

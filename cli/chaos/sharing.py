@@ -4,9 +4,8 @@ from cli.chaos.clients import SIZES, ChaosClient
 from cli.chaos.records import Content
 
 _CONTENTS = 4  # of each size, at a time
-_WRITES_PER_CONTENT = (
-    50  # then a new one replaces the oldest, which abandoned keys may keep for ever
-)
+# After so many writes, a new content replaces the oldest, which abandoned keys may keep for ever.
+_WRITES_PER_CONTENT = 50
 
 
 class SharingClient(ChaosClient):

@@ -16,7 +16,8 @@ from cluster.state.directory import ENDPOINT_FILE, NODE_FILE
 from cluster.state.durable_files import create_directory, write_private
 from storectl.__main__ import STORECTL_COMMAND
 
-DRIVES, CODE = 2, "4+2"  # for three nodes
+DRIVES = 2  # of each node
+CODE = "4+2"  # for three nodes
 _ONE_WORKER = {"STORECTL_NODE_WORKERS": "1"}  # by default each node would take all cores
 _START_SECONDS = 120.0
 _POLL_SECONDS = 0.1

@@ -77,10 +77,10 @@ def _find_endpoint(state: Path, pid: int) -> str:
     The file may have been written by another process, running or killed.
     """
     try:
-        found = json.loads((state / ENDPOINT_FILE).read_text())
+        published = json.loads((state / ENDPOINT_FILE).read_text())
     except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
         return ""
-    return str(found["s3"]) if found["pid"] == pid else ""
+    return str(published["s3"]) if published["pid"] == pid else ""
 
 
 def read_admin_url(state: Path) -> str:
@@ -91,21 +91,19 @@ def read_admin_url(state: Path) -> str:
 def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
     """Writes a shell script that points S3 clients and storectl to the node."""
     keys = json.loads((state / CREDENTIALS_FILE).read_text())
-    path, values = (
-        directory / "env",
-        {
-            "AWS_ENDPOINT_URL": endpoint,
-            "AWS_DEFAULT_REGION": "us-east-1",
-            "AWS_ACCESS_KEY_ID": keys["access_key"],
-            "AWS_SECRET_ACCESS_KEY": keys["secret_key"],
-            "MC_HOST_storectl": endpoint.replace(
-                "//", f"//{keys['access_key']}:{keys['secret_key']}@", 1
-            ),
-            "STORECTL_STATE": str(state.absolute()),
-            "STORECTL_ACCESS_KEY": keys["access_key"],  # for `migrate`
-            "STORECTL_SECRET_KEY": keys["secret_key"],
-        },
-    )
+    path = directory / "env"
+    values = {
+        "AWS_ENDPOINT_URL": endpoint,
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_ACCESS_KEY_ID": keys["access_key"],
+        "AWS_SECRET_ACCESS_KEY": keys["secret_key"],
+        "MC_HOST_storectl": endpoint.replace(
+            "//", f"//{keys['access_key']}:{keys['secret_key']}@", 1
+        ),
+        "STORECTL_STATE": str(state.absolute()),
+        "STORECTL_ACCESS_KEY": keys["access_key"],  # for `migrate`
+        "STORECTL_SECRET_KEY": keys["secret_key"],
+    }
     lines = [f"export {name}={shlex.quote(value)}\n" for name, value in values.items()]
     lines.append(f'export PATH="$PATH":{shlex.quote(sysconfig.get_path("scripts"))}\n')
     lines.append("unset STORECTL_ENDPOINT STORECTL_PROFILE STORECTL_TOKEN AWS_SESSION_TOKEN\n")
@@ -148,7 +146,7 @@ Ctrl-C stops it; `make start` restarts it with the same data.
 
 def _describe_store(state: Path) -> str:
     with contextlib.suppress(AdminError, OSError):
-        places = [Path(one.path).parent for one in send_request(state, ListDrives())]
+        places = [Path(drive.path).parent for drive in send_request(state, ListDrives())]
         if places == [_DIRECTORY.absolute()] * 6 and send_request(state, GetLayout()).code == "4+2":
             return (
                 f"one node, six directories as drives under {_DIRECTORY}/, erasure code 4+2.\n"

@@ -63,33 +63,50 @@ def find_violation(history: Iterable[KeyOperation], max_states: int = MAX_STATES
 
 def _prepare(history: Sequence[KeyOperation]) -> list[KeyOperation]:
     """Drops irrelevant operations, and lists the candidate versions of each write of unknown outcome."""
-    seen: dict[tuple[str, Hashable], dict[str, None]] = defaultdict(dict)  # ordered sets of ids
-    has_content: dict[str, bool] = defaultdict(bool)  # whether any response showed it
-    for operation in history:
-        for version_id, fields in operation.sightings() if operation.is_definite else ():
-            has_content[version_id] |= "content" in fields
-            for field in fields.items():
-                seen[field][version_id] = None
-    claimed = {NULL, *(name for op in history if isinstance(op, Put) for name in op.version_ids)}
-    unidentified = [name for name, is_shown in has_content.items() if not is_shown]
+    seen = _Sightings(history)
     prepared: list[KeyOperation] = []
     for op in history:
-        if op.outcome is Outcome.FAILED or (
-            isinstance(op, Read | ListedVersions) and not op.is_definite
-        ):
+        is_unanswered_read = isinstance(op, Read | ListedVersions) and not op.is_definite
+        if op.outcome is Outcome.FAILED or is_unanswered_read:
             continue
         if isinstance(op, Put) and not op.version_ids:
-            unclaimed = [
-                n for n in (*seen["content", op.content], *unidentified) if n not in claimed
-            ]
-            prepared.append(attrs.evolve(op, version_ids=[*unclaimed, NULL]))
+            prepared.append(attrs.evolve(op, version_ids=seen.may_be_created_by(op)))
         elif isinstance(op, Update) and not op.is_definite and op.attribute in {"tags", "acl"}:
             # Unlike a lock, these attributes have no effect on other operations.
-            ids = [n for n in seen[op.attribute, op.value] if op.is_current or n in op.version_ids]
-            prepared.append(attrs.evolve(op, version_ids=ids))
+            prepared.append(attrs.evolve(op, version_ids=seen.may_be_changed_by(op)))
         else:
             prepared.append(op)
     return prepared
+
+
+class _Sightings:
+    """What the responses of a history have shown of its versions."""
+
+    def __init__(self, history: Sequence[KeyOperation]) -> None:
+        # For each field and value, the ids of the versions that had it. The inner dictionaries are ordered sets.
+        self._with_field: dict[tuple[str, Hashable], dict[str, None]] = defaultdict(dict)
+        self._claimed = {NULL}  # the ids that are known to come from a certain write
+        has_content: dict[str, bool] = defaultdict(bool)  # whether any response showed it
+        for op in history:
+            if isinstance(op, Put):
+                self._claimed.update(op.version_ids)
+            if not op.is_definite:
+                continue
+            for version_id, fields in op.sightings():
+                has_content[version_id] |= "content" in fields
+                for field in fields.items():
+                    self._with_field[field][version_id] = None
+        self._unidentified = [name for name, is_shown in has_content.items() if not is_shown]
+
+    def may_be_created_by(self, put: Put) -> list[str]:
+        """Returns the ids of the versions that a write of unknown outcome may have created."""
+        candidates = (*self._with_field["content", put.content], *self._unidentified)
+        return [*(name for name in candidates if name not in self._claimed), NULL]
+
+    def may_be_changed_by(self, update: Update) -> list[str]:
+        """Returns the ids of the versions that showed the value of an update, and that it may have addressed."""
+        candidates = self._with_field[update.attribute, update.value]
+        return [name for name in candidates if update.is_current or name in update.version_ids]
 
 
 class _Search:
@@ -102,25 +119,26 @@ class _Search:
         self._older = _older_neighbours(operations)
         witnesses: dict[str, int] = defaultdict(int)
         self._reads = self._conditional = 0
-        for at, op in enumerate(self.operations):
+        for index, op in enumerate(self.operations):
             if isinstance(op, Read | ListedVersions) or op.outcome is Outcome.REFUSED:
-                self._reads |= 1 << at
+                self._reads |= 1 << index
             if isinstance(op, Put) and op.if_absent:
-                self._conditional |= 1 << at
-            for version_id, _ in op.sightings() if op.is_definite else ():
-                witnesses[version_id] |= 1 << at
+                self._conditional |= 1 << index
+            if op.is_definite:
+                for version_id, _ in op.sightings():
+                    witnesses[version_id] |= 1 << index
         self._after = {  # for an operation, the bitmap of those that it must follow
-            at: witnesses[op.version_id] & ~(1 << at)
-            for at, op in enumerate(self.operations)
-            if isinstance(op, Remove) and op.version_id != NULL and not self._reads >> at & 1
+            index: witnesses[op.version_id] & ~(1 << index)
+            for index, op in enumerate(self.operations)
+            if isinstance(op, Remove) and op.version_id != NULL and not _has_bit(self._reads, index)
         }
-        self._removals = sum(1 << at for at in self._after)
+        self._removals = sum(1 << index for index in self._after)
         equals: dict[Hashable, int] = defaultdict(int)
-        for at, op in enumerate(self.operations):
+        for index, op in enumerate(self.operations):
             if isinstance(op, Put) and not op.is_definite:
                 kind = op.content, tuple(op.version_ids), op.if_absent, op.modes
-                self._after[at] = equals[kind]
-                equals[kind] |= 1 << at
+                self._after[index] = equals[kind]
+                equals[kind] |= 1 << index
 
     def is_complete(self, done: int) -> bool:
         """Returns whether all definite operations are linearized."""
@@ -130,13 +148,15 @@ class _Search:
         """Greedily linearizes all operations that cannot benefit from a later position."""
         while not self.is_complete(done):
             before = done
-            # A conditional write depends on the current version without showing which one that is.
-            eager = self._reads | (0 if self._conditional & ~done else self._removals)
-            for at in self._candidates(done):
-                if eager >> at & 1:
-                    after = next(self.operations[at].apply(state), None)
+            # Removals wait for conditional writes, which depend on the current version without showing it.
+            eager = self._reads
+            if not self._conditional & ~done:
+                eager |= self._removals
+            for index in self._candidates(done):
+                if _has_bit(eager, index):
+                    after = next(self.operations[index].apply(state), None)
                     if after is not None:
-                        done = done | 1 << at
+                        done |= 1 << index
                         state = after
             if done == before:
                 break
@@ -144,11 +164,13 @@ class _Search:
 
     def branches(self, done: int, state: State) -> Iterator[tuple[int, State]]:
         """Yields the result of each write that can come next, the most probable one first."""
-        for at in self._candidates(done):
-            op = self.operations[at]
-            for after in op.apply(state) if not self._reads >> at & 1 else ():
+        for index in self._candidates(done):
+            if _has_bit(self._reads, index):
+                continue
+            op = self.operations[index]
+            for after in op.apply(state):
                 if (op.is_definite or after != state) and self._is_in_order(state, after):
-                    yield done | 1 << at, after
+                    yield done | 1 << index, after
 
     def _is_in_order(self, state: State, after: State) -> bool:
         """Returns whether the older neighbours of the version that a write has added, if any, already exist."""
@@ -160,16 +182,16 @@ class _Search:
     def _candidates(self, done: int) -> list[int]:
         """Returns the remaining operations that no other remaining operation must precede."""
         return [
-            at
-            for at in self._open_at(_first_missing(done))
-            if not done >> at & 1 and not self._after.get(at, 0) & ~done
+            index
+            for index in self._open_at(_first_missing(done))
+            if not _has_bit(done, index) and not self._after.get(index, 0) & ~done
         ]
 
     def _find_open(self, first: int) -> Sequence[int]:
         """Returns the operations from `first` on that started before it ended."""
         operations = self.operations
-        end = self.operations[first].end
-        return [at for at in range(first, len(operations)) if operations[at].start <= end]
+        end = operations[first].end
+        return [index for index in range(first, len(operations)) if operations[index].start <= end]
 
 
 def _older_neighbours(operations: Iterable[KeyOperation]) -> Mapping[str, set[str]]:
@@ -186,5 +208,10 @@ def _deadline(operation: KeyOperation) -> float:
     return operation.end if operation.is_definite else math.inf
 
 
+def _has_bit(bitmap: int, index: int) -> bool:
+    return bool(bitmap >> index & 1)
+
+
 def _first_missing(done: int) -> int:
+    """Returns the index of the lowest bit that is not set."""
     return (~done & (done + 1)).bit_length() - 1

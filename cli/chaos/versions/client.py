@@ -97,7 +97,8 @@ class KeyClient:
         part = HttpRequest("PUT", self._path, f"partNumber=1&{query}", body)
         if source is not None:
             part = part._replace(body=b"", headers=self._copy_source(source))
-        if (await self._send(part)).status == 200:
+        uploaded = await self._send(part)
+        if uploaded.status == 200:
             etag = hashlib.md5(body, usedforsecurity=False).hexdigest()
             await self._complete(size, query, etag, rival)
 
@@ -118,13 +119,15 @@ class KeyClient:
             elif rival == "abort":
                 nursery.start_soon(race, HttpRequest("DELETE", self._path, query), aborts)
         anomalies = self._key.anomalies
-        is_aborted = any(r.status == 204 for r in aborts)
+        is_aborted = any(reply.status == 204 for reply in aborts)
         ids = {_new_id(reply) for reply in completions if reply.status == 200}
         if len(ids) + is_aborted > 1:
             anomalies.append(f"{query} ended twice: versions {sorted(ids)}, aborted: {is_aborted}")
         if not aborts and all(reply.status in {400, 404} for reply in completions):
             anomalies.append(f"{query} or its part is lost: {completions[0].body!r}")
-        best = min(completions, key=lambda r: (r.status != 200, _outcome(r) is Outcome.FAILED))
+        best = min(
+            completions, key=lambda reply: (reply.status != 200, _outcome(reply) is Outcome.FAILED)
+        )
         self._end_put(put, best)
         if is_aborted and not ids:
             put.outcome = Outcome.FAILED
@@ -215,9 +218,8 @@ class KeyClient:
         read = self._begin(Read, version_id=version_id)
         reply = await self._send(HttpRequest("GET", self._path, _query(version_id, attribute)))
         if b"NoSuchObjectLockConfiguration" in reply.body:
-            self._end(
-                read, Outcome.FAILED
-            )  # The version has no retention, but the response does not say which version that is.
+            # The version has no retention, but the response does not say which version that is.
+            self._end(read, Outcome.FAILED)
         else:
             parse = documents.CODECS[attribute].parse
             self._end_read(read, reply, lambda: {attribute: parse(reply.body)})
@@ -282,8 +284,12 @@ def _outcome(reply: HttpReply) -> Outcome:
 
 
 def _query(version_id: str | None, attribute: Attribute | None = None) -> str:
-    subresource = attribute and documents.CODECS[attribute].subresource
-    return "&".join(filter(None, (subresource, version_id and f"versionId={version_id}")))
+    parameters = []
+    if attribute:
+        parameters.append(documents.CODECS[attribute].subresource)
+    if version_id:
+        parameters.append(f"versionId={version_id}")
+    return "&".join(parameters)
 
 
 def _bypass(is_wanted: bool) -> dict[str, str]:

@@ -7,10 +7,8 @@ from typing import Any, NamedTuple
 from cli.chaos.versions.model import MARKER, Attribute, Outcome
 from s3.protocol.xml import document, element, parse_xml
 
-LOCKED = (
-    # Distinguishes this AccessDenied from others, both in AWS's message and in ours.
-    "protected by object lock"
-)
+# Distinguishes this AccessDenied from others, both in AWS's message and in ours.
+LOCKED = "protected by object lock"
 _PUBLIC_GRANTS = {
     "private": set(),
     "public-read": {("AllUsers", "READ")},
@@ -40,12 +38,14 @@ def _parse_tags(body: bytes) -> str:
 
 def _parse_acl(body: bytes) -> str:
     grants = parse_xml(body, "AccessControlPolicy").all("AccessControlList")[0].all("Grant")
-    found = {
+    granted = {
         (uri.rpartition("/")[2], grant.get("Permission"))
         for grant in grants
         if (uri := grant.all("Grantee")[0].get("URI"))
     }
-    return next((name for name, public in _PUBLIC_GRANTS.items() if public == found), str(found))
+    return next(
+        (name for name, public in _PUBLIC_GRANTS.items() if public == granted), str(granted)
+    )
 
 
 def _write_retention(until: int) -> tuple[bytes, dict[str, str]]:
@@ -84,7 +84,8 @@ def lock_of(headers: Mapping[str, str]) -> Mapping[str, Hashable]:
 def delete_batch(key: str, version_ids: Sequence[str]) -> bytes:
     """Builds the body of DeleteObjects."""
     entries = (
-        f"<Object>{element('Key', key)}{element('VersionId', n)}</Object>" for n in version_ids
+        f"<Object>{element('Key', key)}{element('VersionId', version_id)}</Object>"
+        for version_id in version_ids
     )
     return document("Delete", "".join(entries))
 

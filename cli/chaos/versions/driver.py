@@ -59,7 +59,7 @@ class VersionClients:
     def verify(self, directory: Path) -> list[Wrong]:
         """Returns the keys whose history is not linearizable, and writes those histories to files in `directory`."""
         wrong = trio.run(self.workload.verify, self._send_with_retries)
-        names = {one.key for one in wrong}
+        names = {violation.key for violation in wrong}
         for key in self.workload.keys:
             if key.name in names:
                 history = "".join(f"{operation}\n" for operation in key.operations)
@@ -92,7 +92,8 @@ class VersionClients:
 
     async def _send_with_retries(self, request: HttpRequest) -> HttpReply:
         for _ in range(_TRIES - 1):
-            if not (reply := await self._send(request)).is_server_error:
+            reply = await self._send(request)
+            if not reply.is_server_error:
                 return reply
         return await self._send(request)
 

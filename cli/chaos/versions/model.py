@@ -69,9 +69,8 @@ class Put(KeyOperation):
     """PutObject, CopyObject, CompleteMultipartUpload; or, with MARKER as content, DeleteObject without a version id."""
 
     content: Hashable
-    version_ids: Sequence[
-        str
-    ] = ()  # The id of the new version. If that is unknown, the checker fills in the candidates.
+    # The id of the new version. If that is unknown, the checker fills in the candidates.
+    version_ids: Sequence[str] = ()
     if_absent: bool = False  # If-None-Match: *
     # The versioning states that the bucket may have been in.
     modes: frozenset[Versioning] = frozenset({Versioning.ENABLED})
@@ -79,9 +78,10 @@ class Put(KeyOperation):
     def apply(self, state: State) -> Iterator[State]:
         """See KeyOperation."""
         is_refused = self.if_absent and bool(state) and state[0].content != MARKER
-        if is_refused or self.outcome is Outcome.REFUSED:
-            if is_refused and self.outcome is Outcome.REFUSED:
-                yield state
+        if is_refused != (self.outcome is Outcome.REFUSED):
+            return
+        if is_refused:
+            yield state
             return
         for version_id in self.version_ids:
             new = ModelVersion(version_id, self.content)
@@ -111,12 +111,14 @@ class Remove(KeyOperation):
 
     def apply(self, state: State) -> Iterator[State]:
         """See KeyOperation."""
-        found = _find(state, self.version_id)
-        is_locked = found is not None and (found.hold or (found.retention > 0 and not self.bypass))
+        version = _find(state, self.version_id)
+        is_locked = version is not None and (
+            version.hold or (version.retention > 0 and not self.bypass)
+        )
         if self.outcome is Outcome.REFUSED:
             if is_locked:
                 yield state
-        elif not is_locked and (found is not None or not self.has_found):
+        elif not is_locked and (version is not None or not self.has_found):
             yield _without(state, self.version_id)
 
     def sightings(self) -> Iterator[Sighting]:
@@ -131,22 +133,23 @@ class Update(KeyOperation):
 
     attribute: Attribute
     value: Any
-    version_ids: Sequence[
-        str
-    ]  # The id of the changed version. If that is unknown, the checker fills in the candidates.
+    # The id of the changed version. If that is unknown, the checker fills in the candidates.
+    version_ids: Sequence[str]
     is_current: bool = False  # the request had no version id
     bypass: bool = False  # it may shorten a retention
 
     def apply(self, state: State) -> Iterator[State]:
         """See KeyOperation."""
-        for at, found in enumerate(state[:1] if self.is_current else state):
-            if found.version_id not in self.version_ids or found.content == MARKER:
+        for index, version in enumerate(state[:1] if self.is_current else state):
+            if version.version_id not in self.version_ids or version.content == MARKER:
                 continue
-            is_shorter = self.attribute == "retention" and self.value < found.retention
+            is_shorter = self.attribute == "retention" and self.value < version.retention
             is_refused = is_shorter and not self.bypass
             if is_refused == (self.outcome is Outcome.REFUSED):
-                changed = found if is_refused else found._replace(**{self.attribute: self.value})
-                yield (*state[:at], changed, *state[at + 1 :])
+                changed = (
+                    version if is_refused else version._replace(**{self.attribute: self.value})
+                )
+                yield (*state[:index], changed, *state[index + 1 :])
 
     def sightings(self) -> Iterator[Sighting]:
         """See KeyOperation."""
@@ -164,7 +167,10 @@ class Read(KeyOperation):
         """See KeyOperation."""
         current = state[0] if state else None
         version = current if self.version_id is None else _find(state, self.version_id)
-        if version is None if self.found is None else _matches(version, self.found):
+        if self.found is None:
+            if version is None:
+                yield state
+        elif _matches(version, self.found):
             yield state
 
     def sightings(self) -> Iterator[Sighting]:
@@ -190,9 +196,8 @@ class ListedVersions(KeyOperation):
         elif self.after in ids:
             first = ids.index(self.after) + 1
         elif self.entries and self.entries[0] in versions:
-            first = versions.index(
-                self.entries[0]
-            )  # ids are opaque, so a deleted one has no position
+            # Ids are opaque, so a marker that has been deleted has no position.
+            first = versions.index(self.entries[0])
         else:
             first = len(versions)
         stop = first + len(self.entries) if self.is_truncated else None

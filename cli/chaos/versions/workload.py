@@ -98,12 +98,14 @@ class Workload:
         return self.keys[-1]
 
     def _weights(self, versions: int) -> Mapping[str, int]:
-        if versions >= self._goal if self._is_growing else versions <= self._goal:
-            self._is_growing = not self._is_growing
-            half = self._depth // 2
-            self._goal = self._rng.randint(
-                *((half, self._depth) if self._is_growing else (1, half // 2))
-            )
+        """Returns the weights of the actions, and begins the next phase if this one has reached its goal."""
+        half = self._depth // 2
+        if self._is_growing and versions >= self._goal:
+            self._is_growing = False
+            self._goal = self._rng.randint(1, half // 2)
+        elif not self._is_growing and versions <= self._goal:
+            self._is_growing = True
+            self._goal = self._rng.randint(half, self._depth)
         return _WHILE_GROWING if self._is_growing else _WHILE_SHRINKING
 
     def _new_size(self) -> int:
@@ -165,9 +167,9 @@ class Workload:
                 await client.get_attribute(version_id, "acl")
             if any(op.outcome is not Outcome.OK for op in key.operations[first:]):
                 key.anomalies.append("its versions cannot be listed or read")
-            found = key.anomalies[0] if key.anomalies else find_violation(key.operations)
-            if found is not None:
-                wrong.append(Wrong(key.name, found))
+            violation = key.anomalies[0] if key.anomalies else find_violation(key.operations)
+            if violation is not None:
+                wrong.append(Wrong(key.name, violation))
         return wrong
 
     def count_outcomes(self) -> Counter[Outcome]:
