@@ -56,7 +56,6 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import DEFAULT_ACCOUNT, LDAP_USER, ROLE_MARK, principal_id
 from cluster.base.runtime import Runtime
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.register_client import RegisterClient
 from cluster.state.secrets import Vault
 
@@ -79,12 +78,11 @@ class Directory:
         runtime: Runtime,
         vault: Vault,
         credentials: AccessKeyLookup,
-        feature_level: Callable[[], int],
         notify: Notify = notify_no_peers,
     ) -> None:
         self._registers = registers
         self._runtime = runtime
-        self.editor = RecordEditor(registers, runtime, vault, credentials, notify, feature_level)
+        self.editor = RecordEditor(registers, runtime, vault, credentials, notify)
         self.roles = Roles(self.editor)
         self.access_keys = AccessKeys(self.editor)
 
@@ -374,8 +372,8 @@ class Directory:
             if old is not None and exists is False:
                 raise ExistsError(f"policy {name} exists")
             old = old or first
-            is_counted = old.document != document and self.editor.feature_level() >= SECOND_LEVEL
-            return Policy(name, document, old.version + is_counted, details or old.details)
+            version = old.version if old.document == document else old.version + 1
+            return Policy(name, document, version, details or old.details)
 
         await self.editor.put(policy_name(name), Policy, changed)
 

@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import asdict, replace
 
 from cluster.access.credentials import AccessKeyLookup
-from cluster.access.records import AccessKey, R, Record, document_name, second_level_feature
+from cluster.access.records import AccessKey, R, Record, document_name
 from cluster.access.registers import read_record, remove_record, write_record
 from cluster.base.clock import Ballot
 from cluster.base.errors import (
@@ -26,7 +26,6 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.base.runtime import Runtime
-from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.metadata.register_client import RegisterClient
 from cluster.rpc.errors import CALL_ERRORS
 from cluster.rpc.node import RemoteNode
@@ -94,7 +93,6 @@ class RecordEditor:
     vault: Vault
     _credentials: AccessKeyLookup
     _notify: Notify
-    feature_level: Callable[[], int]
 
     async def read(self, name: bytes, kind: type[R]) -> tuple[R, Ballot]:
         """Returns a record and its version ballot. Raises NotFoundError."""
@@ -150,12 +148,7 @@ class RecordEditor:
         raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
 
     async def write(self, record: Record, over: Ballot | None) -> None:
-        """Writes a record over the given version, or None for a new one. Raises PreconditionError.
-
-        It raises FeatureLevelError for a record that a node of an earlier version would not understand.
-        """
-        if feature := second_level_feature(record):
-            require_level(self.feature_level(), SECOND_LEVEL, feature)
+        """Writes a record over the given version, or None for a new one. Raises PreconditionError."""
         # The caller may have encrypted a secret before a rotation activated another master key.
         record = rewrap_record(record, self.vault, self.runtime.rng)
         try:

@@ -21,7 +21,6 @@ from cluster.access.root_history import RootHistory
 from cluster.access.rotation import RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
-from cluster.layout.levels import FOURTH_LEVEL, require_level
 from cluster.metadata.register_client import RegisterClient
 from cluster.state.directory import CREDENTIALS_FILE, KEY_BYTES, StateDirectory
 from cluster.state.durable_files import is_disk_error
@@ -166,8 +165,7 @@ class ClusterKeys:
         if self._adopts_given and not has_peers:
             is_intended = True
         elif self._follows_changes:
-            has_changed = await self._history.has_configuration_changed(given, keys.current)
-            is_intended = has_changed and self._history.is_shared
+            is_intended = await self._history.has_configuration_changed(given, keys.current)
         else:
             raise ConfigError(
                 "the root key pair that was given is not this cluster's (was it rotated?): leave "
@@ -207,8 +205,8 @@ class ClusterKeys:
         """Puts the pair with which this node was started in force, at the request of an operator. It is idempotent.
 
         Raises:
-            ConfigError: The feature level is too low, the node was given no pair, a user has its access key, or it is
-                a former pair whose sessions would work again.
+            ConfigError: The node was given no pair, a user has its access key, or it is a former pair whose sessions
+                would work again.
             UnavailableError: There is no quorum.
         """
         given = self.given
@@ -216,8 +214,6 @@ class ClusterKeys:
             raise ConfigError(
                 "this node was started without a root key pair: run the command on a node that has the new one"
             )
-        level = self._registers.layout().feature_level
-        require_level(level, FOURTH_LEVEL, "putting a configured root key pair in force")
         keys = self._vault.keys
         stored = await self._read_root()
         if keys.unseal(stored) != given:

@@ -104,7 +104,7 @@ class User(_Record, frozen=True, tag="user"):
     generation: bytes = b""  # drawn at random to end the user's sessions
     inline_policies: InlinePolicies = ()
     details: Details = NO_DETAILS
-    ldap: LdapPerson | None = None  # the person for whom the user stands; needs feature level 2
+    ldap: LdapPerson | None = None  # the person for whom the user stands
 
 
 class UserGroup(_Record, frozen=True, tag="group"):
@@ -154,7 +154,7 @@ class Policy(_Record, frozen=True, tag="policy"):
 
     name: str
     document: str
-    version: int = 1  # counts the documents that it has had since feature level 2
+    version: int = 1  # counts the documents that it has had
     details: Details = NO_DETAILS
 
 
@@ -317,19 +317,6 @@ def role_name(name: str) -> bytes:
 def register_of(kind: type[R], name: str) -> bytes:
     """Returns the register name of a record of this type."""
     return RECORD_PREFIXES[cast("type[Record]", kind)] + name.encode()
-
-
-def second_level_feature(record: Record) -> str:
-    """Returns what keeps a record from being stored at feature level 1, as a noun phrase, or an empty string."""
-    if isinstance(record, Role):
-        return "a role"
-    if isinstance(record, User | UserGroup) and record.inline_policies:
-        return "an inline policy"
-    if isinstance(record, User | UserGroup | Policy) and record.details != NO_DETAILS:
-        return "a path, a description or a tag"
-    if isinstance(record, Providers) and any(one.tags for one in record.providers):
-        return "a tag"
-    return ""
 
 
 def link_digest(entry_id: str) -> str:

@@ -30,18 +30,15 @@ _HASHES = msgspec.msgpack.Decoder(tuple[bytes, ...])
 class RootHistory:
     """The cluster's former root key pairs, and the last valid one that this node was given.
 
-    Below feature level 4, the former pairs are noted only in the state directory, which suffices for a single node.
+    The former pairs are kept in a register. If the store was formed before feature level 4, the state directory may
+    hold more of them, which were replaced before the store was upgraded.
+
     The coroutines raise the errors of Document, and OSError.
     """
 
     _state: StateDirectory
     _registers: RegisterClient
     _runtime: Runtime
-
-    @property
-    def is_shared(self) -> bool:
-        """Whether the feature level lets all nodes share the history."""
-        return self._registers.layout().feature_level >= FOURTH_LEVEL
 
     async def is_new(self, pair: KeyPair, current: KeyPair) -> bool:
         """Returns whether the history is complete, and shows that the cluster has never had `pair`."""
@@ -66,12 +63,7 @@ class RootHistory:
             added = [entry for entry in entries if entry not in former]
             return (*former, *added)[-_KEPT:]
 
-        if self.is_shared:
-            await self._former.update(extend)
-        else:
-            text = "".join(f"{entry.hex()}\n" for entry in entries[-_KEPT:])
-            path = self._state.path / PAST_ROOTS_FILE
-            await self._runtime.offload(partial(write_mirrored, path, text.encode()))
+        await self._former.update(extend)
 
     async def has_configuration_changed(self, given: KeyPair, master_key: bytes) -> bool:
         """Returns whether this node has run with another configuration, which agreed with the cluster at that time."""

@@ -45,7 +45,7 @@ class Rotation(msgspec.Struct, frozen=True, array_like=True):
     is_confirmed: bool = False
     new_authority: bytes = b""
     old_authority: bytes = b""
-    revocations: int = 0  # level 3: the length of Layout.revoked before the new secrets were made
+    revocations: int = 0  # the length of Layout.revoked before the new secrets were made
 
     def waits_for(self, members: Collection[NodeId]) -> list[NodeId]:
         """Returns the members that have yet to do this step."""
@@ -83,7 +83,7 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
     authority_rotated_ms: int = 0
     # The master keys that a key server has wrapped, by their ids. No node stores these in any other form.
     wrapped_keys: tuple[tuple[bytes, bytes], ...] = ()
-    # Level 3: `revocations` of the last rotation of each secret that has ended.
+    # The `revocations` of the last rotation of each secret that has ended.
     key_revocations: int = 0
     authority_revocations: int = 0
 
@@ -167,5 +167,5 @@ ROTATION_DECODER = msgspec.msgpack.Decoder(RotationRecord)
 
 
 def rotation_document(registers: RegisterClient) -> Document[RotationRecord]:
-    """Returns the register. It is written only at feature level 2."""
+    """Returns the register, which holds an empty RotationRecord until the first rotation begins."""
     return Document(registers, ROTATION_DOCUMENT, ROTATION_DECODER, RotationRecord())

@@ -78,7 +78,7 @@ class RoleOrigin(_Part, frozen=True, tag="role"):
     generation: bytes
     session_name: str
     source: "Origin"
-    assumption: Assumption | None = None  # needs feature level 3
+    assumption: Assumption | None = None
 
 
 Origin: TypeAlias = RootOrigin | KeyOrigin | UserOrigin | WebOrigin | RoleOrigin
@@ -96,7 +96,7 @@ class Session(_Part, frozen=True, kw_only=True):
         token_id: The admin token that this session is or was derived from, if any.
         outage_actions: The admin actions that a node allows if it can neither read nor remember the origin.
         maker: The origin of the caller who has made the session for another user. The session also ends with that
-            origin. It needs feature level 3.
+            origin.
     """
 
     session_id: str

@@ -36,7 +36,7 @@ class DriveState(enum.Enum):
     MISSING = "missing"  # the directory is gone, empty or unmounted
     EXHAUSTED = "exhausted"  # even the index cannot be written; out of service until space is freed
     WRONG = "wrong"  # the directory holds something else, such as another drive
-    MOVING = "moving"  # out of service while its index is copied to another disk (level 3)
+    MOVING = "moving"  # out of service while its index is copied to another disk
 
     # Each request tests set membership of states dozens of times, and Enum's own hash is slow Python code.
     __hash__ = object.__hash__
@@ -116,7 +116,7 @@ class Backlog(msgspec.Struct, frozen=True, array_like=True):
 
     hints: Uint63 = 0  # how many were examined
     oldest_hint_ms: Uint63 = 0  # of their writes; 0 if there are none, or too many to examine
-    # These two are always 0, for "unknown". Up to version 1.2, the status did not count recent missing shards.
+    # These two are always 0, for "unknown". They only keep their places in the message.
     oldest_repair_ms: Uint63 = 0
     oldest_commit_ms: Uint63 = 0
     # The entries of the repair queue whose shards are moving here from another drive.
@@ -131,7 +131,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     drive: DriveId
     path: str
-    set_id: int  # with `position`, only for the RPC of version 1.0; use Layout.positions_of
+    set_id: int  # it and `position` only fill fields of the RPC; use Layout.positions_of
     position: int
     state: DriveState
     reason: str  # why the drive is not ACTIVE, and what to do
@@ -176,8 +176,7 @@ class Stage(Protocol):
         """Appends blocks in stripe order. All blocks have the same length, except that the last may be shorter.
 
         It may return while the blocks are still in transit. Without blocks, it waits until the drive has admitted the
-        shard and, from feature level 4, has written all earlier blocks. Raises DriveError, after which the stage is
-        unusable.
+        shard and has written all earlier blocks. Raises DriveError, after which the stage is unusable.
         """
         ...
 

@@ -45,7 +45,7 @@ def find_index_disks(statuses: Sequence[DriveStatus]) -> dict[DriveId, int]:
 
 
 def _list_disks(status: DriveStatus) -> list[int]:
-    # A node of version 1.0 reports only the file system. Unknown disks with indexes are assumed to be the same.
+    # The file system stands in for a disk that is unknown. Unknown disks with indexes are assumed to be the same.
     own = status.usage and (status.usage.disk or status.usage.file_system)
     return ([own] if own else []) + ([status.index.disk] if status.index else [])
 

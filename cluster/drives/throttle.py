@@ -58,7 +58,7 @@ class BackgroundSettings(msgspec.Struct, frozen=True, array_like=True):
     is_paused: bool = False
     mib_per_second: float = 0.0  # I/O limit for each drive, or 0 for none
     scrub_request: int = 0  # a new number starts a scrub now
-    scrub_window: ScrubWindow | None = None  # from feature level 3
+    scrub_window: ScrubWindow | None = None  # None if scrubs may run at any time
 
 
 class DriveLoad(msgspec.Struct, frozen=True):

@@ -134,7 +134,6 @@ class Coordinator(abc.ABC):
             is_gateway=own is None,
             name_of=lambda node: name_of(self.layout, node),
             on_excluded=self.excluded.set,
-            feature_level=lambda: self.layout.feature_level,
             is_told=self._is_told,
             on_news=self._on_peer_news,
         )
@@ -174,7 +173,6 @@ class Coordinator(abc.ABC):
             runtime=runtime,
             vault=self.vault,
             credentials=self.credentials,
-            feature_level=lambda: self.layout.feature_level,
             notify=self._notify,
         )
         self.passwords = Passwords(self.directory.editor)

@@ -22,7 +22,6 @@ from cluster.drives.drive import (
 )
 from cluster.drives.inflow import Inflow
 from cluster.erasure.shard_format import ShardHeader, block_crcs
-from cluster.layout.levels import FOURTH_LEVEL
 from cluster.register.messages import ReplyTo, Request, Withdraw
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.rpc import messages as rpc
@@ -195,7 +194,7 @@ class _RemoteStage:
         the caller can still encode the body for other drives if it is refused.
         """
         confirm = self._call is None and sum(map(len, blocks)) + 1 < self._size_hint
-        flush = self._call is not None and not blocks and self._node.feature_level >= FOURTH_LEVEL
+        flush = self._call is not None and not blocks
         async with self._use_call(confirm=confirm) as call:
             if flush:
                 await call.send(rpc.STAGES.encode(rpc.StageFlush()))

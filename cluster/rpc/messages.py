@@ -123,7 +123,7 @@ def pack_shard(header: ShardHeader) -> ShardName:
 
 
 class StoreShard(Wire, frozen=True, tag=50):
-    """A shard of one small block that travels with the register operations (level 2). It is answered by ShardStored."""
+    """A shard of one small block that travels with the register operations. It is answered by ShardStored."""
 
     shard: ShardName
     block: Annotated[bytes, msgspec.Meta(max_length=SMALL_SHARD_BYTES)]
@@ -132,7 +132,7 @@ class StoreShard(Wire, frozen=True, tag=50):
 
 
 class WithdrawRead(Wire, frozen=True, tag=51):
-    """Says that the read with this number on the same stream is no longer wanted (level 3). It has no answer."""
+    """Says that the read with this number on the same stream is no longer wanted. It has no answer."""
 
     number: Uint63
 
@@ -245,7 +245,7 @@ class InvalidateDocuments(Wire, frozen=True, tag=9):
 
 
 class FetchSecrets(Wire, frozen=True, tag=30):
-    """A request for the secrets that all members share (level 2). It is answered by Secrets."""
+    """A request for the secrets that all members share. It is answered by Secrets."""
 
 
 class CheckReferences(Wire, frozen=True, tag=11):
@@ -298,7 +298,7 @@ class StageClose(Wire, frozen=True, tag=2):
 
 
 class StageFlush(Wire, frozen=True, tag=3):
-    """A request for a Stored once the drive has written all earlier blocks, without syncing them (level 4)."""
+    """A request for a Stored once the drive has written all earlier blocks, without syncing them."""
 
 
 # -- replies; those from a drive include its state, which saves the caller a request

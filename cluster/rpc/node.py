@@ -19,7 +19,6 @@ from cluster.drives.contention import NodeLoad
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import DriveState
 from cluster.drives.inflow import Inflow
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL
 from cluster.layout.members import EXCLUDED
 from cluster.membership.detector import DetectorSettings
 from cluster.membership.gossip import Rumors
@@ -60,7 +59,6 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     node: NodeId
     epoch: Callable[[], int]
     start: int  # random per process start, 63 bits
-    feature_level: Callable[[], int] = lambda: FIRST_LEVEL
     is_gateway: bool = False  # false in the node's storage process
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
     on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
@@ -148,11 +146,6 @@ class RemoteNode:
     def name(self) -> str:
         """The peer's display name."""
         return self._me.name_of(self.peer)
-
-    @property
-    def feature_level(self) -> int:
-        """The cluster's feature level, which limits what may be sent to the peer."""
-        return self._me.feature_level()
 
     # -- the peer's state
 
@@ -362,8 +355,7 @@ class RemoteNode:
     @property
     def takes_small_shards(self) -> bool:
         """Whether a StoreShard may be submitted. The limit bounds the memory of those that a hung drive holds up."""
-        is_busy = len(self._streams[Traffic.SHARDS]) >= _MAX_SMALL_SHARDS
-        return not is_busy and self._me.feature_level() >= SECOND_LEVEL
+        return len(self._streams[Traffic.SHARDS]) < _MAX_SMALL_SHARDS
 
     def submit(self, drive: DriveId, request: StreamRequest, reply: OnAnswer) -> Withdraw | None:
         """See Drive. All operations of one Trio tick are sent in one message."""
@@ -375,13 +367,11 @@ class RemoteNode:
                     break
         if not self.is_up:
             reply(Failed(self.reason))
-        elif len(stream) >= self.settings.max_waiting:
+            return None
+        if len(stream) >= self.settings.max_waiting:
             reply(Failed(f"{len(stream)} operations wait for node {self.name}"))
-        else:
-            withdraw = stream.submit(drive, request, reply)
-            if withdraw is not None and self._me.feature_level() >= THIRD_LEVEL:
-                return withdraw
-        return None
+            return None
+        return stream.submit(drive, request, reply)
 
     async def run(self) -> None:
         """Sends submitted operations and pings the peer, until cancelled."""

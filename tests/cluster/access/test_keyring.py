@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from cluster.access.keyring import ClusterKeys
 from cluster.base.errors import ConfigError, SealedError, UnavailableError
 from cluster.layout.levels import FOURTH_LEVEL, THIRD_LEVEL
-from cluster.state.directory import CREDENTIALS_FILE, KEY_FILE, StateDirectory
+from cluster.state.directory import CREDENTIALS_FILE, KEY_FILE, PAST_ROOTS_FILE, StateDirectory
+from cluster.state.mirror import write_mirrored
 from cluster.state.secrets import KeyPair
 from tests.support.access.world import over_drives, refuse_drives, restore_drives
 
@@ -28,20 +29,11 @@ def with_keyrings(test):
     async def run(world, make):
         with tempfile.TemporaryDirectory() as root:
 
-            def keyring(
-                name,
-                given=None,
-                secret=None,
-                formed_level=FOURTH_LEVEL,
-                level=FOURTH_LEVEL,
-                **options,
-            ):
+            def keyring(name, given=None, secret=None, formed_level=FOURTH_LEVEL, **options):
                 node, directory = make(), StateDirectory(Path(root) / name)
                 directory.path.mkdir(exist_ok=True)
                 node.vault._keys = None
-                layout = replace(
-                    node.registers.layout(), formed_level=formed_level, feature_level=level
-                )
+                layout = replace(node.registers.layout(), formed_level=formed_level)
                 node.registers.layout = lambda: layout
                 return ClusterKeys(
                     directory, given, node.registers, node.vault, node.credentials, node.directory, node.runtime,
@@ -215,14 +207,14 @@ async def test_an_older_store_that_was_never_rotated_adopts_a_new_pair(world, ke
 
 
 @with_keyrings
-async def test_before_the_upgrade_is_finished_only_a_single_node_adopts_a_pair(world, keyring):
-    older = {"formed_level": THIRD_LEVEL, "level": THIRD_LEVEL}
-    await start(keyring, "a", GIVEN, **older)
-    assert file_of(await start(keyring, "a", SECOND, **older)) == GIVEN
-    for given, level in (SECOND, THIRD_LEVEL), (GIVEN, THIRD_LEVEL), (GIVEN, FOURTH_LEVEL):
-        node = keyring("a", given, adopts_given=True, formed_level=THIRD_LEVEL, level=level)
+async def test_a_pair_that_was_replaced_before_the_upgrade_is_not_adopted_again(world, keyring):
+    node = await start(keyring, "a", SECOND, formed_level=THIRD_LEVEL)
+    former = await node._history._hash(GIVEN)
+    write_mirrored(node.directory.path / PAST_ROOTS_FILE, f"{former.hex()}\n".encode())
+    for given, in_force in (GIVEN, SECOND), (THIRD, THIRD):
+        node = keyring("a", given, adopts_given=True, formed_level=THIRD_LEVEL)
         await node.open()
-        assert file_of(node) == SECOND
+        assert file_of(node) == in_force
 
 
 @with_keyrings

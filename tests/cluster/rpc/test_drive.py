@@ -12,7 +12,6 @@ from cluster.base.ids import ClusterId, DriveId, NodeId, RowKey
 from cluster.base.wire import LAST_PLAUSIBLE_HLC, Refusal
 from cluster.drives.drive import DriveError, DriveState
 from cluster.engine.index.rows import Batch, HeadRow, pack_bodies
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.messages import (
     CHOSEN,
     LIVE,
@@ -393,7 +392,7 @@ async def test_a_ping_measures_the_clock_offset_of_a_peer(pair):
 def test_the_write_of_a_small_shard_fails_if_no_answer_comes(is_node_down, seconds):
     @between_two_nodes()
     async def test(pair):
-        node = pair.caller(feature_level=lambda: SECOND_LEVEL)
+        node = pair.caller()
         pair.nursery.start_soon(node.run)
         await node.wait_up()
         drive = RemoteDrive(node, pair.bare[0].drive_id)

@@ -8,7 +8,6 @@ from cluster.access.directory import Directory
 from cluster.access.editor import notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.base.supervision import Background
-from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.register_client import RegisterClient
 from cluster.state.secrets import Vault
 from tests.support.sim.run import simulate
@@ -31,7 +30,7 @@ class AccessNode:
 
 
 def open_access(
-    registers, runtime, nursery, *, notify=notify_no_peers, settings=None, level=SUPPORTED_LEVEL
+    registers, runtime, nursery, *, notify=notify_no_peers, settings=None
 ) -> AccessNode:
     vault, reads = Vault(), []
     vault.open(MASTER_KEY)
@@ -52,7 +51,6 @@ def open_access(
         vault=vault,
         credentials=credentials,
         notify=notify,
-        feature_level=lambda: level,
     )
     return AccessNode(registers, runtime, vault, credentials, directory, reads)
 

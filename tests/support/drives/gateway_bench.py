@@ -1,4 +1,4 @@
-"""A LocalDrive as a gateway uses it: the index by RPC at feature level 2, and the shard files directly."""
+"""A LocalDrive as a gateway uses it: the index by RPC, and the shard files directly."""
 
 import contextlib
 import random
@@ -6,7 +6,6 @@ import random
 import trio
 
 from cluster.base.supervision import Background
-from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.gateways.drive import OwnNodeDrive
 from cluster.node.gateways.leases import GatewayLeases
 from cluster.node.gateways.shard_files import ShardFiles
@@ -30,7 +29,7 @@ async def through_gateway(drive, cluster, ops):
         files = ShardFiles(cluster, ask, Background(nursery, runtime.emit), ops, hung_seconds=60)
         files.paths = {drive.drive_id: bytes(drive.root)}
         ends = network.transport(HERE), network.transport(THERE)
-        async with serving(drive, *ends, runtime, SUPPORTED_LEVEL) as node:
+        async with serving(drive, *ends, runtime) as node:
             own = OwnNodeDrive(node, drive.drive_id, files)
             own.collect, own.files, own.leases = drive.collect, files, leases
             yield own

@@ -9,7 +9,6 @@ import trio
 
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, NodeId
-from cluster.layout.levels import FIRST_LEVEL
 from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import CallerIdentity, PeerSettings, RemoteNode
 from cluster.rpc.server import DriveServer
@@ -23,7 +22,7 @@ HERE, THERE = NodeId(1), NodeId(2)
 
 
 @contextlib.asynccontextmanager
-async def serving(drive, here, there, runtime, level=FIRST_LEVEL) -> AsyncIterator[RemoteNode]:
+async def serving(drive, here, there, runtime) -> AsyncIterator[RemoteNode]:
     """Serves the drive on the transport `there`, and yields the client on `here`."""
     async with trio.open_nursery() as nursery:
         server = DriveServer(
@@ -32,9 +31,7 @@ async def serving(drive, here, there, runtime, level=FIRST_LEVEL) -> AsyncIterat
         )  # fmt: skip
         nursery.start_soon(there.serve, server.handle)
         await trio.testing.wait_all_tasks_blocked()
-        me = CallerIdentity(
-            cluster=CLUSTER, node=HERE, epoch=lambda: 1, start=1, feature_level=lambda: level
-        )
+        me = CallerIdentity(cluster=CLUSTER, node=HERE, epoch=lambda: 1, start=1)
         node = RemoteNode(
             here, THERE, me=me, clock=HybridClock(runtime.wall_ms, 1), runtime=runtime,
             numbers=count(), settings=PeerSettings(call_seconds=60, ping_seconds=0.1),
