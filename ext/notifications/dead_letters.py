@@ -12,9 +12,9 @@ from cluster.feed.model import ObjectChange, SubscriberUnavailableError
 from cluster.node.core import Core
 from ext.notifications.api import DeadLetter, DeadLettersTaken
 from ext.notifications.events import events_of, message_id_of
-from ext.notifications.rules import PENDING
+from ext.notifications.rules import PENDING_PREFIX
 
-DEAD = "dead-letters:"  # with the name of a target, the name of the queue
+DEAD_PREFIX = "dead-letters:"  # with the name of a target, the name of the queue
 _PASS_SECONDS = 30.0  # well below the time for which a command waits
 
 
@@ -45,11 +45,11 @@ class DeadLetters:
             )
             for change, reason in refused
         ]
-        await self._core.feed.enqueue(DEAD + self._target, wrapped)
+        await self._core.feed.enqueue(DEAD_PREFIX + self._target, wrapped)
 
     async def peek(self, limit: int) -> list[DeadLetter]:
         """Returns the first dead letters."""
-        stored = await self._core.feed.peek(DEAD + self._target, limit)
+        stored = await self._core.feed.peek(DEAD_PREFIX + self._target, limit)
         events = await events_of(list(map(_unwrap, stored)), self._core.key_encryption_keys)
         refusals = (_decoder.decode(change.details) for change in stored)
         return [
@@ -68,9 +68,9 @@ class DeadLetters:
             is_old = _decoder.decode(change.details).failed_ms < (before_ms or math.inf)
             return is_old and (not wanted or message_id_of(change) in wanted)
 
-        replay_to = PENDING + self._target if replay else ""
+        replay_to = PENDING_PREFIX + self._target if replay else ""
         count, is_complete = await drain_queue(
-            self._core, DEAD + self._target, is_chosen, replay_to
+            self._core, DEAD_PREFIX + self._target, is_chosen, replay_to
         )
         if is_complete:
             return DeadLettersTaken(count, resume=None)

@@ -21,7 +21,7 @@ from ext.notifications.api import TargetSettings
 from ext.notifications.attempts import DeliveryAttempts
 from ext.notifications.dead_letters import DeadLetters
 from ext.notifications.messages import MessageMaker
-from ext.notifications.rules import PENDING
+from ext.notifications.rules import PENDING_PREFIX
 from ext.notifications.senders.base import (
     PARALLEL_SENDS,
     DeliveryError,
@@ -132,13 +132,13 @@ class Deliveries:
         """Delivers until it is cancelled."""
         async with trio.open_nursery() as nursery:
             background = Background(nursery, self._emit)
-            await self._core.feed.serve(PENDING, partial(self._deliver, background))
+            await self._core.feed.serve(PENDING_PREFIX, partial(self._deliver, background))
 
     async def _deliver(
         self, background: Background, queue: str, changes: Sequence[ObjectChange]
     ) -> Collection[ObjectChange]:
         """See cluster.feed.model.Deliver."""
-        name = queue.removeprefix(PENDING)
+        name = queue.removeprefix(PENDING_PREFIX)
         if "notifications" in self._core.layout.turned_off:
             MESSAGES.add(len(changes), (name, "turned_off"))
             return ()

@@ -26,10 +26,10 @@ from cluster.node.core import Core
 from cluster.objects.model import Bucket, Resubscribe
 from ext.metrics.status import Sample
 from ext.notifications import api
-from ext.notifications.dead_letters import DEAD, DeadLetters, drain_queue
+from ext.notifications.dead_letters import DEAD_PREFIX, DeadLetters, drain_queue
 from ext.notifications.delivery import TargetStates
 from ext.notifications.overflow import count_dropped, forget_dropped
-from ext.notifications.rules import PENDING, rules_of
+from ext.notifications.rules import PENDING_PREFIX, rules_of
 from ext.notifications.s3_operations import write_notification_rules
 from ext.notifications.senders.base import DeliveryError, Notification, send_in_time
 from ext.notifications.targets import (
@@ -185,15 +185,16 @@ async def _describe_queues(
 ) -> list[api.TargetInfo]:
     if not entries:
         return []
-    pending = await core.feed.backlog(PENDING)
-    dead = await core.feed.backlog(DEAD)
+    pending = await core.feed.backlog(PENDING_PREFIX)
+    dead = await core.feed.backlog(DEAD_PREFIX)
     overflows = await overflow_counts(core.registers).read()
     return [
         replace(
             _describe(entry),
-            pending=pending.of(PENDING + entry.name).changes,
-            oldest_seconds=(pending.as_of_ms - pending.high_water_ms(PENDING + entry.name)) / 1000,
-            dead_letters=dead.of(DEAD + entry.name).changes,
+            pending=pending.of(PENDING_PREFIX + entry.name).changes,
+            oldest_seconds=(pending.as_of_ms - pending.high_water_ms(PENDING_PREFIX + entry.name))
+            / 1000,
+            dead_letters=dead.of(DEAD_PREFIX + entry.name).changes,
             dropped=count_dropped(overflows, entry.name),
         )
         for entry in entries
@@ -209,7 +210,7 @@ async def _remove(context: AdminContext, request: api.RemoveTarget) -> None:
         for bucket in users:
             await _remove_rules(core, bucket, name)
         # A later target with the same name must not get these events.
-        for queue in PENDING + name, DEAD + name:
+        for queue in PENDING_PREFIX + name, DEAD_PREFIX + name:
             _, is_complete = await drain_queue(core, queue, lambda _: True)
             if not is_complete:
                 raise UnavailableError("there are more events to remove: repeat the command")
@@ -230,11 +231,11 @@ async def _remove(context: AdminContext, request: api.RemoveTarget) -> None:
 async def _remove_rules(core: Core, bucket: Bucket, target: str) -> None:
     before = rules_of(bucket)
     others = tuple(rule for rule in before if rule.target != target)
-    queues = {PENDING + rule.target for rule in others}
+    queues = {PENDING_PREFIX + rule.target for rule in others}
     subscriptions = tuple(
         subscription for subscription in bucket.subscriptions if subscription.subscriber in queues
     )
-    kept = Resubscribe(PENDING, subscriptions)
+    kept = Resubscribe(PENDING_PREFIX, subscriptions)
     with suppress(NotFoundError):
         await write_notification_rules(core.store, bucket, others, kept, instead_of=before)
 

@@ -8,8 +8,8 @@ import trio
 from cluster.feed.limit import Overflow, QueueOwner, overflow_counts
 from cluster.feed.model import ObjectChange
 from cluster.node.core import Core
-from ext.notifications.dead_letters import DEAD
-from ext.notifications.rules import PENDING
+from ext.notifications.dead_letters import DEAD_PREFIX
+from ext.notifications.rules import PENDING_PREFIX
 from ext.notifications.targets import TARGETS
 
 
@@ -29,8 +29,8 @@ def target_queue_owners(core: Core) -> dict[str, QueueOwner]:
         )
 
     return {
-        "pending events": owner(PENDING, "target"),
-        "dead letters": owner(DEAD, "the dead letters of target"),
+        "pending events": owner(PENDING_PREFIX, "target"),
+        "dead letters": owner(DEAD_PREFIX, "the dead letters of target"),
     }
 
 
@@ -41,12 +41,14 @@ async def _drop(_queue: str, _changes: Sequence[ObjectChange]) -> None:
 
 def count_dropped(counts: Mapping[str, Overflow], target: str) -> int:
     """Returns how many pending events and dead letters of a target have been dropped."""
-    return sum(counts.get(prefix + target, Overflow()).changes for prefix in (PENDING, DEAD))
+    return sum(
+        counts.get(prefix + target, Overflow()).changes for prefix in (PENDING_PREFIX, DEAD_PREFIX)
+    )
 
 
 async def forget_dropped(core: Core, target: str) -> None:
     """Removes the counts of a target, which a later one with its name must not inherit. Raises UnavailableError."""
-    queues = {PENDING + target, DEAD + target}
+    queues = {PENDING_PREFIX + target, DEAD_PREFIX + target}
     await overflow_counts(core.registers).update(
         lambda old: {name: overflow for name, overflow in old.items() if name not in queues}
     )

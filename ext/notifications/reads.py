@@ -16,7 +16,7 @@ from cluster.objects.model import Bucket
 from cluster.register.records import ChangeKind
 from ext.notifications.delivery import MESSAGES
 from ext.notifications.events import CAUSE_OF_READ
-from ext.notifications.rules import PENDING
+from ext.notifications.rules import PENDING_PREFIX
 from ext.notifications.watching import RecentChanges
 from s3.answered import Answered
 from s3.objects.causes import ChangeDetails
@@ -114,7 +114,7 @@ class ReadEvents:
 
     def _report_losses(self, core: Coordinator) -> None:
         for queue, count in self._lost.items():
-            target = queue.removeprefix(PENDING)
+            target = queue.removeprefix(PENDING_PREFIX)
             MESSAGES.add(count, (target, "lost"))
             core.runtime.emit(ReadEventsLost(target, count))
         self._lost.clear()

@@ -21,7 +21,7 @@ from s3.errors import S3Error, invalid_argument
 from s3.protocol.documents import parse_document
 from s3.protocol.xml import Element, element
 
-PENDING = "notify:"  # with the name of a target, the name of its queue in the change feed
+PENDING_PREFIX = "notify:"  # followed by the name of a target, it names its queue of changes
 MAX_NOTIFICATION_RULES = 100
 # Of the ids, prefixes and suffixes of all rules. Every request reads them, and a write stores the ids that it matches.
 MAX_NOTIFICATION_BYTES = 8192
@@ -117,10 +117,10 @@ def subscriptions_for(
                 causes[kind].append(cause)
         filters = rule.prefix.encode(), rule.suffix.encode()
         subscriptions += [
-            Subscription(PENDING + rule.target, label, (kind,), tuple(names), *filters)
+            Subscription(PENDING_PREFIX + rule.target, label, (kind,), tuple(names), *filters)
             for kind, names in causes.items()
         ]
-    return Resubscribe(PENDING, tuple(subscriptions))
+    return Resubscribe(PENDING_PREFIX, tuple(subscriptions))
 
 
 def _parse_rule(node: Element, rule_id: str, dialects: Sequence[EventDialect]) -> NotificationRule:
