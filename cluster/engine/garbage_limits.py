@@ -58,9 +58,8 @@ class _Holding:
     """The garbage that counts towards one quota."""
 
     limit: GarbageLimit
-    kept_by_slot: Counter[int] = attrs.field(
-        factory=Counter
-    )  # bytes, by the time at which they are all due
+    # The bytes that keep their grace period, by the time at which they are all due.
+    kept_by_slot: Counter[int] = attrs.field(factory=Counter)
     excess: deque[GarbageGroup] = attrs.field(factory=deque)  # oldest first
 
 

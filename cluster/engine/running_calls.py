@@ -101,8 +101,8 @@ class RunningCalls:
         step = min(now - self._polled_at, _MAX_POLL_SECONDS)
         self._polled_at = now
         calls = self._calls.copy()
-        seen = self._ages
-        self._ages = {number: seen[number] + step if number in seen else 0.0 for number in calls}
+        ages = self._ages
+        self._ages = {number: ages[number] + step if number in ages else 0.0 for number in calls}
         if not calls:
             return 0.0, ""
         oldest = min(calls)

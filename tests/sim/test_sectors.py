@@ -291,7 +291,7 @@ MUTANTS = {
     "the cache outlasts the range": (forgotten_row_is_still_cached, LostRows.name, "self._rows.drop_caches()", "pass"),
     "the outbox lacks a lost row": (row_with_a_change_is_lost, LostRows.name, "key in with_changes", "False"),
     "one range for all kinds of rows": (last_system_row_is_lost, Losses.with_range,
-                                        "(start, min(stop, AFTER_SYSTEM)), (max(start, AFTER_SYSTEM), stop)",
+                                        "(of_system, of_objects)",
                                         "[(start, stop)]"),
     "system rows are not refilled": (last_system_row_is_lost, lost_ranges.refill_page,
                                      "(partition == SYSTEM) is (lost.start < AFTER_SYSTEM)",

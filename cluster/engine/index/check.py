@@ -111,31 +111,31 @@ class SqlChecks(SqlIndex[_Db]):
 
         Only small shards, which are stored in the index, are verified here. For shard files the flag is always True.
         """
-        stop, values = (
-            ("", (after, limit)) if before is None else ("AND data_id < ? ", (after, before, limit))
-        )
-        found: list[Any] = self._db.execute(
+        stop = "" if before is None else "AND data_id < ? "
+        values = (after, limit) if before is None else (after, before, limit)
+        rows: list[Any] = self._db.execute(
             "SELECT data_id, position, owner, bytes, digests, body, data, crc FROM shard LEFT JOIN body ON id = body "
             f"WHERE data_id IN (SELECT DISTINCT data_id FROM shard WHERE data_id > ? {stop}ORDER BY data_id LIMIT ?) "
             "ORDER BY data_id, position",
             values,
         ).fetchall()
-        check_order("shard", [row[:2] for row in found], (after + b"\0",))
-        return [
-            (
-                ShardRow(
-                    data_id=data_id,
-                    position=position,
-                    owner=owner,
-                    payload_bytes=size,
-                    digests=digests,
-                    body=body,
-                ),
-                body is None
-                or (data is not None and len(data) == size and body_crc(body, data) == crc),
+        check_order("shard", [row[:2] for row in rows], (after + b"\0",))
+        checked = []
+        for data_id, position, owner, size, digests, rowid, data, crc in rows:
+            shard = ShardRow(
+                data_id=data_id,
+                position=position,
+                owner=owner,
+                payload_bytes=size,
+                digests=digests,
+                body=rowid,
             )
-            for data_id, position, owner, size, digests, body, data, crc in found
-        ]
+            if rowid is None:
+                is_intact = True
+            else:
+                is_intact = data is not None and len(data) == size and body_crc(rowid, data) == crc
+            checked.append((shard, is_intact))
+        return checked
 
     def shard_bytes(self, after: DataId, before: DataId | None) -> int:
         """Returns the total size of the shards strictly between two data ids. This scans all their rows."""
@@ -146,8 +146,8 @@ class SqlChecks(SqlIndex[_Db]):
     def ends(self) -> tuple[DataId, DataId] | None:
         """Returns the oldest and newest data ids that have a shard here, or None if there are no shards."""
         end = "(SELECT data_id FROM shard ORDER BY data_id {} LIMIT 1)"
-        found = self._one(f"SELECT {end.format('ASC')}, {end.format('DESC')}")
-        return None if found[0] is None else (DataId(found[0]), DataId(found[1]))
+        oldest, newest = self._one(f"SELECT {end.format('ASC')}, {end.format('DESC')}")
+        return None if oldest is None else (DataId(oldest), DataId(newest))
 
 
 class IndexCheck(Index, SqlChecks[apsw.Connection]):
@@ -175,14 +175,17 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
     def read_tree(self, name: str, after: TreeKey) -> TreeKey:
         """Reads the pages of some rows of one of TREES, and returns the last key. The start and the end are ()."""
         key, source = TREES[name]
+        columns = key
+        if not source:  # all columns of a table are read, because they may be in overflow pages
+            columns = f"{key}, *"
+            source = f"{name} WHERE true"
         marks = ",".join("?" * len(after))
-        columns, source = (key, source) if source else (f"{key}, *", f"{name} WHERE true")
+        condition = f"AND ({key}) > ({marks})" if after else ""
         rows = self._db.execute(
-            f"SELECT {columns} FROM {source} {f'AND ({key}) > ({marks})' if after else ''} "
-            f"ORDER BY {key} LIMIT {_TREE_ROWS}",
-            after,
+            f"SELECT {columns} FROM {source} {condition} ORDER BY {key} LIMIT {_TREE_ROWS}", after
         )
-        keys = [row[: key.count(",") + 1] for row in rows]
+        key_columns = key.count(",") + 1
+        keys = [row[:key_columns] for row in rows]
         check_order(name, [after, *keys])
         return keys[-1] if len(keys) == _TREE_ROWS else ()
 

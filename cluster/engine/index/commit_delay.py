@@ -17,7 +17,8 @@ _WAIT_FRACTION = 0.75  # fraction of the writers to wait for; the rest keep the 
 _MAX_WRITERS = 16  # larger batches barely reduce the cost per object
 _DECAY = 0.9  # applied to the estimated number of writers at each commit
 _FAST_DECAY = 0.6  # applied instead after two consecutive futile waits
-_COMMIT_TIMES, _MAX_SECONDS = 4, 0.06  # the delay in commit latencies, and its cap
+_COMMIT_TIMES = 4  # the delay, as a multiple of the commit latency
+_MAX_SECONDS = 0.06
 
 
 class CommitDelay:

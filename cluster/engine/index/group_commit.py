@@ -24,22 +24,21 @@ _DEFER_SECONDS = 0.1  # the longest that a deferred change waits for another one
 _LATENCY_WEIGHT = 1 / 8  # weight of the latest commit in the moving average
 
 OnCommitted: TypeAlias = Callable[[Batch, str], None]  # arguments: batch, error or ""
-_Begin: TypeAlias = Callable[
-    [Batch, OnCommitted], None
-]  # must not block; calls back on the Trio thread
+# It must not block, and calls back on the Trio thread.
+_Begin: TypeAlias = Callable[[Batch, OnCommitted], None]
 _Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
 
 
 def call_all(calls: Iterable[tuple[Callable[..., None], tuple[object, ...]]]) -> None:
     """Makes every call even if some of them fail, and then raises the first error."""
-    first: Exception | None = None
+    first_error: Exception | None = None
     for call, arguments in calls:
         try:
             call(*arguments)
         except Exception as error:  # noqa: BLE001 - raised below
-            first = first or error
-    if first is not None:
-        raise first
+            first_error = first_error or error
+    if first_error is not None:
+        raise first_error
 
 
 def describe_rollback(*, acknowledged: int, found: int) -> str:
@@ -169,25 +168,26 @@ class GroupCommit:
             self.in_flight.done.append(call)
 
     def _launch(self) -> None:
+        """Hands the open batch to the writer and opens the next one, unless a commit is running or none is needed."""
         self._is_scheduled = False
         self._alarm.discard(self._launch_soon)
-        if (
-            self.in_flight is None
-            and not self.failed
-            and (self.batch.operations or self.batch.done)
-        ):
-            self.in_flight, self.batch = self.batch, Batch()
-            self._deferral_alarm.discard(self.schedule)
-            self.in_flight.ctl[COMMIT_SEQ] = b"%d" % self.seq
-            if self.in_flight.brings_work:
-                self.last_with_work = self.seq
-            self.seq += 1
-            self.in_flight.begun = trio.current_time()
-            self._begin(self.in_flight, self._on_committed)
+        batch = self.batch
+        is_needed = batch.operations or batch.done
+        if self.in_flight is not None or self.failed or not is_needed:
+            return
+        self.in_flight = batch
+        self.batch = Batch()
+        self._deferral_alarm.discard(self.schedule)
+        batch.ctl[COMMIT_SEQ] = b"%d" % self.seq
+        if batch.brings_work:
+            self.last_with_work = self.seq
+        self.seq += 1
+        batch.begun = trio.current_time()
+        self._begin(batch, self._on_committed)
 
     def _on_committed(self, batch: Batch, error: str) -> None:
         if self._unannounced and self._unannounced[0] is batch:
-            del self._unannounced[0]
+            del self._unannounced[0]  # `launch_early` has already counted it as durable
         elif self.in_flight is not batch:
             return  # `fail` has already reported the batch as lost
         elif error:
@@ -213,9 +213,12 @@ class GroupCommit:
         self._alarm.discard(self._launch_soon)
         self._deferral_alarm.discard(self.schedule)
         lost = [call for batch in self._unannounced for call in batch.done]
-        lost += [] if self.in_flight is None else self.in_flight.done  # it may never return
+        if self.in_flight is not None:  # its commit may never return
+            lost += self.in_flight.done
         lost += self.batch.done
-        self._unannounced, self.in_flight, self.batch = [], None, Batch()
+        self._unannounced = []
+        self.in_flight = None
+        self.batch = Batch()
         self._on_failure(reason)
         call_all(zip(lost, repeat((False,))))
 

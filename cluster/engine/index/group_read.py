@@ -28,13 +28,11 @@ _MAX_READS = 4096  # limit on outstanding reads
 _MAX_HEADS = 256  # in one read, which must not look like a hung call if every row costs a seek
 
 Read: TypeAlias = tuple[Callable[[IndexReads], Any], Callable[[Any, str], None]]  # work, done
-Result: TypeAlias = tuple[
-    Callable[[Any, str], None], Any, str, bool
-]  # done, value, error, is_broken
+# The `done` of a read, its value, its error or "", and whether that error means that the drive is broken.
+Result: TypeAlias = tuple[Callable[[Any, str], None], Any, str, bool]
 Deliver: TypeAlias = Callable[[list[Result]], None]
-_Begin: TypeAlias = Callable[
-    [list[Read], Deliver], None
-]  # must not block; calls back on the Trio thread
+# It must not block, and calls back on the Trio thread.
+_Begin: TypeAlias = Callable[[list[Read], Deliver], None]
 _Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
 HeadReceiver: TypeAlias = Callable[["FoundHeads", list[RowKey], str], None]
 
@@ -115,9 +113,10 @@ class GroupRead:
 
     def read_head(self, row: RowKey, *, with_body: bool = False) -> None:
         """Queues the read of a head row. With `with_body`, its newest body is read too if it is an inline object."""
-        ahead = self._prefetcher
-        if ahead and ahead.is_cold and (self._heads or self._reads_heads) and not self._failed:
-            ahead.add(row, with_body=with_body)
+        prefetcher = self._prefetcher
+        must_wait = self._heads or self._reads_heads
+        if must_wait and prefetcher and prefetcher.is_cold and not self._failed:
+            prefetcher.add(row, with_body=with_body)
         self._heads[row] = with_body or self._heads.get(row, False)
         self._schedule()
 
@@ -176,9 +175,10 @@ class GroupRead:
         finally:
             if withdraw is not None:
                 withdraw()
-        if result[1]:
-            raise DriveError(result[1])
-        value: _T = result[0]
+        value: _T
+        value, error = result
+        if error:
+            raise DriveError(error)
         return value
 
     def _schedule(self) -> None:
@@ -195,16 +195,17 @@ class GroupRead:
             asked = self._heads
             self._heads = {}
             if len(asked) > _MAX_HEADS:
-                asked, self._heads = dict(islice(asked.items(), _MAX_HEADS)), asked
+                self._heads = asked
+                asked = dict(islice(asked.items(), _MAX_HEADS))
                 for row in asked:
                     del self._heads[row]
             receiver = self._head_receiver
 
-            def on_heads(found: FoundHeads | None, error: str) -> None:
+            def on_heads(heads: FoundHeads | None, error: str) -> None:
                 self._reads_heads = False
                 if self._heads:
                     self._schedule()
-                receiver(found or FoundHeads(), list(asked), error)
+                receiver(heads or FoundHeads(), list(asked), error)
 
             self._pending += 1
             reads.insert(0, (self._measured(partial(read_heads, asked)), on_heads))
@@ -224,7 +225,8 @@ class GroupRead:
         if not self._scans or self._failed or self._last_scan in self._in_flight:
             return
         scan = next(iter(self._scans))
-        if not self._in_flight or next(iter(self._in_flight)) > scan.behind:
+        waits_for_lookups = self._in_flight and next(iter(self._in_flight)) <= scan.behind
+        if not waits_for_lookups:
             del self._scans[scan]
             self._last_scan = self._launched + 1
             self._hand_over(self._begin_scan, [scan.read])
@@ -258,7 +260,8 @@ class GroupRead:
         self._failed = reason
         if self._scans:
             self._schedule()
-        in_flight, self._in_flight = self._in_flight, {}  # they may never return
+        in_flight = self._in_flight  # these reads may never return
+        self._in_flight = {}
         for reads in in_flight.values():
             self._refuse(reads)
 
@@ -274,14 +277,17 @@ def _run_slice(work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
 
 def read_heads(asked: Mapping[RowKey, bool], index: IndexReads) -> FoundHeads:
     """Reads head rows, with the newest inline body of those that map to True."""
-    found = index.heads(list(asked))
-    bodies = [
+    heads = index.heads(list(asked))
+    rowids = [
         newest_body(head)
-        for row, head in found.items()
+        for row, head in heads.items()
         if head is not None and asked[row] and head.bodies
     ]
-    corrupt = [row for row, head in found.items() if head is None]
+    corrupt = [row for row, head in heads.items() if head is None]
     flags = index.flags_of(corrupt) if corrupt else {}
+    lost: Collection[RowKey] = ()
     losses = index.losses
-    lost = {row for row in asked if row not in found and row in losses} if losses.ranges else ()
-    return FoundHeads(found, index.small_bodies(bodies) if bodies else {}, flags, lost)
+    if losses.ranges:
+        lost = {row for row in asked if row not in heads and row in losses}
+    bodies = index.small_bodies(rowids) if rowids else {}
+    return FoundHeads(heads, bodies, flags, lost)

@@ -64,7 +64,8 @@ class Incarnations:
         """Returns the watermark for a peer. It names the present incarnation only once its record is durable."""
         self.record()
         commits = self._commits
-        if self._past and not 0 < self._recorded_in <= commits.durable:
+        is_recorded = 0 < self._recorded_in <= commits.durable
+        if self._past and not is_recorded:
             return CommitWatermark(self._past[-1].incarnation, self._past[-1].end)
         return commits.watermark
 
@@ -72,15 +73,15 @@ class Incarnations:
         """Describes the rollback that a peer's watermark proves, or returns "" if it proves none."""
         ends = dict(self.history)
         if watermark.incarnation in ends:
-            found = ends[watermark.incarnation]
+            last_commit = ends[watermark.incarnation]
         elif self._past and self._past[0].start < watermark.durable <= self._opened_at:
             return (
                 "commits were lost that had been reported as durable: "
                 "this is an old copy of the drive, which has made other commits since"
             )
         else:
-            found = self._opened_at
-        return describe_rollback(acknowledged=watermark.durable, found=found)
+            last_commit = self._opened_at
+        return describe_rollback(acknowledged=watermark.durable, found=last_commit)
 
     def _may_record(self) -> bool:
         level = self._layout()[len(LAYOUT_MAGIC) :][:1]

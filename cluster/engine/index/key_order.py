@@ -46,7 +46,9 @@ def check_matches(tree: str, keys: Iterable[Any], wanted: Iterable[Any]) -> None
 
 def check_order(tree: str, keys: Sequence[Any], start: Any = None) -> None:
     """Raises MisplacedPageError unless the keys increase strictly, and none is below `start`."""
-    with suppress(TypeError):  # the keys of another table
-        if not keys or ((start is None or start <= keys[0]) and all(map(lt, keys, keys[1:]))):
+    if not keys:
+        return
+    with suppress(TypeError):  # keys of another table cannot be compared with these
+        if (start is None or start <= keys[0]) and all(map(lt, keys, keys[1:])):
             return
     raise MisplacedPageError(tree)

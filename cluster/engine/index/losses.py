@@ -34,18 +34,20 @@ class Losses(msgspec.Struct, frozen=True, array_like=True):
     lacks_totals: bool = False  # totals were lost themselves, so they are not even nearly right
 
     def __contains__(self, row: RowKey) -> bool:
-        return any(one.start <= row < one.stop for one in self.ranges)
+        return any(lost.start <= row < lost.stop for lost in self.ranges)
 
     def find_first(self, start: RowKey, stop: RowKey | None) -> RowKey | None:
         """Returns the first key in [start, stop) that is in a lost range, or None. A `stop` of None is no bound."""
-        firsts = (max(start, one.start) for one in self.ranges if start < one.stop)
+        firsts = (max(start, lost.start) for lost in self.ranges if start < lost.stop)
         return min((key for key in firsts if stop is None or key < stop), default=None)
 
     def with_range(self, start: RowKey, stop: RowKey, ceiling_ms: int) -> "Losses":
-        """Adds a loss. Other drives hold the system registers than the objects, so each kind gets its own range."""
+        """Adds a loss. System registers and objects get separate ranges, because different drives refill them."""
         ranges = self.ranges
         number = self.last_number
-        for first, end in (start, min(stop, AFTER_SYSTEM)), (max(start, AFTER_SYSTEM), stop):
+        of_system = (start, min(stop, AFTER_SYSTEM))
+        of_objects = (max(start, AFTER_SYSTEM), stop)
+        for first, end in (of_system, of_objects):
             if first < end:
                 number += 1
                 ranges += (LostRange(number, first, end, ceiling_ms),)
@@ -60,11 +62,11 @@ class Losses(msgspec.Struct, frozen=True, array_like=True):
 
     def after_refill(self, starts: Mapping[int, RowKey]) -> "Losses":
         """Advances the starts of the ranges with these numbers, and drops those that become empty."""
-        left = (
-            replace(one, start=max(one.start, starts.get(one.number, one.start)))
-            for one in self.ranges
+        advanced = (
+            replace(lost, start=max(lost.start, starts.get(lost.number, lost.start)))
+            for lost in self.ranges
         )
-        return replace(self, ranges=tuple(one for one in left if one.start < one.stop))
+        return replace(self, ranges=tuple(lost for lost in advanced if lost.start < lost.stop))
 
 
 NO_LOSSES = Losses()

@@ -36,7 +36,8 @@ class SeekLoad:
     """
 
     def __init__(self) -> None:
-        self._share = self._updated = 0.0
+        self._share = 0.0
+        self._updated = 0.0
 
     @property
     def is_high(self) -> bool:
@@ -60,15 +61,16 @@ class PrefetchThreads:
         self._threads: list[ReaderThread] = []
         self._idle: list[ReaderThread] = []
         self._waiting: OrderedDict[RowKey, bool] = OrderedDict()
-        self._is_stopped = self.is_cold = False
+        self._is_stopped = False
+        self.is_cold = False
         self._seeks = SeekLoad()
 
     def measure(self, work: Callable[[IndexReads], _T], index: IndexReads) -> _T:
         """See Prefetcher."""
-        (begun, before) = _sample()
+        begun, blocks_before = _sample()
         result = work(index)
-        now, blocks = _sample()
-        self._seeks.record(begun, now, (blocks - before) / _BLOCKS_PER_PAGE)
+        ended, blocks = _sample()
+        self._seeks.record(begun, ended, (blocks - blocks_before) / _BLOCKS_PER_PAGE)
         self.is_cold = self._seeks.is_high
         return result
 
@@ -90,7 +92,8 @@ class PrefetchThreads:
 
     def _go_on(self, thread: ReaderThread, _: list[Result]) -> None:
         if self._waiting:
-            work = partial(read_heads, dict([self._waiting.popitem(last=False)]))
+            row, with_body = self._waiting.popitem(last=False)
+            work = partial(read_heads, {row: with_body})
             thread.begin([(partial(self.measure, work), _ignore)], partial(self._go_on, thread))
         else:
             self._idle.append(thread)

@@ -220,7 +220,7 @@ class Index(SqlIndex[apsw.Connection]):
         moved = 0
         for _ in range(_CHECKPOINT_PASSES):
             before = moved
-            (_, moved) = self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
+            _, moved = self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
             if moved - before <= _LAST_PAGES:
                 break
 
@@ -269,11 +269,12 @@ class Index(SqlIndex[apsw.Connection]):
         """See IndexReads."""
         for row in rows:
             self._check_search(row)
-        found = super().heads(rows)
-        for row in rows if self.is_quorum else ():
-            if row not in found:
-                self._check_round_trip("head", row)
-        return found
+        heads = super().heads(rows)
+        if self.is_quorum:
+            for row in rows:
+                if row not in heads:
+                    self._check_round_trip("head", row)
+        return heads
 
     def body(self, rowid: int) -> bytes | None:
         """See IndexReads."""
@@ -292,9 +293,8 @@ class Index(SqlIndex[apsw.Connection]):
         bound = super()._skip_rows(source, start, stop, count)
         if self.is_quorum and source == ALL_HEADS:
             if bound is None and stop is not None:  # a misplaced row may have ended the range early
-                count = self._one(
-                    "SELECT count(*) FROM head WHERE row >= ? AND row < ?", (start, stop)
-                )[0]
+                sql = "SELECT count(*) FROM head WHERE row >= ? AND row < ?"
+                (count,) = self._one(sql, (start, stop))
             self._check_round_trip("head", start, count)
         return bound
 
@@ -323,8 +323,12 @@ class Index(SqlIndex[apsw.Connection]):
 
     def _check_previous(self, key: RowKey) -> None:
         sql = "SELECT row, flags, ballot FROM head WHERE row < ? ORDER BY row DESC LIMIT 1"
-        if (before := self._one(sql, (key,))) and before[2] == _NO_BALLOT:
-            _check_key(*before[:2])
+        previous = self._one(sql, (key,))
+        if previous is None:
+            return
+        row, flags, ballot = previous
+        if ballot == _NO_BALLOT:
+            _check_key(row, flags)
 
     def list_trees(self) -> dict[str, int]:
         """Returns the root page of each table and SQL index. See PageAccess for the one that is left out."""
@@ -342,9 +346,8 @@ class Index(SqlIndex[apsw.Connection]):
 
     def _count_queued_repairs(self) -> int:
         """Counts a short queue, so that an empty one is never reported on the strength of a total alone."""
-        counted = int(
-            self._one(f"SELECT count(*) FROM (SELECT 1 FROM heal LIMIT {ROWS_PASSED})")[0]
-        )
+        sql = f"SELECT count(*) FROM (SELECT 1 FROM heal LIMIT {ROWS_PASSED})"
+        counted = int(self._one(sql)[0])
         if counted < ROWS_PASSED:
             return counted
         return max(counted, int(self.value(QUEUED_REPAIRS) or 0))
@@ -363,9 +366,8 @@ class Index(SqlIndex[apsw.Connection]):
 
 def _check_key(row: RowKey, flags: int) -> None:
     """Raises apsw.CorruptError if a corrupt row has zeros from within its key on, which pass the page's checksum."""
-    if (
-        len(row) > _LOCAL_KEY_BYTES and row.endswith(b"\0") and flags <= 1
-    ):  # a 1 is stored before the key
+    # Flags of 1 prove nothing, because SQLite stores that number in the header of the row, which precedes the key.
+    if len(row) > _LOCAL_KEY_BYTES and row.endswith(b"\0") and flags <= 1:
         raise apsw.exception_for(apsw.SQLITE_CORRUPT)
 
 

@@ -31,7 +31,7 @@ _OF_A_ROW = (
     "({0}.bytes + {0}.surplus)",
     "{0}.tiered",
 )
-_INCREMENTS = ", ".join(f"{one} = usage.{one} + excluded.{one}" for one in _TOTALS)
+_INCREMENTS = ", ".join(f"{total} = usage.{total} + excluded.{total}" for total in _TOTALS)
 _DECREMENTS = ", ".join(map("{0} = {0} - {1}".format, _TOTALS, _OF_A_ROW))
 
 
@@ -73,7 +73,7 @@ END"""
 # One step returns all totals, because a thread has to compete for the GIL after each step.
 _READ = f"""
 SELECT json_group_array(json(counts) ORDER BY number) FROM (
-    SELECT buckets.key AS number, json_array({", ".join(f"ifnull(sum({one}), 0)" for one in _TOTALS)}) AS counts
+    SELECT buckets.key AS number, json_array({", ".join(f"ifnull(sum({total}), 0)" for total in _TOTALS)}) AS counts
     FROM json_each(?) AS buckets CROSS JOIN json_each(?) AS tags
     LEFT JOIN usage ON bucket = unhex(buckets.value || tags.value) GROUP BY buckets.key)"""
 COMPARE_TOTALS = f"""
@@ -114,7 +114,8 @@ def read_totals(
     db: apsw.Connection, buckets: Sequence[BucketId], tags: Sequence[int]
 ) -> list[Counts]:
     """Returns the sum of each bucket's totals for these tags, of which there is at least one, in the same order."""
-    lists = ([bucket.hex() for bucket in buckets], [total_suffix(tag).hex() for tag in tags])
-    with closing(db.execute(_READ, [msgspec.json.encode(one).decode() for one in lists])) as cursor:
-        found: Any = next(cursor)
-    return _decoder.decode(found[0])
+    buckets_json = msgspec.json.encode([bucket.hex() for bucket in buckets]).decode()
+    suffixes_json = msgspec.json.encode([total_suffix(tag).hex() for tag in tags]).decode()
+    with closing(db.execute(_READ, (buckets_json, suffixes_json))) as cursor:
+        result: Any = next(cursor)
+    return _decoder.decode(result[0])

@@ -51,13 +51,14 @@ def read_pieces(index: Index) -> Iterator[TablePiece]:
     """Yields all rows of TABLES, verified. Each piece has a short transaction of its own. Raises apsw.Error."""
     db = index.connection
     for table in TABLES:
+        key_columns = TREES[table][0].count(",") + 1
         after: TreeKey = ()
         is_last = False
         while not is_last:
             db.execute("BEGIN")
             try:
                 rows, is_last = _read_rows(db, table, after)
-                keys = [after, *(row[: TREES[table][0].count(",") + 1] for row in rows)]
+                keys = [after, *(row[:key_columns] for row in rows)]
                 if any(first >= second for first, second in pairwise(keys)):
                     raise DamagedIndexError(f"the rows of its table `{table}` are out of order")
                 _check_rows(db, table, rows)
@@ -81,7 +82,9 @@ def check_whole(index: Index) -> None:
     """Verifies the structure and the content of an index that is not in service. Raises apsw.Error."""
     # The repair of a page leaves unused pages, and references to lost rows.
     was_repaired = index.value(LOSSES) is not None
-    for scope in TABLES if was_repaired else ["1"]:
+    # The argument of the pragma is either a table, or the number of findings after which a check of all tables stops.
+    scopes = TABLES if was_repaired else ("1",)
+    for scope in scopes:
         finding = str(index.connection.execute(f"PRAGMA integrity_check({scope})").fetchall()[0][0])
         if finding != "ok":
             raise DamagedIndexError(f"its pages do not fit together ({finding.splitlines()[-1]})")
@@ -107,16 +110,25 @@ def _read_rows(
     if not sizes:
         return [], True
     count = max(1, bisect_right(list(accumulate(sizes)), _PIECE_BYTES))
-    values = ",".join(
-        f"iif(typeof({name}) = 'blob', {f'hex({name}), NULL' if blob else f'NULL, {name}'})"
-        for name, blob in is_blob.items()
-    )
+    values = ",".join(_select_for_json(name, is_blob=blob) for name, blob in is_blob.items())
     rows = read(f"json_array({values})", f"(SELECT * FROM {span})", *after, count)
     columns = [
-        [None if text is None else bytes.fromhex(text) for text in column] if blob else column
+        _decode_blobs(column) if blob else column
         for blob, column in zip(is_blob.values(), zip(*rows, strict=True), strict=True)
     ]
-    return list(zip(*columns, strict=True)), count == len(sizes) < _PIECE_ROWS
+    is_last = count == len(sizes) and count < _PIECE_ROWS
+    return list(zip(*columns, strict=True)), is_last
+
+
+def _select_for_json(column: str, *, is_blob: bool) -> str:
+    """Returns SQL for the value of a column, with a BLOB in hexadecimal. A value of the wrong type becomes NULL."""
+    if is_blob:
+        return f"iif(typeof({column}) = 'blob', hex({column}), NULL)"
+    return f"iif(typeof({column}) = 'blob', NULL, {column})"
+
+
+def _decode_blobs(column: Sequence[str | None]) -> list[bytes | None]:
+    return [None if text is None else bytes.fromhex(text) for text in column]
 
 
 def _check_rows(db: apsw.Connection, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
@@ -133,6 +145,9 @@ def _check_rows(db: apsw.Connection, table: str, rows: Sequence[tuple[Any, ...]]
         is_intact = all(crc == body_crc(rowid, data) for rowid, data, crc in rows)
     if not is_intact:
         raise DamagedIndexError(f"a row of its table `{table}` fails its checksum")
+    if not named:
+        return
     sql = "SELECT count(*) FROM body WHERE id IN (SELECT value FROM json_each(?))"
-    if named and db.execute(sql, (msgspec.json.encode(named).decode(),)).get != len(named):
+    present = db.execute(sql, (msgspec.json.encode(named).decode(),)).get
+    if present != len(named):
         raise DamagedIndexError(f"its table `{table}` refers to data that it lacks")

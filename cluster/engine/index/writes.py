@@ -152,8 +152,8 @@ def rehearse_batch(db: apsw.Connection, batch: Batch) -> None:
 
 def write_many(db: apsw.Connection, changes: Sequence[Change]) -> None:
     """Writes changes in the open transaction. Raises apsw.Error."""
-    for at in range(0, len(changes), _SIZES[-1]):
-        _write(db, changes[at : at + _SIZES[-1]])
+    for start in range(0, len(changes), _SIZES[-1]):
+        _write(db, changes[start : start + _SIZES[-1]])
 
 
 @contextmanager
@@ -186,9 +186,10 @@ def _write(db: apsw.Connection, changes: Sequence[Change]) -> None:
 def list_changes(batch: Batch) -> Iterator[Change]:
     """Yields the changes in the order in which they must be applied."""
     yield from map(_set_state, batch.states.values())
+    # Each head carries any one of the bodies along, which saves a change.
     bodies = iter(batch.bodies.items())
-    for row, h in batch.heads.items():
-        yield (_DROP_HEAD, row) if h is None else _put_head(h, next(bodies, None))
+    for row, head in batch.heads.items():
+        yield (_DROP_HEAD, row) if head is None else _put_head(head, next(bodies, None))
     if batch.chosen:
         yield from _for_each(_MARK_CHOSEN, batch.chosen)
     for rowid, data in bodies:
@@ -217,7 +218,7 @@ def _for_each(kind: int, keys: Collection[RowKey] | Collection[int]) -> list[Cha
     """Groups keys into changes in sorted order, because adjacent rows share pages."""
     ordered = sorted(keys)
     most = _COLUMNS - 1
-    return [(kind, *ordered[at : at + most]) for at in range(0, len(ordered), most)]
+    return [(kind, *ordered[start : start + most]) for start in range(0, len(ordered), most)]
 
 
 def _set_state(head: HeadRow) -> Change:
@@ -232,23 +233,33 @@ def _put_head(head: HeadRow, body: tuple[int, bytes] | None) -> Change:
 
 
 def _list_shard_changes(batch: Batch) -> Iterator[Change]:
-    for s in batch.shards:
-        yield _PUT_SHARD, s.data_id, s.position, s.owner, s.payload_bytes, s.digests, s.body
+    for row in batch.shards:
+        yield (
+            _PUT_SHARD,
+            row.data_id,
+            row.position,
+            row.owner,
+            row.payload_bytes,
+            row.digests,
+            row.body,
+        )
     for data_id, position in batch.drop_shards:
         yield _DROP_SHARD, data_id, position
     for shard, owner in batch.repair.items():
-        yield _PUT_MISSING, *shard, owner, MOVING if shard in batch.moving else NOT_STAGED
-    for (data_id, position), why in batch.heal.items():
-        yield (
-            (_DROP_HEAL, data_id, position) if why is None else (_PUT_HEAL, data_id, position, *why)
-        )
+        reason = MOVING if shard in batch.moving else NOT_STAGED
+        yield _PUT_MISSING, *shard, owner, reason
+    for (data_id, position), owner_and_reason in batch.heal.items():
+        if owner_and_reason is None:
+            yield _DROP_HEAL, data_id, position
+        else:
+            yield _PUT_HEAL, data_id, position, *owner_and_reason
 
 
 def _list_check_changes(batch: Batch) -> Iterator[Change]:
-    for (kind, data_id), (was, row) in batch.replaced_checks.items():
+    for (kind, data_id), (expected, row) in batch.replaced_checks.items():
         if row is None:
-            yield _DROP_CHECK, kind, data_id, was
+            yield _DROP_CHECK, kind, data_id, expected
         else:
-            yield _REPLACE_CHECK, kind, data_id, was, row.due_ms, row.rank, row.packed
+            yield _REPLACE_CHECK, kind, data_id, expected, row.due_ms, row.rank, row.packed
     for (kind, data_id), row in batch.checks.items():
         yield _PUT_CHECK, kind, data_id, row.due_ms, row.rank, row.packed

@@ -49,13 +49,15 @@ class TreePage(NamedTuple):
     @property
     def children(self) -> list[int]:
         """The pages below this one, in order. Cell i lies between the children i and i + 1."""
-        return [*(one.child for one in self.cells), self.last_child] if self.last_child else []
+        if not self.last_child:
+            return []
+        return [*(cell.child for cell in self.cells), self.last_child]
 
-    def without(self, at: int) -> "TreePage":
+    def without(self, index: int) -> "TreePage":
         """Returns the node without a cell and the child before it. The last child takes the last cell with it."""
-        if at == len(self.cells):
+        if index == len(self.cells):
             return TreePage(self.kind, self.cells[:-1], self.cells[-1].child)
-        return TreePage(self.kind, [*self.cells[:at], *self.cells[at + 1 :]], self.last_child)
+        return TreePage(self.kind, [*self.cells[:index], *self.cells[index + 1 :]], self.last_child)
 
     def pack(self) -> bytes:
         """Returns the page, without its checksum."""
@@ -67,7 +69,8 @@ class TreePage(NamedTuple):
             page[end : end + len(cell.stored)] = cell.stored
             offsets.append(end)
         header = _HEADER.pack(self.kind, len(offsets), end)
-        header += _NUMBER.pack(self.last_child) if self.last_child else b""
+        if self.last_child:
+            header += _NUMBER.pack(self.last_child)
         header += struct.pack(f">{len(offsets)}H", *offsets)
         page[: len(header)] = header
         return bytes(page)
@@ -78,51 +81,52 @@ def parse_node(page: bytes, start: int = 0) -> TreePage:
     kind, count, _ = _HEADER.unpack_from(page, start)
     if kind not in {INDEX_INNER, TABLE_INNER, INDEX_LEAF, TABLE_LEAF}:
         raise ValueError(f"no page has the kind {kind}")
-    last_child = (
-        read_number(page, start + _HEADER.size) if kind in {INDEX_INNER, TABLE_INNER} else 0
-    )
+    last_child = 0
+    pointers_start = start + _HEADER.size
+    if kind in {INDEX_INNER, TABLE_INNER}:
+        last_child = read_number(page, pointers_start)
+    if last_child:
+        pointers_start += _NUMBER.size
     try:
-        offsets = struct.unpack_from(
-            f">{count}H", page, start + _HEADER.size + 4 * bool(last_child)
-        )
-        return TreePage(kind, [_parse_cell(page, kind, at) for at in offsets], last_child)
+        offsets = struct.unpack_from(f">{count}H", page, pointers_start)
+        return TreePage(kind, [_parse_cell(page, kind, offset) for offset in offsets], last_child)
     except (struct.error, IndexError) as error:
         raise ValueError("a cell lies outside of the page") from error
 
 
 def _parse_cell(page: bytes, kind: int, start: int) -> Cell:
-    at = start
+    offset = start
     child = 0
     size = 0
     rowid = None
     if kind in {INDEX_INNER, TABLE_INNER}:
-        child = read_number(page, at)
-        at = at + _NUMBER.size
+        child = read_number(page, offset)
+        offset += _NUMBER.size
     if kind != TABLE_INNER:
-        size, at = _read_varint(page, at)
+        size, offset = _read_varint(page, offset)
     if kind in {TABLE_INNER, TABLE_LEAF}:
-        rowid, at = _read_varint(page, at)
-    most = _MAX_TABLE_BYTES if kind == TABLE_LEAF else _MAX_INDEX_BYTES
-    if size <= most:
-        return Cell(page[start : at + size], child, rowid, size, page[at : at + size])
-    rest = MIN_LOCAL_BYTES + (size - MIN_LOCAL_BYTES) % OVERFLOW_BYTES
-    end = at + (rest if rest <= most else MIN_LOCAL_BYTES)
-    return Cell(page[start : end + 4], child, rowid, size, page[at:end], read_number(page, end))
+        rowid, offset = _read_varint(page, offset)
+    max_local = _MAX_TABLE_BYTES if kind == TABLE_LEAF else _MAX_INDEX_BYTES
+    if size <= max_local:
+        return Cell(page[start : offset + size], child, rowid, size, page[offset : offset + size])
+    preferred_local = MIN_LOCAL_BYTES + (size - MIN_LOCAL_BYTES) % OVERFLOW_BYTES
+    end = offset + (preferred_local if preferred_local <= max_local else MIN_LOCAL_BYTES)
+    return Cell(page[start : end + 4], child, rowid, size, page[offset:end], read_number(page, end))
 
 
-def read_number(page: bytes, at: int = 0) -> int:
+def read_number(page: bytes, offset: int = 0) -> int:
     """Returns a page number. An overflow page begins with that of the next one."""
-    return int(_NUMBER.unpack_from(page, at)[0])
+    return int(_NUMBER.unpack_from(page, offset)[0])
 
 
 def decode_columns(payload: bytes) -> Iterator[Column]:
     """Yields the columns of a row, as far as `payload` has them completely. An index has no floating-point columns."""
-    header_end, at = _read_varint(payload, 0)
+    header_end, offset = _read_varint(payload, 0)
     end = header_end
-    while at < header_end:
-        serial_type, at = _read_varint(payload, at)
+    while offset < header_end:
+        serial_type, offset = _read_varint(payload, offset)
         start = end
-        end = end + _INTEGER_BYTES.get(serial_type, max(0, serial_type - 12) // 2)
+        end += _INTEGER_BYTES.get(serial_type, max(0, serial_type - 12) // 2)
         if end > len(payload):
             return
         if serial_type in _CONSTANTS:
@@ -137,10 +141,13 @@ def list_types(payload: bytes) -> list[type]:
     """Returns `int`, `bytes` or `str` for each column of a row, or nothing if the row's header is damaged."""
     types: list[type] = []
     try:
-        header_end, at = _read_varint(payload, 0)
-        while at < header_end:
-            serial_type, at = _read_varint(payload, at)
-            types.append(int if serial_type < 12 else str if serial_type % 2 else bytes)
+        header_end, offset = _read_varint(payload, 0)
+        while offset < header_end:
+            serial_type, offset = _read_varint(payload, offset)
+            if serial_type < 12:
+                types.append(int)
+            else:
+                types.append(str if serial_type % 2 else bytes)
     except IndexError:
         return []
     return types
@@ -149,8 +156,8 @@ def list_types(payload: bytes) -> list[type]:
 def _read_varint(data: bytes, start: int) -> tuple[int, int]:
     """Returns a number and the offset after it."""
     value = 0
-    for at in range(start, start + 8):
-        value = value << 7 | data[at] & 0x7F
-        if data[at] < 0x80:
-            return value, at + 1
+    for offset in range(start, start + 8):
+        value = value << 7 | data[offset] & 0x7F
+        if data[offset] < 0x80:
+            return value, offset + 1
     return value << 8 | data[start + 8], start + 9

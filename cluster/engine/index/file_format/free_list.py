@@ -31,10 +31,11 @@ class Trunk(NamedTuple):
         """Yields the offset and the length in bytes of each run of adjacent leaves."""
         ordered = sorted(self.leaves)
         first = 0
-        for at, page in enumerate(ordered, 1):
-            if at == len(ordered) or ordered[at] != page + 1:
-                yield offset_of(ordered[first]), (at - first) * PAGE_BYTES
-                first = at
+        for following, page in enumerate(ordered, 1):
+            ends_run = following == len(ordered) or ordered[following] != page + 1
+            if ends_run:
+                yield offset_of(ordered[first]), (following - first) * PAGE_BYTES
+                first = following
 
 
 def offset_of(page: int) -> int:

@@ -21,10 +21,8 @@ _LITTLE_ENDIAN = 0x377F0682
 _BIG_ENDIAN = 0x377F0683
 HEADER_BYTES = _HEADER.size
 FRAME_BYTES = _FRAME.size + PAGE_BYTES
-_SUMMED = (
-    0,
-    *range(_FRAME.size // 8, FRAME_BYTES // 8),
-)  # the pairs of words in a frame's checksum
+# The indexes of the pairs of words that the checksum of a frame covers.
+_SUMMED = (0, *range(_FRAME.size // 8, FRAME_BYTES // 8))
 _SECTOR_BYTES = 512  # the most that every disk writes atomically
 
 
@@ -52,9 +50,9 @@ def offset_of_frame(number: int) -> int:
 
 def is_valid_header(header: bytes) -> bool:
     """Returns whether the first HEADER_BYTES of a log pass their checksum."""
-    magic, _, one, two = _HEADER.unpack(header)
+    magic, _, low, high = _HEADER.unpack(header)
     (computed,) = compute_checksums(_order_words(header, magic), HEADER_BYTES, range(3), [0])
-    return magic in {_LITTLE_ENDIAN, _BIG_ENDIAN} and computed == two << 32 | one
+    return magic in {_LITTLE_ENDIAN, _BIG_ENDIAN} and computed == high << 32 | low
 
 
 def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[LogFrame]:
@@ -62,22 +60,25 @@ def parse_frames(header: bytes, data: bytes, first: int) -> Iterator[LogFrame]:
 
     `data` begins at frame `first`. Unless that is 0, it cannot be valid, because the checksum before it is unknown.
     """
-    magic, salt, one, two = _HEADER.unpack(header)
+    magic, salt, low, high = _HEADER.unpack(header)
     starts = range(0, len(data) - FRAME_BYTES + 1, FRAME_BYTES)
-    frames = [_FRAME.unpack_from(data, at) for at in starts]
+    frames = [_FRAME.unpack_from(data, start) for start in starts]
     while frames and frames[-1][2] != salt:
         frames.pop()
     if not frames:
         return
-    stored = [two << 32 | one, *(frame[4] << 32 | frame[3] for frame in frames)]
+    stored = [high << 32 | low, *(frame[4] << 32 | frame[3] for frame in frames)]
     words = _order_words(data[: len(frames) * FRAME_BYTES], magic)
     computed = compute_checksums(words, FRAME_BYTES, _SUMMED, stored[:-1])
-    for at, (page, size, own_salt, _, _) in enumerate(frames):
-        if own_salt == salt:
-            is_valid = bool(page) and computed[at] == stored[at + 1]
-            # A crash can leave an old size before a new salt, if a sector ends between them.
-            may_be_torn = (offset_of_frame(first + at) + 8) % _SECTOR_BYTES == 0
-            yield LogFrame(first + at, page, bool(size) and (is_valid or not may_be_torn), is_valid)
+    for index, (page, size, own_salt, _, _) in enumerate(frames):
+        if own_salt != salt:
+            continue
+        number = first + index
+        is_valid = bool(page) and computed[index] == stored[index + 1]
+        # A crash can leave an old size before a new salt, if a sector ends between them.
+        may_be_torn = (offset_of_frame(number) + 8) % _SECTOR_BYTES == 0
+        is_commit = bool(size) and (is_valid or not may_be_torn)
+        yield LogFrame(number, page, is_commit, is_valid)
 
 
 def find_end(frames: Iterable[LogFrame]) -> LogEnd:
@@ -86,12 +87,14 @@ def find_end(frames: Iterable[LogFrame]) -> LogEnd:
     Earlier crashes may have left frames behind the end. None of them continues the checksum of a commit there, because
     SQLite continues only a commit that it has synced or recovered.
     """
-    committed = valid = 0
+    committed = 0
+    valid = 0
     after_commit = -1
     for frame in frames:
         if frame.is_valid and frame.number == valid:
             valid += 1
-            committed = valid if frame.is_commit else committed
+            if frame.is_commit:
+                committed = valid
         elif frame.is_valid and frame.number == after_commit:
             return LogEnd(committed, valid, drops_commits=True)
         elif frame.is_commit:

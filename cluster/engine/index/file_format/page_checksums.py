@@ -31,12 +31,12 @@ def compute_checksums(
     step = size // 8
     lanes = struct.Struct(f"<{count}Q")
     pairs = memoryview(data)[: count * size].cast("Q")
-    low = int.from_bytes(b"\xff\xff\xff\xff\0\0\0\0" * count, "little")
+    low_words = int.from_bytes(b"\xff\xff\xff\xff\0\0\0\0" * count, "little")
     words = int.from_bytes(lanes.pack(*seeds), "little")
-    one = words & low
-    two = words >> 32 & low
-    for at in summed:
-        words = int.from_bytes(pairs[at::step], "little")
-        one = (one + (words & low) + two) & low
-        two = (two + (words >> 32 & low) + one) & low
-    return lanes.unpack((two << 32 | one).to_bytes(8 * count, "little"))
+    first_sum = words & low_words
+    second_sum = words >> 32 & low_words
+    for pair in summed:
+        words = int.from_bytes(pairs[pair::step], "little")
+        first_sum = (first_sum + (words & low_words) + second_sum) & low_words
+        second_sum = (second_sum + (words >> 32 & low_words) + first_sum) & low_words
+    return lanes.unpack((second_sum << 32 | first_sum).to_bytes(8 * count, "little"))

@@ -23,13 +23,18 @@ def read_backlog(
     """See IndexReads.backlog. The repair queue has `moving` entries with the reason MOVING."""
     ((hints,),) = db.execute(_HINTS, (AFTER_SYSTEM, ROWS_PASSED)).fetchall()
     hint_ms = _date_hints(db, steps, hints) if 0 < hints < ROWS_PASSED else 0
-    for data_id in without if moving else ():
-        moving -= db.execute(_MOVES, (data_id, MOVING)).fetchall()[0][0]
+    if moving:
+        for data_id in without:
+            ((ignored,),) = db.execute(_MOVES, (data_id, MOVING)).fetchall()
+            moving -= ignored
     return Backlog(hints, hint_ms, moving=moving)
 
 
 def _date_hints(db: SqlConnection, steps: Iterable[int], count: int) -> int:
-    """Looks up the rows of so many hints in each step, which may cost a seek each. Returns 0 if the steps end first."""
+    """Returns the hybrid time of the oldest row that has one of the `count` hints, or 0 if the steps end first.
+
+    Each step gives the number of rows to look up next, each of which may cost a seek.
+    """
     after = AFTER_SYSTEM
     times = []
     for step in steps:

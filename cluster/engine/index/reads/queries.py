@@ -94,6 +94,7 @@ class SqlIndex(ABC, Generic[_Db]):
             yield step
 
     def _one(self, sql: str, arguments: Sequence[Any] = ()) -> Any:
+        """Returns the first row of a query, or None if it has no rows."""
         return next(iter(self._db.execute(sql, arguments)), None)
 
     def _read_checked(self, source: str, arguments: Sequence[Any]) -> list[CheckedRow]:
@@ -113,11 +114,11 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
         """See IndexReads."""
-        found: dict[RowKey, HeadRow | None] = {}
-        for placeholders, some in _in_lists(rows):
-            found |= _to_heads(self._read_checked(f"head WHERE row IN {placeholders}", some))
-        check_matches("head", found, rows)
-        return found
+        heads: dict[RowKey, HeadRow | None] = {}
+        for placeholders, values in _in_lists(rows):
+            heads |= _to_heads(self._read_checked(f"head WHERE row IN {placeholders}", values))
+        check_matches("head", heads, rows)
+        return heads
 
     def flags_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
         """See IndexReads."""
@@ -130,8 +131,8 @@ class SqlIndex(ABC, Generic[_Db]):
         """
         return [
             row
-            for placeholders, some in _in_lists(keys)
-            for row in self._db.execute(f"{sql} {placeholders}", some)
+            for placeholders, values in _in_lists(keys)
+            for row in self._db.execute(f"{sql} {placeholders}", values)
         ]
 
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
@@ -139,7 +140,7 @@ class SqlIndex(ABC, Generic[_Db]):
         before = self._one("SELECT row FROM head WHERE row < ? ORDER BY row DESC LIMIT 1", (row,))
         behind = self._one("SELECT row FROM head WHERE row > ? ORDER BY row LIMIT 1", (row,))
         check_order("head", [*(before or ()), row, *(behind or ())])
-        return before and RowKey(before[0]), behind and RowKey(behind[0])
+        return RowKey(before[0]) if before else None, RowKey(behind[0]) if behind else None
 
     def body(self, rowid: int) -> bytes | None:
         """See IndexReads."""
@@ -155,11 +156,11 @@ class SqlIndex(ABC, Generic[_Db]):
     def small_shards(self, data: Sequence[DataId]) -> dict[DataId, dict[int, bytes]]:
         """See IndexReads."""
         sql = "SELECT data_id, position, id, data, crc FROM shard JOIN body ON id = body WHERE data_id IN"
-        found: dict[DataId, dict[int, bytes]] = {}
+        shards: dict[DataId, dict[int, bytes]] = {}
         for data_id, position, rowid, shard, crc in self._among(sql, data):
             if body_crc(rowid, shard) == crc:
-                found.setdefault(data_id, {})[position] = shard
-        return found
+                shards.setdefault(data_id, {})[position] = shard
+        return shards
 
     def last_body(self) -> int:
         """Returns the highest rowid in the body table, or 0 if it is empty."""
@@ -189,47 +190,48 @@ class SqlIndex(ABC, Generic[_Db]):
             rows = self._read_page(span, arguments, limit, f"{OUTBOX_HEADS} AND")
             return rows, _next_key(rows[-1].row) if len(rows) == limit else None
         mask, hidden = skip.pattern
-        found: list[ScanRow] = []
+        page: list[ScanRow] = []
         is_sparse = False  # most rows are skipped, which the database then does faster
         passed = 0
         for step in self._steps():
-            wanted = min(step, limit - len(found))
+            wanted = min(step, limit - len(page))
             if is_sparse:
                 bound = self._skip_rows(ALL_HEADS, start, stop, step)
-                rows = shown = self._scan(start, stop if bound is None else bound, wanted, skip)
+                rows = self._scan(start, stop if bound is None else bound, wanted, skip)
+                shown = rows
                 passed += step
             else:
                 rows = self.scan(start, stop, wanted)
                 bound = None
                 shown = [row for row in rows if row.flags & mask != hidden]
                 is_sparse = 2 * len(shown) <= wanted
-            found += shown
+            page += shown
             cursor = _next_key(rows[-1].row) if len(rows) == wanted else bound
-            if cursor is None or len(found) == limit or passed >= ROWS_PASSED:
-                return found, cursor
+            if cursor is None or len(page) == limit or passed >= ROWS_PASSED:
+                return page, cursor
             start = cursor
-        return found, start
+        return page, start
 
     def tombstones(
         self, start: RowKey, stop: RowKey | None, before_ms: int, limit: int
     ) -> tuple[list[RowAt], RowKey | None]:
         """See IndexReads."""
-        found: list[RowAt] = []
+        page: list[RowAt] = []
         for step in self._steps():
             bound = self._skip_rows(f"{GONE_HEADS} AND", start, stop, step)
             span, arguments = _span(start, stop if bound is None else bound)
             rows: list[Any] = self._db.execute(
                 f"SELECT row, ballot FROM {GONE_HEADS} AND {span} AND ballot < ? ORDER BY row LIMIT ?",
-                (*arguments, Ballot(before_ms, 0, 0).pack(), limit - len(found)),
+                (*arguments, Ballot(before_ms, 0, 0).pack(), limit - len(page)),
             ).fetchall()
             check_order("gone", [row for row, _ in rows], start)
-            found += [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows]
-            if len(found) == limit:
-                return found, _next_key(found[-1].row)
+            page += [RowAt(RowKey(row), Ballot.unpack(ballot)) for row, ballot in rows]
+            if len(page) == limit:
+                return page, _next_key(page[-1].row)
             if bound is None:
-                return found, None
+                return page, None
             start = bound
-        return found, start
+        return page, start
 
     def find_unchosen(self, start: RowKey, count: int) -> tuple[list[RowAt], RowKey | None]:
         """See IndexReads."""
@@ -246,9 +248,9 @@ class SqlIndex(ABC, Generic[_Db]):
         """Returns the key `count` rows after `start`, which bounds one read, or None if the range is shorter."""
         span, arguments = _span(start, stop)
         sql = f"SELECT row FROM {source} {span} ORDER BY row LIMIT 1 OFFSET {count}"
-        found = self._one(sql, arguments)
-        check_order("head", [start, *(found or ())])
-        return RowKey(found[0]) if found is not None else None
+        bound = self._one(sql, arguments)
+        check_order("head", [start, *(bound or ())])
+        return RowKey(bound[0]) if bound is not None else None
 
     def scan_heads(self, start: RowKey, stop: RowKey | None, limit: int) -> list[HeadRow]:
         """See IndexReads."""
@@ -320,14 +322,14 @@ class SqlIndex(ABC, Generic[_Db]):
         sql = f"SELECT data_id, position, owner, bytes, digests, body FROM shard WHERE {condition}"
         return [
             ShardRow(
-                data_id=data,
-                position=p,
+                data_id=data_id,
+                position=position,
                 owner=owner,
                 payload_bytes=size,
                 digests=digests,
                 body=body,
             )
-            for data, p, owner, size, digests, body in self._db.execute(sql, arguments)
+            for data_id, position, owner, size, digests, body in self._db.execute(sql, arguments)
         ]
 
     def own_checks(self, data: Sequence[DataId]) -> dict[DataId, bytes]:
@@ -342,8 +344,8 @@ class SqlIndex(ABC, Generic[_Db]):
             f"(SELECT 1 FROM note WHERE kind={CheckKind.OWN:d} AND data_id = shard.data_id) "
             "AND NOT EXISTS (SELECT 1 FROM garbage WHERE data_id = shard.data_id)"
         )
-        found: list[Any] = self._db.execute(sql, (after, last)).fetchall()
-        return dict(found)
+        owners: list[Any] = self._db.execute(sql, (after, last)).fetchall()
+        return dict(owners)
 
     def checked_bytes(self, until_ms: int, above_rank: bytes) -> int:
         """See IndexReads."""
@@ -358,9 +360,8 @@ class SqlIndex(ABC, Generic[_Db]):
         self, after: RowKey, stop: RowKey | None, limit: int
     ) -> list[tuple[RowKey, int]]:
         """See IndexReads."""
-        bound, values = (
-            ("", (after, limit)) if stop is None else ("AND row < ? ", (after, stop, limit))
-        )
+        bound = "" if stop is None else "AND row < ? "
+        values = (after, limit) if stop is None else (after, stop, limit)
         sql = f"SELECT row, missed FROM hint WHERE row > ? {bound}ORDER BY row LIMIT ?"
         hints = [(RowKey(row), missed) for row, missed in self._db.execute(sql, values)]
         check_order("hint", [after, *(row for row, _ in hints)])
@@ -368,12 +369,12 @@ class SqlIndex(ABC, Generic[_Db]):
 
     def hints_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
         """See IndexReads."""
-        found = {}
+        hints = {}
         for row in rows:
             hint = self._one("SELECT missed FROM hint WHERE row=?", (row,))
             if hint is not None:
-                found[row] = int(hint[0])
-        return found
+                hints[row] = int(hint[0])
+        return hints
 
     def due_garbage(self, now_ms: int, limit: int, after_ms: int = -1) -> list[tuple[DataId, int]]:
         """See IndexReads."""
@@ -399,16 +400,16 @@ class SqlIndex(ABC, Generic[_Db]):
         sql = (
             "SELECT data_id, packed FROM note WHERE kind=? AND data_id > ? ORDER BY data_id LIMIT ?"
         )
-        found = self._db.execute(sql, (kind, after, limit)).fetchall()
-        check_order("note", [after, *(data_id for data_id, _ in found)])
-        return [packed for _, packed in found]
+        checks = self._db.execute(sql, (kind, after, limit)).fetchall()
+        check_order("note", [after, *(data_id for data_id, _ in checks)])
+        return [packed for _, packed in checks]
 
     def missing_shards_after(self, after: DataId, limit: int) -> list[tuple[DataId, int, RowKey]]:
         """See IndexReads."""
         sql = "SELECT data_id, position, owner FROM heal WHERE data_id > ? ORDER BY data_id, position LIMIT ?"
-        found: list[Any] = self._db.execute(sql, (after, limit)).fetchall()
-        check_order("heal", [row[:2] for row in found], (after + b"\0",))
-        return found
+        queued: list[Any] = self._db.execute(sql, (after, limit)).fetchall()
+        check_order("heal", [row[:2] for row in queued], (after + b"\0",))
+        return queued
 
     def lacking(self, data: Sequence[DataId]) -> list[DataId]:
         """See IndexReads."""
@@ -422,7 +423,7 @@ class SqlIndex(ABC, Generic[_Db]):
     def count_missing_shards(self, without: Collection[DataId]) -> int:
         """See IndexReads."""
         sql = "SELECT count(*) FROM heal WHERE data_id=?"
-        ignored = sum(int(self._one(sql, (one,))[0]) for one in without)
+        ignored = sum(int(self._one(sql, (data_id,))[0]) for data_id in without)
         return self._count_queued_repairs() - ignored
 
     def _count_queued_repairs(self) -> int:
@@ -465,10 +466,11 @@ def _in_lists(keys: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:
 
     Lists are padded to a power of two, because each distinct length is compiled and cached as its own statement.
     """
-    for at in range(0, len(keys), _MAX_KEYS):
-        some = keys[at : at + _MAX_KEYS]
-        size = 1 << (len(some) - 1).bit_length()
-        yield f"({','.join('?' * size)})", (*some, *(None,) * (size - len(some)))
+    for start in range(0, len(keys), _MAX_KEYS):
+        values = keys[start : start + _MAX_KEYS]
+        size = 1 << (len(values) - 1).bit_length()
+        padding = (None,) * (size - len(values))
+        yield f"({','.join('?' * size)})", (*values, *padding)
 
 
 def _span(start: RowKey, stop: RowKey | None) -> tuple[str, tuple[RowKey, ...]]:

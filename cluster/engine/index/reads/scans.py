@@ -58,8 +58,9 @@ def _join(
     usual = db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_JOINED_BYTES)
     try:
         with closing(db.execute(f"{_JOIN} FROM ({query})", arguments)) as cursor:
-            found: Any = next(cursor)  # skip the second step, which would only report the end
-        return found[0], _shapes_decoder.decode(found[1])
+            result: Any = next(cursor)  # skip the second step, which would only report the end
+        joined, shapes = result
+        return joined, _shapes_decoder.decode(shapes)
     except (apsw.TooBigError, apsw.SQLError, msgspec.DecodeError):
         return None
     finally:
@@ -69,12 +70,12 @@ def _join(
 def _split(joined: Any, shapes: list[_Shape]) -> list[CheckedRow]:
     rows = []
     end = 0
-    for of_row, of_ballot, of_state, of_bodies, flags, crc in shapes:
+    for row_bytes, ballot_bytes, state_bytes, bodies_bytes, flags, crc in shapes:
         start = end
-        ballot_at = start + of_row
-        state_at = ballot_at + of_ballot
-        bodies_at = state_at + of_state
-        end = bodies_at + of_bodies
+        ballot_at = start + row_bytes
+        state_at = ballot_at + ballot_bytes
+        bodies_at = state_at + state_bytes
+        end = bodies_at + bodies_bytes
         ballot = joined[ballot_at:state_at] if crc32c.crc32c(joined[start:end]) == crc else None
         state = joined[state_at:bodies_at]
         bodies = joined[bodies_at:end]
