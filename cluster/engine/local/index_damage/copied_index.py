@@ -39,7 +39,8 @@ def record_origin(root: Path, place: Path) -> None:
     if is_backdated(place / INDEX_FILE):
         os.utime(place / INDEX_FILE)
     try:
-        if (origin := b" ".join(_observe(root, place))) != read_note(root, ORIGIN_NOTE):
+        origin = b" ".join(_observe(root, place))
+        if origin != read_note(root, ORIGIN_NOTE):
             write_note(root, ORIGIN_NOTE, origin)
     except OSError as error:
         if classify_error(error) is not ErrorClass.FULL:

@@ -87,7 +87,9 @@ class JournalTasks:
         journal = self._directory.journal
         if not journal.is_wanted or (journal.is_current and not journal.is_suspect):
             return ""
-        return self._obstacle or ("" if journal.is_current else JOURNAL_PENDING)
+        if self._obstacle:
+            return self._obstacle
+        return "" if journal.is_current else JOURNAL_PENDING
 
     @property
     def _needs_rewrite(self) -> bool:
@@ -186,7 +188,7 @@ class JournalTasks:
     async def _rewrite_if_due(self) -> str:
         """Returns what prevents a rewrite that is due, or ""."""
         directory = self._directory
-        journal = self._directory.journal
+        journal = directory.journal
         snapshot = await self._threads.run(directory.measure_snapshot, may_take_long=True)
         if not self._needs_rewrite and not self._is_too_long(snapshot):
             return ""

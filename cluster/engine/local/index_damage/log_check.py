@@ -52,7 +52,9 @@ class StoredLog:
         for number in range(self.end.committed, 0, -1):
             page = self._read(offset_of_frame(number) - PAGE_BYTES, offset_of_frame(number))
             with suppress(ValueError):  # not a page of a B-tree
-                for cell in (cell for cell in parse_node(page).cells if cell.rowid is None):
+                for cell in parse_node(page).cells:
+                    if cell.rowid is not None:  # a row of `body`
+                        continue
                     match list(decode_columns(cell.local)):
                         case [str(name), bytes(value)] if name == COMMIT_SEQ:
                             return int(value)
@@ -65,22 +67,24 @@ class StoredLog:
         """
         start = 0 if self._lacks_header else offset_of_frame(self.end.valid)
         pages = range(start - start % PAGE_BYTES, start + FRAME_BYTES, PAGE_BYTES)
-        error = next((self.unreadable[at] for at in pages if at in self.unreadable), None)
+        error = next((self.unreadable[page] for page in pages if page in self.unreadable), None)
         if self._lacks_header or self.end.drops_commits or (error and not has_last_commit):
             what = f"cannot be read ({error.strerror})" if error else "fails its checksum"
             return f"its log {what} at byte {start}, so the commits from there on are lost"
         return ""
 
     def _read(self, start: int, stop: int) -> bytes:
-        at = start - start % PAGE_BYTES
+        """Returns a range of the file, with zeros for its unreadable pages. Direct I/O reads only whole pages."""
+        offset = start - start % PAGE_BYTES
+        aligned_stop = stop + -stop % PAGE_BYTES
         pieces = []
-        while at < min(stop, self._size):
-            piece = self._file.read(at, stop + -stop % PAGE_BYTES - at)
+        while offset < min(stop, self._size):
+            piece = self._file.read(offset, aligned_stop - offset)
             if not piece.data:
                 break
             self.unreadable |= piece.unreadable
             pieces.append(piece.data)
-            at = piece.stop
+            offset = piece.stop
         return b"".join(pieces)[start % PAGE_BYTES :][: stop - start]
 
 
@@ -107,7 +111,8 @@ def recover_index(root: Path, vfs: str, files: FileOps, *, last_commit: int | No
 
 def _prepare_log(index: Path, files: FileOps, checkpointed: int, last_commit: int | None) -> None:
     """Raises as `recover_index`, or cuts off an unused part of the log that has bad sectors."""
-    if not index.exists() or (path := find_log(index)) is None:
+    path = find_log(index) if index.exists() else None
+    if path is None:
         return
     log = StoredLog(path, files)
     if log.unreadable and not can_read(index.parent, files):
@@ -139,15 +144,15 @@ def are_frames_intact(fd: int, frames: range, files: FileOps) -> bool:
         files.read(fd, [data], start)
         return bytes(data)
 
-    found = _read_frames(read, read(0, HEADER_BYTES), frames)
-    return sum(frame.is_valid for frame in found) == len(frames)
+    parsed = _read_frames(read, read(0, HEADER_BYTES), frames)
+    return sum(frame.is_valid for frame in parsed) == len(frames)
 
 
 def _read_frames(
     read: Callable[[int, int], bytes], header: bytes, frames: range
 ) -> Iterator[LogFrame]:
     for start in frames[::_FRAMES_AT_A_TIME]:
-        first = max(start - 1, 0)
+        first = max(start - 1, 0)  # a checksum continues that of the frame before it
         stop = min(start + _FRAMES_AT_A_TIME, frames.stop)
         data = read(offset_of_frame(first), offset_of_frame(stop))
-        yield from (one for one in parse_frames(header, data, first) if one.number >= start)
+        yield from (frame for frame in parse_frames(header, data, first) if frame.number >= start)

@@ -110,7 +110,7 @@ class IndexRecovery:
     async def restore(self) -> None:
         """Waits for a cut. Then it puts back the rows that have become readable, and corrects the totals."""
         directory = self._directory
-        repair = self._directory.repair
+        repair = directory.repair
         restored = set()
         self.report()
         while not repair.detachments and repair.losses.miscounted is None:
@@ -151,8 +151,8 @@ class IndexRecovery:
     async def _wait_for_heads(self, start: RowKey, stop: RowKey, *, with_data: bool) -> None:
         """Waits until the rows of a range are intact, and with `with_data` also their bodies and shards."""
         registers = self._registers
-        rows = self._registers.rows
-        now_ms = self._registers.clock.hybrid_ms()
+        rows = registers.rows
+        now_ms = registers.clock.hybrid_ms()
         while start < stop and self._directory.repair.detachments:
             page = await self._read(
                 partial(
@@ -176,11 +176,13 @@ class IndexRecovery:
     async def _wait_for_small_shards(self) -> None:
         after = NO_DATA_ID
         check = partial(IndexCheck.check_shards, before=None, limit=_CHECKED_ROWS)
-        while self._directory.repair.detachments and (
-            found := await self._read(partial(check, after=after))
-        ):
-            if all(is_intact for _, is_intact in found):
-                after = found[-1][0].data_id
+        while self._directory.repair.detachments:
+            checked = await self._read(partial(check, after=after))
+            if not checked:
+                return
+            if all(is_intact for _, is_intact in checked):
+                last_shard, _ = checked[-1]
+                after = last_shard.data_id
             else:
                 await trio.sleep(_POLL_SECONDS)
 

@@ -50,9 +50,9 @@ class IndexTrees:
                 before = self._after
                 self._after = index.run(work)
                 if self._left[-1] == "head":
-                    directory.repair.correct_totals(
-                        (*before, FIRST_ROW)[0], (*self._after, AFTER_ALL)[0]
-                    )
+                    start = before[0] if before else FIRST_ROW
+                    stop = self._after[0] if self._after else AFTER_ALL
+                    directory.repair.correct_totals(start, stop)
                 if self._unreadable:  # a page that fails only now and then has not been cut out
                     self._unreadable -= directory.repair.list_pages_read(work)
                 if self._after:

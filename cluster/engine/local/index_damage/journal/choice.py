@@ -56,9 +56,8 @@ class JournalEvidence:
     @property
     def is_live_copy(self) -> bool:
         """Whether the files are copies from different times, so that any of them may be ahead of the others."""
-        was_stopped = self.end.phase is JournalPhase.CLOSED and not (
-            self.index.commit and self.lead
-        )
+        has_other_commits = self.index.commit != 0 and self.lead != 0
+        was_stopped = self.end.phase is JournalPhase.CLOSED and not has_other_commits
         return (self.index.is_copied or self.is_journal_copied) and not was_stopped
 
     @property
@@ -106,7 +105,8 @@ class JournalEvidence:
         is_numbered = isinstance(last, JournalCommit) and any(
             COMMIT_SEQ in change for change in last.changes
         )
-        if self.lead < (-1 if is_numbered else 0):
+        tolerated_lag = 1 if is_numbered else 0
+        if -self.lead > tolerated_lag:
             return f"it has lost its last {-self.lead} commits"
         closed_ns = last.index_mtime_ns if isinstance(last, JournalMark) else 0
         is_changed = closed_ns and index.mtime_ns not in {0, closed_ns}

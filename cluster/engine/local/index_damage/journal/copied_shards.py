@@ -38,14 +38,15 @@ class CopiedShards:
     ) -> tuple[list[tuple[HeadRow, Version]], RowKey | None]:
         """Returns the versions in some rows from `start` on whose data the copy lacks, and where to go on."""
         heads = self._index.checked_heads(start, None, _ROWS_AT_A_TIME)
-        found = [
+        lacking = [
             (head, version)
             for _, head in heads
             if head
             for version in decode_state(head.state).versions
             if self.lacks_data(head, version)
         ]
-        return found, RowKey(heads[-1][0] + b"\0") if len(heads) == _ROWS_AT_A_TIME else None
+        following = RowKey(heads[-1][0] + b"\0") if len(heads) == _ROWS_AT_A_TIME else None
+        return lacking, following
 
     def list_parts(self, head: HeadRow, version: Version) -> list[Part]:
         """Returns the parts of one of a row's versions."""
@@ -65,15 +66,16 @@ class CopiedShards:
             body = decode_state(head.state).live if head else None
             return body is None or any(map(self.lacks, body.parts))
         row = self._index.shard(part.data_id, 0)
-        if part.k + part.m != 1 or not part.size or (row is not None and row.body is not None):
+        is_in_index = row is not None and row.body is not None
+        if part.k + part.m != 1 or not part.size or is_in_index:
             return False
         path = shard_path(self._root, part.data_id, 0)
-        # A file of the right size is not read, and stays if it is corrupt.
-        with suppress(FileNotFoundError):
-            if row is not None and path.stat().st_size >= shard_file_bytes(
-                row.payload_bytes, part.block, row.owner
-            ):
-                return False
+        if row is not None:
+            # A file of the right size is not read, and stays if it is corrupt.
+            expected_bytes = shard_file_bytes(row.payload_bytes, part.block, row.owner)
+            with suppress(FileNotFoundError):
+                if path.stat().st_size >= expected_bytes:
+                    return False
         return is_incomplete(path, self._cluster, self._files)
 
     def set_aside_newer(self, as_of_ms: int) -> int:

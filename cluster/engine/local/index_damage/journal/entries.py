@@ -116,9 +116,9 @@ class JournalReader:
 
         A torn last frame, which a crash or a copy leaves, is ignored. Any other bad frame raises DamagedJournalError.
         """
-        while found := self.read_frame(offset):
-            yield found
-            offset = found[1]
+        while frame := self.read_frame(offset):
+            yield frame
+            _, offset = frame
         for start in range(offset + 1, self.size, _SEARCH_BYTES):
             if self.salt in self._read(start, _SEARCH_BYTES + SALT_BYTES):
                 raise DamagedJournalError(f"it fails its checksum at byte {offset}")
@@ -147,11 +147,14 @@ class JournalReader:
             return None
         for start in reversed(range(0, self.size, _SEARCH_BYTES)):
             data = self._read(start, _SEARCH_BYTES + SALT_BYTES)
-            at = len(data)
-            while (at := data.rfind(self.salt, 0, at)) >= 0:
-                found = self.read_frame(start + at)
-                if found and isinstance(found[0], JournalCommit | JournalMark):
-                    return JournalEnd(found[0], found[1], self.salt, found[1] < self.size)
+            candidate = data.rfind(self.salt)
+            while candidate >= 0:
+                frame = self.read_frame(start + candidate)
+                if frame is not None:
+                    entry, stop = frame
+                    if isinstance(entry, JournalCommit | JournalMark):
+                        return JournalEnd(entry, stop, self.salt, is_torn=stop < self.size)
+                candidate = data.rfind(self.salt, 0, candidate)
         return None
 
     def _read(self, offset: int, length: int) -> bytearray:
@@ -165,7 +168,8 @@ class JournalReader:
 
     def _read_file(self, offset: int, length: int) -> bytearray:
         data = bytearray(min(length, self.size - offset))
-        if (count := self._files.read(self._fd, [data], offset)) < len(data):
+        count = self._files.read(self._fd, [data], offset)
+        if count < len(data):
             # A read stops short of a bad sector, and only the next one fails.
             self._files.read(self._fd, [memoryview(data)[count:]], offset + count)
         return data

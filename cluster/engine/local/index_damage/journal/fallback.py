@@ -77,11 +77,11 @@ class VersionFallback:
 
         It reads the whole journal, and keeps a note in memory for each version that the copy lacks.
         """
-        found = list(self._find_formers(as_of_ms))
-        for start in range(0, len(found), _KEYS_AT_A_TIME):
+        formers = list(self._find_formers(as_of_ms))
+        for start in range(0, len(formers), _KEYS_AT_A_TIME):
             batch = Batch()
             fallbacks = []
-            for head, former in found[start : start + _KEYS_AT_A_TIME]:
+            for head, former in formers[start : start + _KEYS_AT_A_TIME]:
                 lost = decode_state(head.state).versions[0]
                 version = former.version
                 if self._is_held(head, version) or self._put_back(head, former, batch):

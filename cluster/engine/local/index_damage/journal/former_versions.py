@@ -18,6 +18,7 @@ from cluster.engine.index.writes import NO_CHANGE, Change
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.index_damage.journal.entries import (
     DamagedJournalError,
+    Entry,
     JournalCommit,
     open_journal,
 )
@@ -56,9 +57,10 @@ class FormerVersion(msgspec.Struct, frozen=True, array_like=True):
         """The parts that have its data, with those of the shared bodies in the place of references."""
         own = named_parts(decode_state(self.state), lambda _: self.body)
         shared = (decode_state(state).versions[0] for *_, state in self.shared_rows)
-        return [part for part in own if part.shared is None] + [
-            part for version in shared for part in version.parts
-        ]
+        parts = [part for part in own if part.shared is None]
+        for version in shared:
+            parts += version.parts
+        return parts
 
 
 _decoder = msgspec.msgpack.Decoder(FormerVersion)
@@ -73,11 +75,11 @@ def has_files(version: Version) -> bool:
 
 def note_former_versions(index: Index, batch: Batch) -> list[Change]:
     """Returns the notes for a batch that `index` has yet to get. They change no row. Raises apsw.Error."""
-    successors = {
-        row: version
-        for row, state in batch.replaced.items()
-        if (version := state.live) is not None and has_files(version) and is_object(row)
-    }
+    successors = {}
+    for row, state in batch.replaced.items():
+        version = state.live
+        if version is not None and has_files(version) and is_object(row):
+            successors[row] = version
     if not successors:
         return []
     formers = (
@@ -127,17 +129,19 @@ def read_notes(
     try:
         with open_journal(root, files, read_ahead=_READ_AHEAD_BYTES) as journal:
             for entry, offset in journal.read_entries(start):
-                if isinstance(entry, JournalCommit) and (
-                    notes := [change for change in entry.changes if change[0] == NO_CHANGE]
-                ):
-                    yield JournalCommit(entry.commit, entry.time_ms, notes), offset
-                else:
-                    yield None, offset
+                yield _keep_only_notes(entry), offset
     except (DamagedJournalError, FileNotFoundError):
         return
     except OSError as error:
         if not is_medium_error(error):
             raise
+
+
+def _keep_only_notes(entry: Entry) -> JournalCommit | None:
+    if not isinstance(entry, JournalCommit):
+        return None
+    notes = [change for change in entry.changes if change[0] == NO_CHANGE]
+    return JournalCommit(entry.commit, entry.time_ms, notes) if notes else None
 
 
 def decode_note(note: Change) -> FormerVersion:

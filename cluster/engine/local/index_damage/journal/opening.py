@@ -124,63 +124,82 @@ class IndexOpening:
         """
         is_copied = not was_open and is_index_copied(self._root, self._place)
         end, journal_error = self._find_end()
-        if end and not is_alone:
-            # Growth empties the journal, so one that was not restored shows that the other drives are not in use yet.
-            is_restored = is_copied or is_backdated(self._root / JOURNAL_FILE)
-            end = end if 0 < acknowledged <= end.entry.commit and not is_restored else None
+        if (
+            end
+            and not is_alone
+            and self._may_predate_growth(end, acknowledged, is_copied=is_copied)
+        ):
+            end = None
         if end is None:
             self._refuse_empty_index()
             self._refuse_torn_copy(is_copied=is_copied)
-            return PreparedIndex(
-                journal_error=journal_error if is_alone and not is_copied else None
-            )
+            is_disk_at_fault = is_alone and not is_copied
+            return PreparedIndex(journal_error=journal_error if is_disk_at_fault else None)
         index = self._inspect(is_copied=is_copied, was_open=was_open)
-        found = JournalEvidence(
+        is_journal_copied = (
+            index.exists and not was_open and is_backdated(self._root / JOURNAL_FILE)
+        )
+        evidence = JournalEvidence(
             index=index,
             end=end,
             acknowledged=acknowledged,
             unjournaled=unjournaled,
-            is_journal_copied=index.exists
-            and not was_open
-            and is_backdated(self._root / JOURNAL_FILE),
+            is_journal_copied=is_journal_copied,
         )
-        reason = found.explain_rebuild()
-        if not reason and found.is_outdated:
-            return self._keep_without_journal(found)
+        return self._keep_or_rebuild(evidence, has_failed=has_failed)
+
+    def _may_predate_growth(self, end: JournalEnd, acknowledged: int, *, is_copied: bool) -> bool:
+        """Returns whether the journal of a node that knows of other drives may be from before these were used.
+
+        Growth empties the journal. So one that was not restored, and has the last acknowledged commit, shows that the
+        other drives are not in use yet.
+        """
+        is_restored = is_copied or is_backdated(self._root / JOURNAL_FILE)
+        return is_restored or not 0 < acknowledged <= end.entry.commit
+
+    def _keep_or_rebuild(self, evidence: JournalEvidence, *, has_failed: bool) -> PreparedIndex:
+        """Acts on the evidence. If a rebuild fails, the index stays in use as far as it can be trusted."""
+        index = evidence.index
+        reason = evidence.explain_rebuild()
+        if not reason and evidence.is_outdated:
+            return self._keep_without_journal(evidence)
         if not reason and not has_failed:
-            return self._keep(found)
+            return self._keep(evidence)
         try:
-            return self._rebuild(found, reason or _FAILED, has_failed=has_failed)
+            return self._rebuild(evidence, reason or _FAILED, has_failed=has_failed)
         except DamagedJournalError as error:
             if not index.exists:
                 raise DamagedIndexError(f"{reason}. Nor is its journal intact: {error}") from error
-            return self._keep_without_journal(found)
+            return self._keep_without_journal(evidence)
         except apsw.FullError as error:
-            if not (index.damage or found.is_live_copy or found.lead) and self._is_intact():
-                return self._keep(found)
-            raise apsw.FullError(
-                f"its rebuild needs about {end.offset // 2**20 + 1} MiB"
-            ) from error
+            is_suspect = index.damage or evidence.is_live_copy or evidence.lead
+            if not is_suspect and self._is_intact():
+                return self._keep(evidence)
+            needed_mib = evidence.end.offset // 2**20 + 1
+            raise apsw.FullError(f"its rebuild needs about {needed_mib} MiB") from error
 
-    def _keep(self, found: JournalEvidence) -> PreparedIndex:
-        if found.lead and isinstance(found.end.entry, JournalCommit):
+    def _keep(self, evidence: JournalEvidence) -> PreparedIndex:
+        """Keeps both, and gives the index the commit that a crash has left only in the journal."""
+        if evidence.lead and isinstance(evidence.end.entry, JournalCommit):
             with self._open() as index:
-                index.apply(Batch(changes=found.end.entry.changes))
-        return PreparedIndex(end=found.end, is_current=True)
+                index.apply(Batch(changes=evidence.end.entry.changes))
+        return PreparedIndex(end=evidence.end, is_current=True)
 
-    def _keep_without_journal(self, found: JournalEvidence) -> PreparedIndex:
-        index = found.index
+    def _keep_without_journal(self, evidence: JournalEvidence) -> PreparedIndex:
+        """Keeps the index, because the journal cannot replace it. Raises DamagedIndexError if it is damaged."""
+        index = evidence.index
         try:
             self._refuse_torn_copy(is_copied=index.is_copied)
             self._recover().close(checkpoint=False)
         except apsw.CorruptError as error:
             advice = _OUTDATED.format(_describe(error), self._root / INDEX_FILE)
             raise DamagedIndexError(advice) from error
-        is_behind = index.commit and not (index.is_copied or found.is_live_copy) and found.lead < -1
-        rollback = describe_rollback(acknowledged=found.end.entry.commit, found=index.commit)
+        is_copy = index.is_copied or evidence.is_live_copy
+        is_behind = index.commit and not is_copy and evidence.lead < -1
+        rollback = describe_rollback(acknowledged=evidence.end.entry.commit, found=index.commit)
         return PreparedIndex(
-            end=found.end,
-            is_live_copy=found.is_live_copy and not index.is_clean,
+            end=evidence.end,
+            is_live_copy=evidence.is_live_copy and not index.is_clean,
             rollback=rollback if is_behind else "",
         )
 
@@ -189,7 +208,9 @@ class IndexOpening:
         try:
             with open_journal(self._root, self._files) as journal:
                 end = journal.find_end(self._drive)
-                return end, DiskErrorKind.CHECKSUM if journal.size and end is None else None
+                if end is None and journal.size:
+                    return None, DiskErrorKind.CHECKSUM
+                return end, None
         except FileNotFoundError:
             return None, None
         except OSError as error:
@@ -229,9 +250,11 @@ class IndexOpening:
     def _inspect(self, *, is_copied: bool, was_open: bool) -> FoundIndex:
         path = self._place / INDEX_FILE
         damage = ""
-        if not path.exists() or not (status := path.stat()).st_size:
+        status = path.stat() if path.exists() else None
+        if status is None or not status.st_size:
             return FoundIndex(exists=False, is_copied=is_copied, damage="it is missing or empty")
         names = COMMIT_SEQ, JOURNALED, "clean", "layout"
+        # If the index cannot be opened, the values of its last checkpoint are the best that is known.
         values = [read_checkpointed_value(path, self._vfs, name) for name in names]
         try:
             with self._open() as index:
@@ -255,19 +278,21 @@ class IndexOpening:
             damage=damage,
         )
 
-    def _rebuild(self, found: JournalEvidence, reason: str, *, has_failed: bool) -> PreparedIndex:
+    def _rebuild(
+        self, evidence: JournalEvidence, reason: str, *, has_failed: bool
+    ) -> PreparedIndex:
         """Replaces an existing index only by one that has all commits of the journal."""
         new = self._place / NEXT_INDEX
         files = self._files
-        index = found.index
+        index = evidence.index
         try:
             files.unlink(new)
             files.unlink(self._place / BALLAST_FILE)  # the opening creates it again
             loss = build_index(self._root, new, files, self._vfs)
             if loss and index.exists:
                 raise DamagedJournalError(loss)
-            if found.may_follow_power_failure and self._is_intact(covering=new):
-                return PreparedIndex(end=found.end, is_live_copy=True)
+            if evidence.may_follow_power_failure and self._is_intact(covering=new):
+                return PreparedIndex(end=evidence.end, is_live_copy=True)
             for suffix in "log", "wal":
                 files.unlink(self._place / f"{INDEX_FILE}-{suffix}")
             files.sync_directory(self._place)
@@ -277,21 +302,22 @@ class IndexOpening:
                 files.unlink(Path(f"{new}-wal"))
                 files.unlink(new)
         rollback = ""
-        if loss or found.is_outdated:
+        if loss or evidence.is_outdated:
             rollback = "its index was rebuilt from a journal that lacks the last commits"
-        elif found.is_end_unconfirmed and found.end.is_torn:
+        elif evidence.is_end_unconfirmed and evidence.end.is_torn:
             rollback = "its index was rebuilt from a journal whose end is damaged"
-        elif found.is_end_unconfirmed and not has_failed:
+        elif evidence.is_end_unconfirmed and not has_failed:
             reason += (
                 ". If the power has failed, the writes of the last second before that may be lost"
             )
+        is_expected = index.is_copied or has_failed  # a failure has been counted already
         return PreparedIndex(
-            end=found.end,
+            end=evidence.end,
             is_current=not rollback,
             rebuilt_because=reason,
             rollback=rollback,
-            is_live_copy=found.is_live_copy,
-            is_damage=index.exists and bool(index.damage) and not (index.is_copied or has_failed),
+            is_live_copy=evidence.is_live_copy,
+            is_damage=index.exists and bool(index.damage) and not is_expected,
         )
 
     def _is_intact(self, covering: Path | None = None) -> bool:

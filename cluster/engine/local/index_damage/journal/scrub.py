@@ -33,14 +33,14 @@ class JournalScrub:
         self._offset = 0
         if start >= self._stop:
             return 0, None
-        found = self._verify(start)
+        stop_or_damage = self._verify(start)
         if self._journal.extent[0] != self._salt:
             return 0, None  # it has just been rewritten
-        if not isinstance(found, int):
+        if not isinstance(stop_or_damage, int):
             self._journal.is_suspect = True
-            return 0, found
-        self._offset = found
-        return found - start, None
+            return 0, stop_or_damage
+        self._offset = stop_or_damage
+        return stop_or_damage - start, None
 
     def _verify(self, start: int) -> int | Damage:
         fd = self._files.open_read(self._root / JOURNAL_FILE)

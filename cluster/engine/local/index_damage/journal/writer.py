@@ -85,7 +85,8 @@ class _JournalFile:
         with self._lock:
             if self._error:
                 raise self._error[0]
-            if self.fd >= 0 and (size := self.size) != self.synced_bytes:
+            size = self.size  # another thread may append meanwhile
+            if self.fd >= 0 and size != self.synced_bytes:
                 try:
                     self._files.sync_file(self.fd)
                 except OSError as error:
@@ -128,14 +129,17 @@ class Journal:
         self._file: _JournalFile | None = None
         self._rewrite: Generator[bool, None, None] | None = None
         self._backlog: deque[tuple[int, bytes]] | None = None  # the commits that a rewrite lacks
-        self._commit = self._synced = self.rewritten_bytes = 0
+        self._commit = 0  # the last commit of the index
+        self._synced = 0  # the last commit that is durable in the file
+        self.rewritten_bytes = 0
         self._outdated_bytes = 0  # the size of a file that is not continued
         self.carried_bytes = 0
         self._index: Index | None = None
         self._due_ms = 0  # see `is_due`
         self._next_due_ms = _NEVER_MS  # the same for the file that is being rewritten
         self._noted_ms = wall_ms()  # no note of a former version is later
-        self.is_wanted = self.is_suspect = False
+        self.is_wanted = False
+        self.is_suspect = False
         self.errors: deque[OSError] = deque(maxlen=8)
 
     def open(self, index: Index, end: JournalEnd | None, *, is_current: bool) -> None:
@@ -148,7 +152,8 @@ class Journal:
             return
         try:
             fd = self._files.open_update(self._root / JOURNAL_FILE)
-            self._file = file = _JournalFile(fd, end.salt, end.offset, self._files)
+            file = _JournalFile(fd, end.salt, end.offset, self._files)
+            self._file = file
             file.truncate(end.offset)
             if not is_current:
                 mark = JournalMark(end.entry.commit, end.entry.time_ms, JournalPhase.OUTDATED)
@@ -194,10 +199,9 @@ class Journal:
         """Appends a batch, and then has it applied to the index. Raises what `apply` raises, or OSError."""
         if "layout" in batch.ctl:
             self._follow_layout(batch.ctl["layout"])
-        before = self._commit
         file = self._file
-        size = self._file.size if self._file else 0
-        number = int(batch.ctl.get(COMMIT_SEQ, before))
+        size = file.size if file else 0
+        number = int(batch.ctl.get(COMMIT_SEQ, self._commit))
         if file is not None or self._backlog is not None:
             self._append(batch, number)
         try:
@@ -218,7 +222,8 @@ class Journal:
         if (due_ms := find_deadline(batch, now_ms)) is not None:
             self._due_ms = min(self._due_ms, due_ms)
             self._next_due_ms = min(self._next_due_ms, due_ms)
-        if file := self._file:
+        file = self._file
+        if file is not None:
             batch.ctl[JOURNALED] = b"%d %d" % (number, self._synced)
             if "clean" in batch.ctl:
                 batch.ctl[JOURNAL_DUE] = b"%d %d" % (number, self._due_ms)
@@ -226,7 +231,8 @@ class Journal:
             self._noted_ms = now_ms
         batch.changes = list(list_changes(batch))
         entry = encode_entry(JournalCommit(number, now_ms, batch.changes + notes))
-        if (backlog := self._backlog) is not None:
+        backlog = self._backlog
+        if backlog is not None:
             backlog.append((number, entry))
             # `recheck_garbage` reads two tables, of which the snapshot may have only one.
             if batch.recheck_garbage or len(backlog) > _MAX_BACKLOG:
@@ -294,11 +300,12 @@ class Journal:
             return
         try:
             file.sync()
-            self._synced, size = commit, file.size
+            self._synced = commit
+            size = file.size
             status = (self._root / JOURNAL_FILE).stat()
-            self.is_suspect |= (
-                status.st_ino != file.inode or status.st_size < size
-            ) and file is self._file
+            is_other_file = status.st_ino != file.inode or status.st_size < size
+            if is_other_file and file is self._file:
+                self.is_suspect = True
         except FileNotFoundError:
             self.is_suspect = True
         except OSError as error:
@@ -352,7 +359,8 @@ class Journal:
             on_error.callback(new.close)
             new.append(encode_entry(JournalStart(JOURNAL_VERSION, self._drive)))
             yield from self._carry_notes(new, backlog, wall_ms() - keep_ms)
-            for piece in read_pieces(stack.enter_context(closing(open_index()))):
+            index = stack.enter_context(closing(open_index()))
+            for piece in read_pieces(index):
                 if piece.has_placeholder:
                     raise DamagedIndexError("the metadata of an object is lost")
                 catch_up(piece.commit)
@@ -399,7 +407,8 @@ class Journal:
         """Returns the offset in the old file up to which it has read."""
         if self._noted_ms <= since_ms:
             return start
-        offset = step_start = start
+        offset = start
+        step_start = start
         for notes, offset in read_notes(self._root, self._files, start):
             if notes and notes.time_ms > since_ms and notes.commit <= last_commit:
                 new.append(encode_entry(notes))

@@ -56,11 +56,11 @@ class Cut(NamedTuple):
 
 
 class Step(NamedTuple):
-    """An intact page on the way to a damaged one, and the index of the child or the cell at which the way goes on."""
+    """An intact page on the path to a damaged one. `way` is the index of the child or cell at which that goes on."""
 
     page: int
     node: TreePage
-    at: int
+    way: int
 
 
 class _Detached(NamedTuple):
@@ -82,15 +82,15 @@ def find_damage(
         node = _read_node(read, page)
     except BadPageError as damage:
         return damage, path
-    for at, cell in enumerate(node.cells):
+    for way, cell in enumerate(node.cells):
         if cell.overflow in among:
             try:
                 _read_payload(read, cell)
             except BadPageError as damage:
-                return damage, (*path, Step(page, node, at))
-    for at, child in enumerate(node.children):
-        if found := find_damage(read, child, among, (*path, Step(page, node, at))):
-            return found
+                return damage, (*path, Step(page, node, way))
+    for way, child in enumerate(node.children):
+        if damaged := find_damage(read, child, among, (*path, Step(page, node, way))):
+            return damaged
     return None
 
 
@@ -100,22 +100,24 @@ def plan_cut(read: ReadPage, path: Sequence[Step]) -> Cut | None:
         path = path[:-1]  # only a root may be empty, so this page is detached as well
     if not path:
         return None
-    page, node, at = path[-1]
-    left = node.without(at)
-    detached = []
-    size = 0
-    if left.last_child and not left.cells:
+    page, node, way = path[-1]
+    remaining = node.without(way)
+    if remaining.last_child and not remaining.cells:
         try:
-            left = _read_node(read, left.last_child)  # the tree loses a level
+            remaining = _read_node(read, remaining.last_child)  # the tree loses a level
         except BadPageError:
             return None
-    for one in _list_detached(read, node, at):
-        detached.append(one)
-        if (size := size + one.size) > _MAX_DETACHED_BYTES:
+    detached = []
+    size = 0
+    for piece in _list_detached(read, node, way):
+        detached.append(piece)
+        size += piece.size
+        if size > _MAX_DETACHED_BYTES:
             return None
-    rows = [one.row for one in detached if one.row is not None]
-    unread = tuple(item.unread for item in detached if item.unread)
-    return Cut(page, left.pack(), rows, *_bound_loss(read, path, detached), unread)
+    rows = [piece.row for piece in detached if piece.row is not None]
+    unread = tuple(piece.unread for piece in detached if piece.unread)
+    start, stop = _bound_loss(read, path, detached)
+    return Cut(page, remaining.pack(), rows, start, stop, unread)
 
 
 def read_fragment(
@@ -123,46 +125,58 @@ def read_fragment(
 ) -> tuple[list[Sequence[Column]], list[Fragment]]:
     """Returns the rows at the top of a fragment, and the fragments that are left. Raises BadPageError."""
     if fragment.row is not None:
-        if (row := _read_row(read, Cell(b"", 0, *fragment.row)).row) is None:
+        row = _read_row(read, Cell(b"", 0, *fragment.row)).row
+        if row is None:
             raise BadPageError(fragment.page)
         return [row], []
     node = _read_node(read, fragment.page)
     if not node.cells:  # only a root can be empty
         raise BadPageError(fragment.page)
-    items = [_read_row(read, cell) for cell in node.cells if node.kind != btree.TABLE_INNER]
-    unread = [item.unread for item in items if item.unread]
-    return [item.row for item in items if item.row], [*unread, *map(Fragment, node.children)]
+    pieces = []
+    if node.kind != btree.TABLE_INNER:  # the cells of that kind hold no rows
+        pieces = [_read_row(read, cell) for cell in node.cells]
+    rows = [piece.row for piece in pieces if piece.row]
+    unread = [piece.unread for piece in pieces if piece.unread]
+    return rows, [*unread, *map(Fragment, node.children)]
 
 
 def _bound_loss(
     read: ReadPage, path: Sequence[Step], detached: Sequence[_Detached]
 ) -> tuple[RowKey, RowKey]:
     """Returns the narrowest range of keys that is certain to include the lost ones."""
-    before = [cell for step in path for cell in step.node.cells[: step.at][-1:]]
-    behind = [cell for step in path for cell in step.node.cells[step.at :][:2]]
+    # On each level of the path, these cells are the nearest ones to the left and to the right of the damage.
+    before = [cell for step in path for cell in step.node.cells[: step.way][-1:]]
+    behind = [cell for step in path for cell in step.node.cells[step.way :][:2]]
     known = [*(_read_row(read, cell) for cell in before), *detached]
-    lost = [at for at in range(len(before), len(known)) if known[at].row is None]
+    lost = [index for index in range(len(before), len(known)) if known[index].row is None]
     if not lost:  # the page has become readable again
         return FIRST_ROW, FIRST_ROW
-    first = known[lost[0]].key
-    last = known[lost[-1]].key
-    smaller = [one.key + b"\0" for one in known[: lost[0]] if one.key]
+    preceding = known[: lost[0]]
     following = [*known[lost[-1] + 1 :], *(_read_row(read, cell) for cell in behind)]
-    _, node, at = path[-1]
-    for child in node.children[at + 1 : at + 2]:  # it is nearer if the divider before it is lost
-        following += islice(_list_subtree(read, child), 1)
-    larger = [one.key for one in following if one.key]
-    start = first or max(smaller, default=FIRST_ROW)
-    return RowKey(start), RowKey(last + b"\0" if last else min(larger, default=AFTER_ALL))
+    _, node, way = path[-1]
+    if way + 1 < len(node.children):
+        # The first row of the next child is the nearest one if the cell before that child is lost, too.
+        following += islice(_list_subtree(read, node.children[way + 1]), 1)
+
+    # A row that has lost only its overflow pages may still show its key, which is then the exact bound.
+    start = known[lost[0]].key
+    if not start:
+        start = max((piece.key + b"\0" for piece in preceding if piece.key), default=FIRST_ROW)
+    last = known[lost[-1]].key
+    if last:
+        stop = last + b"\0"
+    else:
+        stop = min((piece.key for piece in following if piece.key), default=AFTER_ALL)
+    return RowKey(start), RowKey(stop)
 
 
-def _list_detached(read: ReadPage, node: TreePage, at: int) -> Iterator[_Detached]:
-    """Yields, in the order of keys, what `node.without(at)` lacks."""
-    if at < len(node.cells):
-        yield from _list_subtree(read, node.cells[at].child)
+def _list_detached(read: ReadPage, node: TreePage, way: int) -> Iterator[_Detached]:
+    """Yields, in the order of keys, what `node.without(way)` lacks."""
+    if way < len(node.cells):
+        yield from _list_subtree(read, node.cells[way].child)
     if node.kind != btree.TABLE_INNER:
-        yield _read_row(read, node.cells[min(at, len(node.cells) - 1)])
-    if at == len(node.cells):
+        yield _read_row(read, node.cells[min(way, len(node.cells) - 1)])
+    if way == len(node.cells):
         yield from _list_subtree(read, node.last_child)
 
 
@@ -174,8 +188,8 @@ def _list_subtree(read: ReadPage, page: int) -> Iterator[_Detached]:
     except BadPageError:
         yield _Detached(None, None, unread=Fragment(page))
         return
-    for at in range(len(node.cells)):
-        yield from _list_detached(read, node, at)
+    for way in range(len(node.cells)):
+        yield from _list_detached(read, node, way)
     yield from _list_subtree(read, node.last_child)
 
 

@@ -75,18 +75,22 @@ def note_deletions(detachment: Detachment, batch: Batch, losses: Losses) -> Deta
 
 def list_restorable(detachments: Sequence[Detachment], losses: Losses) -> Iterator[Detachment]:
     """Yields those whose rows may be put back. A later cut in the same range goes first, since its rows are newer."""
-    for at, detachment in enumerate(detachments):
+    for index, detachment in enumerate(detachments):
         if detachment.tree == "head":
-            own = max(detachment.ranges, default=0)
-            later = [(lost.start, lost.stop) for lost in losses.ranges if lost.number > own]
-            later += [(cut.start, cut.stop) for cut in detachments[at + 1 :] if cut.tree == "head"]
-            overlaps = any(
-                start < detachment.stop and detachment.start < stop for start, stop in later
-            )
-            if overlaps or detachment.deleted is None:
+            later = detachments[index + 1 :]
+            if detachment.deleted is None or _overlaps_later_loss(detachment, later, losses):
                 continue
         if detachment.tree in LARGE:
             yield detachment
+
+
+def _overlaps_later_loss(
+    detachment: Detachment, later: Sequence[Detachment], losses: Losses
+) -> bool:
+    last_own_range = max(detachment.ranges, default=0)
+    spans = [(lost.start, lost.stop) for lost in losses.ranges if lost.number > last_own_range]
+    spans += [(cut.start, cut.stop) for cut in later if cut.tree == "head"]
+    return any(start < detachment.stop and detachment.start < stop for start, stop in spans)
 
 
 def recover_rows(read: ReadPage, detachment: Detachment) -> Recovered:
@@ -94,18 +98,18 @@ def recover_rows(read: ReadPage, detachment: Detachment) -> Recovered:
     rows: list[Sequence[Column]] = []
     waiting = list(detachment.fragments)
     damaged = []
-    count = 0
-    while waiting and count < _PAGES_AT_A_TIME:
+    pages_read = 0
+    while waiting and pages_read < _PAGES_AT_A_TIME:
         fragment = waiting.pop()
         try:
-            found, below = read_fragment(read, fragment)
+            readable, below = read_fragment(read, fragment)
         except BadPageError:
             damaged.append(fragment)
             continue
-        if all(_belongs(row, detachment) for row in found):
-            rows = rows + found
-            waiting = waiting + below
-            count = count + 1
+        if all(_belongs(row, detachment) for row in readable):
+            rows += readable
+            waiting += below
+            pages_read += 1
         else:
             damaged.append(fragment)
     return Recovered(rows, replace(detachment, fragments=(*reversed(damaged), *waiting)))
@@ -137,7 +141,9 @@ def restore_rows(db: apsw.Connection, recovered: Recovered, losses: Losses) -> L
         key = RowKey(row[0])
         # A row without a ballot stands for a key that other drives have named, but not supplied.
         db.execute("DELETE FROM head WHERE row=? AND ballot=?", (key, BALLOT_ZERO.pack()))
-        if db.changes() or (key in own and key not in (rest.deleted or ())):
+        had_placeholder = db.changes() > 0
+        is_still_lost = key in own and key not in (rest.deleted or ())
+        if had_placeholder or is_still_lost:
             db.execute("INSERT OR IGNORE INTO head VALUES (?,?,?,?,?,?,?,?,?,?)", row)
             sql = "INSERT OR IGNORE INTO upload SELECT row FROM head WHERE row=? AND numbers >> 33"
             db.execute(sql, (key,))

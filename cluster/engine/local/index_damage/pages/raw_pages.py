@@ -71,9 +71,9 @@ class LivePages:
         """
         if damage.page in self._logged:
             raise DamagedIndexError(f"page {damage.page} is damaged in {self._log.name}")
-        before, again, after = (
-            self._file.read(offset_of(one), PAGE_BYTES) for one in (1, damage.page, 1)
-        )
+        before = self._file.read(offset_of(1), PAGE_BYTES)
+        again = self._file.read(offset_of(damage.page), PAGE_BYTES)
+        after = self._file.read(offset_of(1), PAGE_BYTES)
         if damage.error is not None:
             if before.unreadable or after.unreadable or not again.unreadable:
                 raise damage.error
@@ -81,9 +81,10 @@ class LivePages:
         # Zeros and other pages pass the checksum, so they were found in the page cache.
         seen = None if damage.page in self._damaged else self.read_cached(damage.page)
         has_changed = not again.unreadable and _is_intact(again.data) and again.data != seen
-        if has_changed or not all(
-            _is_intact(one.data) and any(one.data) for one in (before, after)
-        ):
+        delivers_first_page = all(
+            _is_intact(piece.data) and any(piece.data) for piece in (before, after)
+        )
+        if has_changed or not delivers_first_page:
             raise OSError(
                 errno.EIO, f"the disk returns wrong bytes for intact pages of {INDEX_FILE}"
             )
@@ -95,8 +96,10 @@ class LivePages:
         too short, so the result is then the page at which it ends.
         """
         start, left = count_free_pages(first_page)
-        if not (left and start):
-            return BadPageError(1) if left else None
+        if not left:
+            return None
+        if not start:
+            return BadPageError(1)
         trunks = follow_trunks(start, lambda page: self.read(page) if page in among else None)
         try:
             for page, trunk in trunks:

@@ -63,10 +63,12 @@ from cluster.register.keys import AFTER_ALL
 
 _T = TypeVar("_T")
 # A disk with more damage than this, in one piece of work or waiting for its rows, is better off with a new index.
-_MAX_PAGES = _MAX_RANGES = 256
+_MAX_PAGES = 256
+_MAX_RANGES = 256
 _TRIES = 8  # of work that fails although no damage is found
 _EVICTION_SECONDS = 0.05  # between two searches for cached zeros, each of which opens a connection
 _ZEROS = bytes(PAGE_BYTES)
+_ALL_PAGES = range(1 << 32)
 FREE_LIST = "free list"
 
 
@@ -138,7 +140,8 @@ class IndexRepair:
         detachments = self.detachments
         if detachments:
             detachments = tuple(note_deletions(cut, batch, losses) for cut in detachments)
-            if detachments != self.detachments or DETACHMENTS in batch.ctl:  # from before a cut
+            # A batch that is repeated after a cut may still hold the value from before that cut.
+            if detachments != self.detachments or DETACHMENTS in batch.ctl:
                 batch.ctl[DETACHMENTS] = msgspec.msgpack.encode(detachments)
         if batch.refilled:
             losses = losses.after_refill(batch.refilled)
@@ -171,17 +174,19 @@ class IndexRepair:
             DamagedIndexError: The loss cannot be bounded. The message says which page it is, and why.
             OSError, apsw.Error: The disk fails as a whole.
         """
-        first = self.cuts
-        tries = 0
+        max_cuts = self.cuts + _MAX_PAGES
+        futile_tries = 0
         while True:
-            before = self.cuts
+            cuts_before = self.cuts
             try:
                 return work()
             except apsw.Error as error:
-                if not is_damaged_page(error) or tries == _TRIES or self.cuts > first + _MAX_PAGES:
+                gives_up = futile_tries == _TRIES or self.cuts > max_cuts
+                if gives_up or not is_damaged_page(error):
                     raise
             self._repair(probe)
-            tries += self.cuts == before
+            if self.cuts == cuts_before:
+                futile_tries += 1
 
     # -- pages that have been cut out
 
@@ -190,13 +195,15 @@ class IndexRepair:
         for detachment in list_restorable(self.detachments, self.losses):
             # A bad sector may take seconds, for which no commit should wait.
             pages = (fragment.page for fragment in reversed(detachment.fragments))
-            if any(refresh_page(self._file, page) for page in pages) and self.attempt(
-                partial(self._restore, detachment), partial(self._restore, detachment)
-            ):
+            if not any(refresh_page(self._file, page) for page in pages):
+                continue
+            restore = partial(self._restore, detachment)
+            if self.attempt(work=restore, probe=restore):
                 return detachment.tree
         return ""
 
     def _restore(self, detachment: Detachment, rehearsal: PageAccess | None = None) -> bool:
+        """Returns whether some pages could be read again. On `rehearsal`, their rows are inserted and rolled back."""
         with self._without_writes():
             if detachment not in list_restorable(self.detachments, self.losses):
                 return False
@@ -240,15 +247,22 @@ class IndexRepair:
         with self._without_writes(), self._open() as access:
             access.prepare()  # this also writes page 1 again
             pages = LivePages(access, self._file)
-            found = {one: pages.read_cached(one) for one in numbers if not pages.is_logged(one)}
-            # Zeros pass the checksum, but a passing fault may have put them into the cache.
-            found = {
-                page: None if content == _ZEROS else content for page, content in found.items()
-            }
-            if are_unused and not (self.losses.ranges or self.detachments):
-                found = {page: content or _ZEROS for page, content in found.items()}
-            with access.replacing({one: content for one, content in found.items() if content}):
-                return [one for one, content in found.items() if content is None]
+            may_erase = are_unused and not (self.losses.ranges or self.detachments)
+            contents = {}
+            unreadable = []
+            for page in numbers:
+                if pages.is_logged(page):
+                    continue
+                cached = pages.read_cached(page)
+                # Zeros pass the checksum, but a passing fault may have put them into the cache.
+                if cached is not None and cached != _ZEROS:
+                    contents[page] = cached
+                elif may_erase:
+                    contents[page] = _ZEROS
+                else:
+                    unreadable.append(page)
+            with access.replacing(contents):
+                return unreadable
 
     def correct_totals(self, start: RowKey, stop: RowKey) -> None:
         """Counts the next rows of a pass from FIRST_ROW to AFTER_ALL, since nothing else reveals totals that are stale.
@@ -295,9 +309,7 @@ class IndexRepair:
         """Reads the whole free list. Returns whether it was damaged, and has been dropped."""
         prefetch_free_list(self._file)  # so that no commit waits for a seek to each trunk
         with self._without_writes(), self._open() as access:
-            return self._drop_damaged_free_list(
-                access, LivePages(access, self._file), range(1 << 32)
-            )
+            return self._drop_damaged_free_list(access, LivePages(access, self._file), _ALL_PAGES)
 
     # -- cutting
 
@@ -325,8 +337,8 @@ class IndexRepair:
         if self._drop_damaged_free_list(access, pages, among):
             return True
         for name, root in access.list_trees().items():
-            if found := find_damage(pages.read, root, among):
-                damage, path = found
+            if damaged := find_damage(pages.read, root, among):
+                damage, path = damaged
                 self._check_repairable(access, pages, damage, name)
                 plan.cuts.append((name, _choose_cut(pages, damage, name, root, path)))
                 plan.pages.append(CutPage(damage, name))
@@ -336,6 +348,7 @@ class IndexRepair:
     def _check_repairable(
         self, access: PageAccess, pages: LivePages, damage: BadPageError, name: str
     ) -> None:
+        """Raises DamagedIndexError or OSError if the page of the named tree must not be cut out."""
         if self._has_journal():
             raise _unbounded(damage, "the index is rebuilt from the journal")
         if name != FREE_LIST or damage.error:  # an intact page of the log may end that list
@@ -351,6 +364,7 @@ class IndexRepair:
             raise _unbounded(damage, "it lists shards that are moving to the drive")
 
     def _carry_out(self, access: PageAccess, plan: "_Plan") -> None:
+        """Commits the cuts in one transaction, together with the record of what they lose."""
         control = access.control()
         before = self.losses
         losses = before
@@ -407,16 +421,16 @@ class RepairingIndex(IndexCheck):
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
         """See IndexReads."""
-        found = super().heads(rows)
-        if not all(found.values()):
+        heads = super().heads(rows)
+        if not all(heads.values()):
             self._forget(partial(IndexCheck.heads, rows=rows))
-        return found
+        return heads
 
     def body(self, rowid: int) -> bytes | None:
         """See IndexReads."""
-        if (data := super().body(rowid)) is None and self._one(
-            "SELECT 1 FROM body WHERE id=?", (rowid,)
-        ):
+        data = super().body(rowid)
+        is_corrupt = data is None and self._one("SELECT 1 FROM body WHERE id=?", (rowid,))
+        if is_corrupt:
             self._forget(partial(IndexCheck.body, rowid=rowid))
         return data
 
@@ -434,11 +448,14 @@ class _Plan(NamedTuple):
 def _choose_cut(
     pages: LivePages, damage: BadPageError, name: str, root: int, path: Sequence[Step]
 ) -> Cut:
+    """Returns the smallest cut that detaches a page. If there is none, a small tree is emptied as a whole."""
     cut = None if name in tables.SQL_INDEXES else plan_cut(pages.read, path)
-    if cut is None and name in tables.LARGE:
+    if cut is not None:
+        return cut
+    if name in tables.LARGE:
         raise _unbounded(damage, f"it is at the root of the table `{name}`")
     unread = () if damage.page == root else (Fragment(damage.page),)
-    return cut or Cut(root, btree.TreePage(btree.INDEX_LEAF).pack(), unread=unread)
+    return Cut(root, btree.TreePage(btree.INDEX_LEAF).pack(), unread=unread)
 
 
 def _unbounded(damage: BadPageError, why: str) -> DamagedIndexError:
@@ -447,8 +464,8 @@ def _unbounded(damage: BadPageError, why: str) -> DamagedIndexError:
 
 def is_being_filled(layout: Layout, drive: DriveId) -> bool:
     """Returns whether a drive has yet to receive rows or shards of one of its positions."""
-    positions = (partition.positions[at] for partition, at in layout.positions_of(drive))
-    return not all(one.is_settled for one in positions)
+    positions = (partition.positions[number] for partition, number in layout.positions_of(drive))
+    return not all(position.is_settled for position in positions)
 
 
 def _meets_damage(work: Callable[[], object]) -> bool:

@@ -26,9 +26,8 @@ from cluster.register.keys import AFTER_ALL
 
 SQL_INDEXES = frozenset({"gone", "outbox", "garbage_due", "note_due"})
 ESSENTIAL = frozenset({"ctl", "fence"})
-LARGE = frozenset(
-    {"head", "body", "shard"}
-)  # without one of these as a whole, a new index is as good
+# If one of these is lost as a whole, a new index is as good as the rest of the old one.
+LARGE = frozenset({"head", "body", "shard"})
 # A new position counts as complete when these have no entries for it (I32).
 QUEUES_OF_MOVES = frozenset({"heal", "note"})
 FOUND_BY_SCRUB = frozenset({"shard", "body", "heal", "note", "garbage"})
@@ -64,9 +63,8 @@ def complete_cuts(db: apsw.Connection, cuts: Sequence[tuple[str, Cut]]) -> None:
 def add_losses(losses: Losses, name: str, cut: Cut, ceiling_ms: int) -> Losses:
     """Returns the losses after a cut of the named tree. `ceiling_ms` is the durable ceiling of the drive."""
     if name == "head":
-        return losses.with_range(cut.start, cut.stop, ceiling_ms).with_miscounted(
-            cut.start, cut.stop
-        )
+        losses = losses.with_range(cut.start, cut.stop, ceiling_ms)
+        return losses.with_miscounted(cut.start, cut.stop)
     if name == "usage":
         return replace(losses, miscounted=(FIRST_ROW, AFTER_ALL), lacks_totals=True)
     return losses
