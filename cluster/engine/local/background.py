@@ -4,6 +4,7 @@ import math
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
 
 import msgspec
 import trio
@@ -18,7 +19,7 @@ from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.file_system.file_threads import FileThreads
 from cluster.engine.local.health import DriveHealth
 from cluster.engine.local.settings import DriveSettings
-from cluster.engine.local.space.free_space import FreeSpace
+from cluster.engine.local.space.free_space import FreeSpace, JournalUsage
 from cluster.engine.os_errors import is_shortage
 from cluster.engine.rows.shards import ShardRows
 
@@ -33,6 +34,18 @@ class HolesUnsupported(msgspec.Struct, frozen=True):
     """Event: the file system of a drive cannot punch holes, so only the index can reuse the index's free pages."""
 
     path: str
+
+
+class _Measurement(NamedTuple):
+    """What the file systems of a drive report. Each pair holds the total and the free amount."""
+
+    reclaimable_bytes: int  # the free pages of the index that still take space
+    index_bytes: tuple[int, int] | None  # of the file system of an external index
+    drive_bytes: tuple[int, int]
+    journal: JournalUsage
+    inodes: tuple[int, int]
+    file_system: int
+    disk: int
 
 
 class DriveTasks:
@@ -91,11 +104,14 @@ class DriveTasks:
             self._directory.small_files.remember()  # while the page cache still has the new ones
             return self._directory.guard.check()
 
-        found = await self._threads.run(check)
-        if found is not None and found[0] is DriveState.FAULTY:
-            self._health.fail(found[1], DiskErrorKind.READ)
-        elif found is not None:
-            self._health.take_out(*found)
+        fault = await self._threads.run(check)
+        if fault is None:
+            return
+        state, reason = fault
+        if state is DriveState.FAULTY:
+            self._health.fail(reason, DiskErrorKind.READ)
+        else:
+            self._health.take_out(state, reason)
 
     async def follow_commits(self) -> None:
         """Measures free space and checkpoints the log after commits, during shard writes, and while the drive is full.
@@ -112,70 +128,73 @@ class DriveTasks:
 
     async def measure(self) -> None:
         """Measures the free space and updates the drive's state accordingly. See FreeSpace."""
-        root = self._directory.root
-        files = self._files
-        free_list = None
-        free_pages = self._directory.free_pages
+        free_list_bytes = None
         with suppress(DriveError):  # the index is busy; try again next time
-            free_list = await self._rows.read(lambda index: index.spare_bytes())
+            free_list_bytes = await self._rows.read(lambda index: index.spare_bytes())
         committed = self._space.of_index.logged_bytes - self._commits.pending_body_bytes
-        place = self._directory.index_root
-        of_index = self._space.of_index
         finished = self._space.list_finished(self._writing)
-        try:  # query the file system last, because the update clears the reservations
-            (
-                reclaimable,
-                external,
-                (total, free),
-                journal,
-                inodes,
-                file_system,
-                self._disk,
-            ) = await self._threads.run(
-                lambda: (
-                    free_pages.measure(free_list or 0),
-                    None if place == root else files.free_bytes(place),
-                    files.free_bytes(root),
-                    self._directory.journal_usage,
-                    files.free_inodes(root),
-                    files.file_system_id(root),
-                    self._disk or files.disk_id(root),
-                )
-            )
+        try:
+            # The file system is queried last, because the update clears the reservations.
+            measured = await self._threads.run(partial(self._query_disks, free_list_bytes or 0))
         except OSError as error:
             if not is_shortage(error):  # a resource shortage is retried next time
-                if place != root:
-                    await self.guard_directory()  # it tells which of the two disks has failed
-                reason = f"{root} is gone ({error.strerror}): mount the drive"
-                self._health.take_out(DriveState.MISSING, reason)
+                await self._leave_as_missing(error)
             return
-        if free_list is not None:
+        self._disk = measured.disk
+        if free_list_bytes is not None:
             self._space.forget_shards(finished)
-            self._reclaimable = max(0, reclaimable - free_pages.residue)
-            if external is None:
-                self._space.update(
-                    total,
-                    free,
-                    self._reclaimable,
-                    inodes,
-                    file_system,
-                    self._disk,
-                    committed=committed,
-                    journal=journal,
-                )
-            else:
-                self._space.update(total, free, 0, inodes, file_system, self._disk, journal=journal)
-                of_index.update(*external, self._reclaimable, committed=committed)
+            self._update_space(measured, committed)
             if self._should_reclaim():
                 self._has_free_pages.unpark_all()
-        state = self._space.decide_state(self._health.state)
-        if state is not self._health.state or state in FULL:
-            is_index = place != root and of_index.decide_state(self._health.state) in FULL
-            self._health.set_fullness(
-                state,
-                lacks_inodes=self._space.lacks_inodes,
-                index=place.parent if is_index else None,
-            )
+        self._update_fullness()
+
+    def _query_disks(self, free_list_bytes: int) -> _Measurement:
+        """Blocks, and raises OSError."""
+        directory = self._directory
+        files = self._files
+        return _Measurement(
+            reclaimable_bytes=directory.free_pages.measure(free_list_bytes),
+            index_bytes=files.free_bytes(directory.index_root) if directory.external else None,
+            drive_bytes=files.free_bytes(directory.root),
+            journal=directory.journal_usage,
+            inodes=files.free_inodes(directory.root),
+            file_system=files.file_system_id(directory.root),
+            disk=self._disk or files.disk_id(directory.root),
+        )
+
+    async def _leave_as_missing(self, error: OSError) -> None:
+        if self._directory.external:
+            await self.guard_directory()  # it tells which of the two disks has failed
+        reason = f"{self._directory.root} is gone ({error.strerror}): mount the drive"
+        self._health.take_out(DriveState.MISSING, reason)
+
+    def _update_space(self, measured: _Measurement, committed: int) -> None:
+        """Records a measurement. The free pages and the log count for the file system that holds the index."""
+        self._reclaimable = max(0, measured.reclaimable_bytes - self._directory.free_pages.residue)
+        update_drive = partial(
+            self._space.update,
+            *measured.drive_bytes,
+            inodes=measured.inodes,
+            file_system=measured.file_system,
+            disk=measured.disk,
+            journal=measured.journal,
+        )
+        if measured.index_bytes is None:
+            update_drive(spare=self._reclaimable, committed=committed)
+        else:
+            update_drive(spare=0)
+            total, free = measured.index_bytes
+            self._space.of_index.update(total, free, self._reclaimable, committed=committed)
+
+    def _update_fullness(self) -> None:
+        before = self._health.state
+        state = self._space.decide_state(before)
+        if state is before and state not in FULL:
+            return
+        full_index = None
+        if self._directory.external and self._space.of_index.decide_state(before) in FULL:
+            full_index = self._directory.index_root.parent
+        self._health.set_fullness(state, lacks_inodes=self._space.lacks_inodes, index=full_index)
 
     def _kept_bytes(self) -> int:
         usage = self._space.of_index.usage
@@ -214,10 +233,11 @@ class DriveTasks:
             limit = 0  # reads verify the pages of the database, but not those of the log
         durable = self._commits.durable
         if durable == self._checkpointed:
-            limit = UNLIMITED
-        if (is_idle or durable != self._checkpointed) and await self._threads.run(
-            partial(self._directory.checkpoint, limit, file_limit), may_take_long=True
-        ):
+            if not is_idle:
+                return
+            limit = UNLIMITED  # nothing was committed, so only a large file calls for a checkpoint
+        checkpoint = partial(self._directory.checkpoint, limit, file_limit)
+        if await self._threads.run(checkpoint, may_take_long=True):
             self._checkpointed = durable
             await self.measure()  # the checkpoint may have freed space
 

@@ -5,7 +5,7 @@ Everything in this module blocks and must run in a thread.
 
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -100,23 +100,21 @@ class DriveDirectory:
         self.may_retry = False  # the last batch failed for a reason outside the drive
         self._log_checked_at = time.monotonic()  # noqa: TID251 - threads have no Trio clock
         self._snapshot_bytes = 0  # at the last `measure_snapshot`
+        self._checkpointing = threading.Lock()
+        self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
         self._lock = DriveLock(root)
         with ExitStack() as on_error, ExitStack() as verifying:
             on_error.callback(self._lock.release)
             _tidy(root)
-            self.index_root = place = find_index(root, index_directories)
-            self.external = None if place == root else ExternalIndex(root, place, drive, files)
+            self._locate_index(drive, index_directories, on_error)
+            place = self.index_root
             if self.external:
-                on_error.callback(self.external.release)
                 acknowledged = max(acknowledged, self.external.acknowledged)
+
+            # The closed index is examined first, because it may have to be rebuilt from the journal.
             _evict_log(place, files)
-            recover = partial(
-                recover_index,
-                place,
-                vfs,
-                files,
-                last_commit=acknowledged if knows_last_commit else None,
-            )
+            last_commit = acknowledged if knows_last_commit else None
+            recover = partial(recover_index, place, vfs, files, last_commit=last_commit)
             self.prepared = IndexOpening(root, place, drive, files, vfs, recover).prepare(
                 acknowledged=acknowledged,
                 was_open=knows_last_commit,
@@ -124,54 +122,80 @@ class DriveDirectory:
                 unjournaled=unjournaled,
                 is_alone=is_alone,
             )
+
             if check_index:
                 verifying.enter_context(reloaded_from_disk(place / INDEX_FILE, files))
-            self.writer = recover()
-            on_error.callback(self.writer.close, checkpoint=False)
-            self.writer.limit_log(int(files.free_bytes(place)[0] * _MAX_LOG_SHARE))
-            self.checkpointer = Index(place, vfs=vfs)
-            self._checkpointing = threading.Lock()
-            on_error.callback(self.checkpointer.close, checkpoint=False)
-            self._committing = threading.Lock()  # never held while waiting for `_checkpointing`
-            self._open_files(place, files, on_error)
+            self._open_index(recover, on_error)
             self._ballast = Ballast(place, files, ballast_bytes)
             files.sync_directory(place)
-            self.journal = Journal(root, drive, files, self._committing, self._ballast.release)
-            on_error.callback(self.journal.close)
-            self.repair = IndexRepair(
-                self.writer,
-                drive,
-                vfs,
-                self.index_file,
-                self.frozen_log,
-                lambda: self.journal.is_current,
-            )
-            self._open_journal()
+            self._prepare_recovery(drive, on_error)
             self._check_pages(all_pages=check_index)
-            self._load_values(drive, 0 if self.restored_ms and is_alone else acknowledged)
+            if self.restored_ms and is_alone:
+                acknowledged = 0  # the state directory of a live copy may be ahead of its journal
+            self._load_values(drive, acknowledged)
             if check_index:  # a place that cannot be written must fail now, and not in service
                 self.checkpoint(0, 0)
-            self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
-            self.small_files = SmallFiles(root, drive, files)
-            self.small_files.repair_at_opening()
-            record_origin(root, place)
-            self.guard = DirectoryGuard(root, drive)
-            self._ballast.restore()
-            self._note_index()  # this also shows that the drive's own disk works
+            self._mark_as_open(drive)
             self._remove_old_copies(drive, index_directories)
             on_error.pop_all()
 
-    def _open_files(self, place: Path, files: FileOps, on_error: ExitStack) -> None:
+    def _locate_index(
+        self, drive: DriveId, directories: Sequence[Path], on_error: ExitStack
+    ) -> None:
+        """Finds the directory of the index, and locks it if it is external."""
+        self.index_root = find_index(self.root, directories)
+        self.external: ExternalIndex | None = None
+        if self.index_root != self.root:
+            self.external = ExternalIndex(self.root, self.index_root, drive, self._files)
+            on_error.callback(self.external.release)
+
+    def _open_index(self, recover: Callable[[], Index], on_error: ExitStack) -> None:
+        """Opens the connections for commits and for checkpoints, and the descriptors of the index's files."""
+        place = self.index_root
+        files = self._files
+        self.writer = recover()
+        on_error.callback(self.writer.close, checkpoint=False)
+        total_bytes, _ = files.free_bytes(place)
+        self.writer.limit_log(int(total_bytes * _MAX_LOG_SHARE))
+        self.checkpointer = Index(place, vfs=self._vfs)
+        on_error.callback(self.checkpointer.close, checkpoint=False)
         self.free_pages = FreePages(place / INDEX_FILE, files)
         on_error.callback(self.free_pages.close)
-        self.index_file = DirectFile(place / INDEX_FILE, files)  # must stay open (ADR 87)
+        # Closing any descriptor of the file would drop SQLite's POSIX lock, so this one stays open (ADR 87).
+        self.index_file = DirectFile(place / INDEX_FILE, files)
         on_error.callback(self.index_file.close)
         self._log = files.open_read(place / f"{INDEX_FILE}-wal")
         on_error.callback(files.close, self._log)
 
+    def _prepare_recovery(self, drive: DriveId, on_error: ExitStack) -> None:
+        """Sets up the journal and the repair of pages, through both of which every commit goes."""
+        self.journal = Journal(
+            self.root, drive, self._files, self._committing, self._ballast.release
+        )
+        on_error.callback(self.journal.close)
+        self.repair = IndexRepair(
+            self.writer,
+            drive,
+            self._vfs,
+            self.index_file,
+            self.frozen_log,
+            lambda: self.journal.is_current,
+        )
+        self._open_journal()
+
+    def _mark_as_open(self, drive: DriveId) -> None:
+        """Writes the marks by which a later opening recognizes a crash, a deleted index or a copy."""
+        self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
+        self.small_files = SmallFiles(self.root, drive, self._files)
+        self.small_files.repair_at_opening()
+        record_origin(self.root, self.index_root)
+        self.guard = DirectoryGuard(self.root, drive)
+        self._ballast.restore()
+        self._note_index()  # this also shows that the drive's own disk works
+
     def _load_values(self, drive: DriveId, acknowledged: int) -> None:
+        """Reads the attributes of DriveStorage from the index, and records a rollback if it lacks `acknowledged`."""
         root = self.root
-        files = self._files
         self.control = self.repair.read(self.writer, Index.control)
         self.was_clean = self.writer.value("clean") == b"1"
         self.last_body = self.repair.read(self.writer, Index.last_body)
@@ -182,7 +206,7 @@ class DriveDirectory:
         self.last_body = max(self.last_body, self.durable * _ROWIDS_PER_COMMIT)
         self.scrub = self.writer.value(SCRUB)
         self.incarnations = self.writer.value(INCARNATIONS)
-        make_directories(root, files)  # fsck may have removed some
+        make_directories(root, self._files)  # fsck may have removed some
         # After a crash, any shard directory may contain files that have no row.
         reconciled = self.writer.value(RECONCILED) if self.was_clean else None
         self.reconciled = skip_empty_directories(root, int(reconciled or 0))
@@ -200,13 +224,21 @@ class DriveDirectory:
             self.external.adopt_index(is_restored=bool(self.restored_ms))
 
     def fall_back(self, cluster: ClusterId, grace_ms: int) -> None:
-        """Runs VersionFallback if the drive is a restored copy. Call it before the drive serves. Raises as `apply`."""
-        if self.restored_ms and self.journal.is_wanted:
+        """Runs VersionFallback if the drive is a restored copy. Call it before the drive serves.
+
+        It raises as `apply` does, and then leaves the directory closed and unlocked.
+        """
+        if not (self.restored_ms and self.journal.is_wanted):
+            return
+        with ExitStack() as on_error:
+            on_error.callback(self.release)
+            on_error.callback(self.close, checkpoint=False)
             fallback = VersionFallback(
                 self.root, cluster, self._files, self.writer, grace_ms, self.last_body
             )
             fallback.run(self.restored_ms, self.apply)
             self.last_body = fallback.last_body
+            on_error.pop_all()
 
     def _remove_old_copies(self, drive: DriveId, directories: Sequence[Path]) -> None:
         """Deletes what interrupted moves of the index have left. After a rollback, that may be the newer index."""
@@ -310,7 +342,7 @@ class DriveDirectory:
     def rewrite_journal(self, keep_ms: int = 0) -> bool:
         """See Journal.rewrite_some."""
         repair = self.repair
-        cuts = self.repair.cuts
+        cuts = repair.cuts
         return self.journal.rewrite_some(
             partial(Index, self.index_root, vfs=self._vfs),
             lambda: repair.is_whole and repair.cuts == cuts,
@@ -320,9 +352,8 @@ class DriveDirectory:
     def check_totals(self) -> None:
         """Raises apsw.Error if a lost write has cost the index rows that its journal has. It reads all registers."""
         if self.journal.is_current:
-            with (
-                self._checkpointing
-            ):  # a checkpoint would block commits while it waits for this read
+            # A checkpoint would block commits while it waits for this read.
+            with self._checkpointing:
                 check_totals(self.checkpointer)
 
     def reclaim(self, slack: int) -> bool:
@@ -442,6 +473,7 @@ def _tidy(root: Path) -> None:
 
 
 def _evict_log(root: Path, files: FileOps) -> None:
+    """Drops the log from the page cache, which after a failed fsync may hold commits that the disk lacks."""
     for log in (root / f"{INDEX_FILE}-wal", root / f"{INDEX_FILE}-log"):
         if log.exists():
             files.evict(log)

@@ -84,15 +84,15 @@ class DirectoryGuard:
                 DriveState.MISSING,
                 f"{self._root} is no longer the same directory: was the drive unmounted?",
             )
-        found = inspect_directory(self._root)
-        if found.has_io_error:
-            return DriveState.FAULTY, f"{self._root} {found.detail}"
-        if found.format is None:
+        inspected = inspect_directory(self._root)
+        if inspected.has_io_error:
+            return DriveState.FAULTY, f"{self._root} {inspected.detail}"
+        if inspected.format is None:
             return (
                 DriveState.MISSING,
                 f"{self._root} has lost its format.json: put the drive back",
             )
-        if found.format.drive != self._drive:
+        if inspected.format.drive != self._drive:
             return DriveState.WRONG, f"{self._root} holds a different drive"
         # The next open recreates the shard directories and determines what happened to the index.
         if not (self._root / INDEX_FILE).exists() or find_missing_directories(self._root):

@@ -1,8 +1,9 @@
 """A drive in a local directory, which stores registers in its index and shards in files."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
@@ -98,77 +99,95 @@ class LocalDrive(IndexedDrive):
         self._is_closing = False
         self._busy_gateways: set[object] = set()  # those with a long call in progress
         self._gateways_idle = trio.lowlevel.ParkingLot()
-        settings = opening.settings
+        self._open_shard_files()
+        self._prepare_file_tasks()
+        self._prepare_index_recovery()
+
+    def _open_shard_files(self) -> None:
+        """Creates what syncs the shard files, and what reads them with and without the index."""
+        root = self.directory.root
+        settings = self._settings
         self._syncs = GroupSync(
-            threads, files, self._judge_write_error, self._writing, settings.slow_sync_seconds
+            self._threads,
+            self._files,
+            self._judge_write_error,
+            self._writing,
+            settings.slow_sync_seconds,
         )
         self._shards = ShardReads(
-            directory.root,
-            cluster,
-            files,
-            threads,
+            root,
+            self._cluster,
+            self._files,
+            self._threads,
             self._rows,
             bad_shards_allowed=settings.bad_shards_allowed,
             health=self.health,
         )
+        # It has its own threads, because those of a drive that is out of service refuse all work.
         self._unindexed = UnindexedShards(
-            directory.root,
-            cluster,
-            opening.drive,
-            files,
-            FileThreads(threads.running.injector),
+            root,
+            self._cluster,
+            self.drive_id,
+            self._files,
+            FileThreads(self._threads.running.injector),
             settings.hung_seconds,
         )
+
+    def _prepare_file_tasks(self) -> None:
+        """Creates the background work that looks after the directory, its files and its free space."""
         self._reconciler = Reconciler(
-            directory.root,
-            cluster,
+            self.directory.root,
+            self._cluster,
             self._rows,
             self._commits,
-            threads,
-            files,
-            begin_at=directory.reconciled,
+            self._threads,
+            self._files,
+            begin_at=self.directory.reconciled,
             writing=self._writing,
             throttle=self._throttle,
             knows_its_shards=self._knows_its_shards,
         )
         self.tasks = DriveTasks(
-            directory,
+            self.directory,
             health=self.health,
             commits=self._commits,
             rows=self._rows,
-            threads=threads,
-            files=files,
+            threads=self._threads,
+            files=self._files,
             space=self._space,
-            settings=settings,
+            settings=self._settings,
             writing=self._writing,
             throttle=self._throttle,
-            runtime=opening.runtime,
+            runtime=self._runtime,
         )
+
+    def _prepare_index_recovery(self) -> None:
+        """Creates the background work of `index_damage`, and has all damage to the index reported to it."""
         self._recovery = IndexRecovery(
-            directory,
+            self.directory,
             self._registers,
             self._rows,
-            threads,
+            self._threads,
             self.health,
             self._throttle,
-            opening.runtime.emit,
+            self._runtime.emit,
             self._restore_table,
         )
         self._registers.rows.on_bad_body = self._recovery.report_bad_body
         self._registers.rows.on_corrupt = self._leave_for_rebuild
         self.journal = JournalTasks(
-            directory,
+            self.directory,
             self._commits,
-            threads,
+            self._threads,
             self.health,
             self._space,
             self.measure,
             self.garbage,
             self._throttle.switch,
-            opening.runtime.emit,
+            self._runtime.emit,
         )
         self.journal.report_opening()
-        directory.repair.on_cut = partial(
+        self.directory.repair.on_cut = partial(
             loop_calls().soon, self._run_callback, self._recovery.report
         )
 
@@ -214,24 +233,23 @@ class LocalDrive(IndexedDrive):
     async def _remove_former_indexes(self) -> None:
         """Deletes the indexes from before a renewal when the rebuild has ended, or cannot go on without their space."""
         root = self.directory.root
-        if not (formers := await self._threads.run(partial(find_former_indexes, root))):
+        formers = await self._threads.run(partial(find_former_indexes, root))
+        if not formers:
             await trio.sleep_forever()
         if self._space.is_short or await self._has_replaced(formers):
             await self._threads.run(partial(remove_former_indexes, root), may_take_long=True)
 
     async def _has_replaced(self, formers: Collection[DriveId]) -> bool:
+        """Returns whether the layout names none of these former drives any more, and this one has all its shards."""
         layout = self._acceptor.holdings.layout
         if layout is None or not self._knows_its_shards():
             return False
-        positions = (
-            at
-            for some in layout.by_set.values()
-            for partition in some
-            for at in partition.positions
-        )
-        if any(ref and ref.drive in formers for at in positions for ref in (at.ref, at.previous)):
-            return False
-        return not (await self._rows.count_missing_shards(self._unreferenced))[0]
+        for partition in chain.from_iterable(layout.by_set.values()):
+            for position in partition.positions:
+                if any(ref and ref.drive in formers for ref in (position.ref, position.previous)):
+                    return False
+        missing_shards, _ = await self._rows.count_missing_shards(self._unreferenced)
+        return not missing_shards
 
     def _restore_table(self, table: str) -> None:
         """Starts the scans that bring back what a table of the index has lost."""
@@ -242,7 +260,7 @@ class LocalDrive(IndexedDrive):
 
     def _list_jobs(self) -> list[tuple[float, Job]]:
         seconds = self._settings.free_seconds
-        return [
+        jobs: list[tuple[float, Job]] = [
             (0.0, self._syncs.run),
             (seconds, self._follow_commits),
             (seconds, self.journal.sync),
@@ -255,8 +273,10 @@ class LocalDrive(IndexedDrive):
             (seconds, self._recovery.explain_bad_body),
             (self._settings.collect_seconds, self._remove_former_indexes),
             (self._settings.collect_seconds, self.tasks.reclaim),
-            *([(_NOTE_SECONDS, self._note_index)] if self.directory.external else []),
         ]
+        if self.directory.external:
+            jobs.append((_NOTE_SECONDS, self._note_index))
+        return jobs
 
     async def _follow_commits(self) -> None:
         await self.tasks.follow_commits()
@@ -544,11 +564,7 @@ async def open_local_drive(
             is_alone=is_alone,
             index_directories=opening.settings.index_directories,
         )
-        with ExitStack() as on_error:
-            on_error.callback(directory.release)
-            on_error.callback(directory.close, checkpoint=False)
-            directory.fall_back(cluster, opening.settings.read_grace_ms)
-            on_error.pop_all()
+        directory.fall_back(cluster, opening.settings.read_grace_ms)
         return directory
 
     def make_drive(directory: DriveDirectory, threads: FileThreads) -> LocalDrive:

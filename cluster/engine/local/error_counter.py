@@ -50,7 +50,7 @@ class ErrorCounter:
     ) -> None:
         """See DriveHealth.report_error."""
         now_ms = self._runtime.wall_ms()
-        text = (isinstance(error, OSError) and error.strerror) or str(error)
+        text = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
         external = self._find_external(place or text)
         before = self.index_history if external else self.history
         history = before.add(kind, place, f"{place}: {text}" if place else text, now_ms)
@@ -62,7 +62,10 @@ class ErrorCounter:
             return
         self._on_counted()
         minute = now_ms // 60_000
-        self._minute, self._events = minute, self._events + 1 if minute == self._minute else 1
+        if minute != self._minute:
+            self._minute = minute
+            self._events = 0
+        self._events += 1
         if self._events <= _EVENTS_PER_MINUTE:
             path, device = external or (root, self.device)
             total = sum(history.counts.values())
@@ -77,15 +80,13 @@ class ErrorCounter:
         external = self._find_external(reason)
         if external is None and INDEX_UNAVAILABLE in reason:
             return None
-        return (external[1] if external else self.device) or None
+        device = external[1] if external else self.device
+        return device or None
 
     def _find_external(self, what: str) -> tuple[Path, str] | None:
         """Returns `index_place` if a place or a reason concerns the index."""
-        return (
-            self.index_place
-            if what.startswith((INDEX_FILE, BALLAST_FILE, "the index ", INDEX_UNAVAILABLE))
-            else None
-        )
+        of_index = (INDEX_FILE, BALLAST_FILE, "the index ", INDEX_UNAVAILABLE)
+        return self.index_place if what.startswith(of_index) else None
 
     def summarize(self) -> DiskErrors:
         """Returns the errors for the drive's status."""
@@ -93,13 +94,14 @@ class ErrorCounter:
 
     def summarize_index(self) -> DiskErrors | None:
         """Returns the errors that the drive has met on the disk of its external index, if it has one."""
-        return self.index_place and self.index_history.summarize(
-            self._runtime.wall_ms(), self.index_place[1]
-        )
+        if self.index_place is None:
+            return None
+        _, device = self.index_place
+        return self.index_history.summarize(self._runtime.wall_ms(), device)
 
 
 def classify_outage(reason: str, attempted: DiskErrorKind) -> DiskErrorKind:
-    """Returns as what the fault counts that has taken a drive out. Even a commit can fail on a page that it reads."""
+    """Returns the kind of error to count for an outage. Even a commit can fail on a page that it reads."""
     if not reason.startswith(INDEX_DAMAGED):
         return attempted
     return DiskErrorKind.READ if os.strerror(errno.EIO) in reason else DiskErrorKind.CHECKSUM

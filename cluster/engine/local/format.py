@@ -48,10 +48,8 @@ SYSTEM_ENTRIES = frozenset(
         "$RECYCLE.BIN",  # Windows shares
     }
 )
-_IGNORED = SYSTEM_ENTRIES | {
-    f"{name}.new"
-    for name in COPIES  # left by an interrupted first start
-}
+# An interrupted first start may have left the temporary files.
+_IGNORED = SYSTEM_ENTRIES | {f"{name}.new" for name in COPIES}
 
 
 class NodeDrive(msgspec.Struct, frozen=True, kw_only=True):
@@ -131,7 +129,8 @@ def encode_format(form: Format) -> bytes:
         ],
     }
     if form.ancestors:
-        inner |= {"version": _FORK_VERSION, "ancestors": [one.hex() for one in form.ancestors]}
+        inner["version"] = _FORK_VERSION
+        inner["ancestors"] = [ancestor.hex() for ancestor in form.ancestors]
     text = json.dumps(inner, sort_keys=True)
     return json.dumps({"crc32c": f"{crc32c.crc32c(text.encode()):08x}", "format": text}).encode()
 
@@ -153,16 +152,18 @@ def decode_format(data: bytes) -> Format:
             code=inner["code"],
             forming=inner["forming"],
             revision=inner["revision"],
-            ancestors=tuple(ClusterId(bytes.fromhex(one)) for one in inner.get("ancestors", ())),
+            ancestors=tuple(
+                ClusterId(bytes.fromhex(ancestor)) for ancestor in inner.get("ancestors", ())
+            ),
             members=tuple(
                 NodeDrive(
-                    drive=DriveId(bytes.fromhex(entry["drive"])),
-                    path=entry["path"],
-                    set_id=entry["set"],
-                    position=entry["position"],
-                    faulty=entry["faulty"],
+                    drive=DriveId(bytes.fromhex(member_fields["drive"])),
+                    path=member_fields["path"],
+                    set_id=member_fields["set"],
+                    position=member_fields["position"],
+                    faulty=member_fields["faulty"],
                 )
-                for entry in inner["drives"]
+                for member_fields in inner["drives"]
             ),
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
@@ -220,18 +221,18 @@ def inspect_directory(path: DriveLocation) -> FoundDirectory:
 
 
 def _inspect_url(url: DriveUrl) -> FoundDirectory:
-    found = partial(FoundDirectory, path=url)
+    result = partial(FoundDirectory, path=url)
     try:
         document = find_drive_kind(url).read_format(url)
         if document is None:
-            return found(content=DirectoryContent.EMPTY)
-        return found(content=DirectoryContent.FORMATTED, format=decode_format(document))
+            return result(content=DirectoryContent.EMPTY)
+        return result(content=DirectoryContent.FORMATTED, format=decode_format(document))
     except FormatError as error:
-        return found(content=DirectoryContent.DAMAGED, detail=f"has a bad format: {error}")
+        return result(content=DirectoryContent.DAMAGED, detail=f"has a bad format: {error}")
     except ConfigError as error:
-        return found(content=DirectoryContent.REFUSED, detail=f"cannot be used: {error}")
+        return result(content=DirectoryContent.REFUSED, detail=f"cannot be used: {error}")
     except OSError as error:
-        return found(content=DirectoryContent.UNREACHABLE, detail=f"does not answer: {error}")
+        return result(content=DirectoryContent.UNREACHABLE, detail=f"does not answer: {error}")
 
 
 def describe_unreadable(path: DriveLocation, error: OSError) -> FoundDirectory:

@@ -52,4 +52,5 @@ def can_write(root: Path, files: FileOps) -> bool:
 def has_bad_sector(path: Path, files: FileOps) -> bool:
     """Reads a whole file from the disk, and returns whether that fails somewhere. Raises OSError."""
     with closing(DirectFile(path, files)) as file:
-        return any(file.read(at).unreadable for at in range(0, path.stat().st_size, PIECE_BYTES))
+        offsets = range(0, path.stat().st_size, PIECE_BYTES)
+        return any(file.read(offset).unreadable for offset in offsets)

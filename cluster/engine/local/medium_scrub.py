@@ -60,16 +60,17 @@ class LocalMedium:
     async def check_piece(self, cursor: FileCursor) -> CheckedPiece:
         """See ScrubMedium."""
         name, offset = cursor if cursor[0] in _ORDER else (_ORDER[0], 0)
-        found = await self._read(partial(self._examine, name, offset))
-        for place, damage in found.damage.items():
+        finding = await self._read(partial(self._examine, name, offset))
+        for place, damage in finding.damage.items():
             self._health.report_error(DiskErrorKind.of_read(damage), place, damage)
-        if found.damage:
-            await self._repair(found)
-        if found.following is None:
-            later = ((one, 0) for one in _ORDER[_ORDER.index(name) + 1 :])
-            return CheckedPiece(found.size, 0, len(found.damage), next(later, None))
-        passed = found.following - offset if name == INDEX_FILE else 0
-        return CheckedPiece(found.size, passed, len(found.damage), (name, found.following))
+        if finding.damage:
+            await self._repair(finding)
+        if finding.following is None:
+            later = _ORDER[_ORDER.index(name) + 1 :]
+            next_file = (later[0], 0) if later else None
+            return CheckedPiece(finding.size, 0, len(finding.damage), next_file)
+        passed = finding.following - offset if name == INDEX_FILE else 0
+        return CheckedPiece(finding.size, passed, len(finding.damage), (name, finding.following))
 
     async def locate(self, rows: Sequence[ShardRow]) -> list[int]:
         """See ScrubMedium."""
@@ -88,10 +89,10 @@ class LocalMedium:
             return False
         return True
 
-    async def _repair(self, found: _Finding) -> None:
+    async def _repair(self, finding: _Finding) -> None:
         """Leaves a repair to the next scan if it lacks space or permission, which may last for a long time."""
         try:
-            await self._threads.run(found.repair, may_take_long=True)
+            await self._threads.run(finding.repair, may_take_long=True)
         except (OSError, apsw.Error) as error:
             if not (classify_error(error) is ErrorClass.FULL or isinstance(error, PermissionError)):
                 raise
@@ -144,14 +145,15 @@ class LocalMedium:
 
     def _examine_index(self, offset: int) -> _Finding:
         directory = self._directory
-        file = self._directory.index_file
+        file = directory.index_file
         if (start := file.find_data(offset)) is None:
             return _Finding()
         piece = file.read(start)
         pages = find_bad_pages(file, piece, directory.frozen_index())
+        has_more = piece.data and piece.stop % PAGE_BYTES == 0
         return _Finding(
-            len(piece.data),
-            piece.stop if piece.data and not piece.stop % PAGE_BYTES else None,
-            {f"{INDEX_FILE} page {page}": damage for page, damage in pages.items()},
-            partial(self._trees.repair, list(pages)),
+            size=len(piece.data),
+            following=piece.stop if has_more else None,
+            damage={f"{INDEX_FILE} page {page}": damage for page, damage in pages.items()},
+            repair=partial(self._trees.repair, list(pages)),
         )

@@ -34,7 +34,8 @@ from cluster.engine.rows.shards import ShardKey, ShardRows
 
 _FILES_AT_A_TIME = 256
 _MAX_WANTED = 4096  # shards that wait to be reconciled ahead of the scan
-_MAX_KEPT, _KEPT_SECONDS = 4096, 10.0  # further files are left to the scan after the next crash
+_MAX_KEPT = 4096  # further incomplete files are left to the scan after the next crash
+_KEPT_SECONDS = 10.0  # interval at which the kept files are reviewed
 _SAVE_SECONDS = 10.0  # interval at which progress is saved
 
 File: TypeAlias = tuple[DataId, int, Path]
@@ -97,7 +98,8 @@ class Reconciler:
 
     def is_ahead(self, shard: ShardKey) -> bool:
         """Returns whether the scan has yet to finish the directory of a shard."""
-        return shard[0][4] >= self._directory and shard not in self._kept
+        data_id, _ = shard
+        return data_id[4] >= self._directory and shard not in self._kept
 
     async def run(self) -> None:
         """Reconciles the remaining directories and then each file that is abandoned.
@@ -105,24 +107,27 @@ class Reconciler:
         Raises DriveError or OSError, after which the next call resumes the scan.
         """
         with trio.CancelScope() as self._running:
-            await self._run()
+            await self._scan_directories()
+            await self._follow_abandoned()
 
-    async def _run(self) -> None:
+    async def _scan_directories(self) -> None:
         while self._directory < FANOUT:
             files = list_directory(self._root, self._directory)
-            while some := await self._threads.run(partial(self._list, files)):
+            while listed := await self._threads.run(partial(self._list, files)):
                 begun = trio.current_time()
                 wanted = self._wanted
                 self._wanted = set()
                 ahead = [(*shard, shard_path(self._root, *shard)) for shard in wanted]
                 await self._reconcile(ahead)
-                await self._reconcile(some)
+                await self._reconcile(listed)
                 await self._throttle.pause(Priority.CLEANUP, begun)
             await self._commits.committed(self._commits.newest)  # `is_ahead` relies on the rows
             await trio.lowlevel.checkpoint_if_cancelled()
             self._directory += 1
             if self._directory == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
                 self._save()
+
+    async def _follow_abandoned(self) -> None:
         while True:
             while not self.abandoned:
                 with trio.move_on_after(_KEPT_SECONDS if self._kept else math.inf):
@@ -149,9 +154,10 @@ class Reconciler:
     async def _may_be_needed(self, shard: ShardKey) -> bool:
         if not self._knows_its_shards():
             return True
-        before = DataId(shard[0][:-1])
-        queued = await self._rows.read(lambda index: index.missing_shards_after(before, 1))
-        return any(data_id.startswith(before) for data_id, _, _ in queued)
+        # The query excludes its bound, so the bound is the data id without its last byte.
+        prefix = DataId(shard[0][:-1])
+        queued = await self._rows.read(lambda index: index.missing_shards_after(prefix, 1))
+        return any(data_id.startswith(prefix) for data_id, _, _ in queued)
 
     def _list(self, files: Iterator[File]) -> list[File]:
         """Ends a directory at a bad sector, and leaves its other files to repair. Blocking."""
@@ -165,8 +171,9 @@ class Reconciler:
     async def _reconcile(self, files: Sequence[File]) -> None:
         if not files:
             return
+        shards = [(data_id, position) for data_id, position, _ in files]
         known = await self._rows.scan(
-            lambda index: {(d, p) for d, p, _ in files if index.shard(d, p) is not None}
+            lambda index: {shard for shard in shards if index.shard(*shard) is not None}
         )
         for data_id, position, path in files:
             if path.name.endswith(REPAIR_SUFFIX) or (data_id, position) not in known:
@@ -187,29 +194,29 @@ class Reconciler:
 
     async def _remove_or_restore(self, shard: ShardKey, path: Path) -> None:
         try:
-            found = await self._threads.run(
+            verified = await self._threads.run(
                 lambda: verify_unknown_shard(self._root, self._cluster, path, self._files),
                 may_take_long=True,
             )
-            is_empty = found is None and not (await self._threads.run(path.stat)).st_size
+            is_empty = verified is None and not (await self._threads.run(path.stat)).st_size
         except OSError:
             return  # the file is gone or unreadable, and leaving it is harmless
-        if found is None:
+        if verified is None:
             if is_empty or not await self._may_be_needed(shard):
                 await self._threads.run(lambda: self._files.unlink(path))
             elif len(self._kept) < _MAX_KEPT:
                 self._kept.add(shard)
                 self._save()
             return
-        header = found.header
+        header = verified.header
         row = ShardRow(
             data_id=header.data_id,
             position=header.position,
             owner=header.owner,
-            payload_bytes=found.payload_bytes,
+            payload_bytes=verified.payload_bytes,
             home=header.home,
         )
-        self._rows.restore(row, found.corruption)
+        self._rows.restore(row, verified.corruption)
 
 
 def _next_files(files: Iterator[File]) -> list[File]:

@@ -38,10 +38,10 @@ def find_move(recorded: Mapping[Path, Whereabouts], present: Mapping[Path, Where
 
     A minority of changed drives is the work of an operator who has exchanged disks. Both arguments are by directory.
     """
-    paths = {one.path for one in recorded.values()}
-    signs = [_compare(then, present[root], paths) for root, then in recorded.items()]
-    found = [sign for sign in signs if sign]
-    return found[0] if found and 2 * len(found) >= len(signs) else ""
+    paths = {then.path for then in recorded.values()}
+    compared = [_compare(then, present[root], paths) for root, then in recorded.items()]
+    signs = [sign for sign in compared if sign]
+    return signs[0] if signs and 2 * len(signs) >= len(recorded) else ""
 
 
 def _compare(then: Whereabouts, now: Whereabouts, paths: Collection[str]) -> str:
@@ -78,13 +78,13 @@ def list_hardware_addresses(system_root: Path = Path("/")) -> tuple[str, ...]:
     """
     if not (system_root / "run/systemd/system").is_dir():
         return ()
-    found = set()
+    addresses = set()
     for adapter in system_root.glob("sys/class/net/*"):
         with suppress(OSError):  # it was just removed, or is no adapter
             kind = (adapter / "addr_assign_type").read_text().strip()
             if kind == _PERMANENT and (adapter / "device").exists():
-                found.add((adapter / "address").read_text().strip())
-    return tuple(sorted(found))
+                addresses.add((adapter / "address").read_text().strip())
+    return tuple(sorted(addresses))
 
 
 def read_whereabouts(root: Path) -> Whereabouts | None:

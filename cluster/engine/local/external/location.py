@@ -54,7 +54,8 @@ def find_index(root: Path, directories: Sequence[Path] = ()) -> Path:
         return root
     linked = (root / (root / INDEX_FILE).readlink()).parent
     problem = ""
-    named = sorted((one / linked.name for one in directories), key=lambda one: one != linked)
+    named = [directory / linked.name for directory in directories]
+    named.sort(key=lambda place: place != linked)
     for place in (*named, linked):
         try:
             (place / INDEX_FILE).stat()
@@ -137,8 +138,9 @@ def _read_owner(place: Path) -> _Owner | None:
 
 
 def _is_snapshot(then: Whereabouts, now: Whereabouts) -> bool:
-    """A snapshot keeps its inodes, so only the original at the former path reveals it."""
-    original, own = (Path(one.path, OPENED_FILE) for one in (then, now))
+    """Returns whether the original is still at the former path. Nothing else reveals a snapshot, which keeps inodes."""
+    original = Path(then.path, OPENED_FILE)
+    own = Path(now.path, OPENED_FILE)
     with suppress(OSError):
         return not original.samefile(own) and original.read_bytes() == own.read_bytes()
     return False

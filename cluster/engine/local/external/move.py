@@ -93,14 +93,14 @@ def remove_unused(root: Path, drive: DriveId, directories: Sequence[Path], used:
                 DriveLock(place).release()
                 _remove(place)
 
-    call_for_directories(remove, chain(*call_for_directories(find, directories).values()))
+    unused = call_for_directories(find, directories)
+    call_for_directories(remove, chain.from_iterable(unused.values()))
 
 
 def _remove(place: Path) -> None:
     with suppress(OSError):
-        (place / INDEX_FILE).unlink(
-            missing_ok=True
-        )  # an index must not outlast the name of its owner
+        # The index goes first, because it must not outlast the file that names its owner.
+        (place / INDEX_FILE).unlink(missing_ok=True)
         shutil.rmtree(place)
 
 
@@ -140,9 +140,9 @@ def _read(path: Path, files: FileOps) -> Iterator[FilePiece]:
 
 def _write_sparsely(fd: int, piece: FilePiece, files: FileOps) -> None:
     pages = range(0, len(piece.data), PAGE_BYTES)
-    for is_hole, run in groupby(pages, lambda at: piece.data.startswith(_HOLE, at)):
+    for is_hole, run in groupby(pages, lambda offset: piece.data.startswith(_HOLE, offset)):
         if not is_hole:
             offsets = list(run)
-            files.append(
-                fd, piece.start + offsets[0], [piece.data[offsets[0] : offsets[-1] + PAGE_BYTES]]
-            )
+            start = offsets[0]
+            stop = offsets[-1] + PAGE_BYTES
+            files.append(fd, piece.start + start, [piece.data[start:stop]])

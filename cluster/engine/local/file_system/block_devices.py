@@ -38,18 +38,16 @@ def name_device(path: Path, mounts: Sequence[Mount] = ()) -> str:
 def is_rotational(path: Path) -> bool:
     """Returns whether a path is known to be on a hard disk. Many virtual disks claim to be one."""
     with suppress(OSError):
-        name = name_device(path)  # a container may lack that file
-        disk = find_disk(
-            Path(name).stat().st_rdev if name and Path(name).exists() else path.stat().st_dev
-        )
-        return (
-            _BLOCK_DEVICES / f"{os.major(disk)}:{os.minor(disk)}/queue/rotational"
-        ).read_text().strip() == "1"
+        name = name_device(path)
+        has_device_file = name and Path(name).exists()  # a container may lack it
+        disk = find_disk(Path(name).stat().st_rdev if has_device_file else path.stat().st_dev)
+        flag = _BLOCK_DEVICES / f"{os.major(disk)}:{os.minor(disk)}/queue/rotational"
+        return flag.read_text().strip() == "1"
     return False
 
 
 def _descend(entry: Path) -> Path:
     if (entry / "partition").exists():
         return _descend(entry.parent)
-    below = {_descend(one.resolve()) for one in entry.glob("slaves/*")}
+    below = {_descend(link.resolve()) for link in entry.glob("slaves/*")}
     return below.pop() if len(below) == 1 else entry

@@ -18,9 +18,8 @@ _T = TypeVar("_T")
 _L = TypeVar("_L", bound=DriveLocation)
 DIRECTORY_TIMEOUT_SECONDS = 5.0  # enough to read or write a few small files
 
-_locks: dict[
-    DriveLocation, threading.Lock
-] = {}  # one call per directory, so that threads do not pile up on a hung disk
+# Each directory has one call at a time, so that threads do not pile up on a hung disk.
+_locks: dict[DriveLocation, threading.Lock] = {}
 
 os.register_at_fork(after_in_child=_locks.clear)  # their holders do not exist in the child
 

@@ -16,7 +16,9 @@ from cluster.engine.local.file_system.block_devices import find_disk
 from cluster.state.durable_files import sync_directory
 
 _PUNCH_HOLE = 0x01 | 0x02  # FALLOC_FL_KEEP_SIZE and FALLOC_FL_PUNCH_HOLE, see fallocate(2)
-_START_WRITE, _WRITE_AND_WAIT = 0x02, 0x01 | 0x02 | 0x04  # see sync_file_range(2)
+_START_WRITE = 0x02  # SYNC_FILE_RANGE_WRITE, see sync_file_range(2)
+_WRITE_AND_WAIT = 0x01 | 0x02 | 0x04  # the same, with WAIT_BEFORE and WAIT_AFTER
+_MAX_BUFFERS = 512  # in one system call; this is below IOV_MAX
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -59,12 +61,12 @@ class FileOps:
         total = 0
         pending = list(buffers)
         while pending:
-            batch = pending[:512]  # below IOV_MAX
+            batch = pending[:_MAX_BUFFERS]
             wanted = sum(len(buffer) for buffer in batch)
             written = os.pwritev(fd, batch, offset + total)
             total += written
             if written == wanted:
-                del pending[:512]
+                del pending[:_MAX_BUFFERS]
             else:
                 pending = _skip_written(pending, written)
         return total
@@ -86,8 +88,8 @@ class FileOps:
     def read(self, fd: int, buffers: Sequence[memoryview | bytearray], offset: int) -> int:
         """Fills the buffers from `offset`, and returns the number of bytes read, which is short at end of file."""
         total = 0
-        for at in range(0, len(buffers), 512):
-            batch = buffers[at : at + 512]
+        for start in range(0, len(buffers), _MAX_BUFFERS):
+            batch = buffers[start : start + _MAX_BUFFERS]
             got = os.preadv(fd, batch, offset + total, self._read_flags)
             total += got
             if got != sum(map(len, batch)):
@@ -170,7 +172,9 @@ class FileOps:
 
 def _device_id(device: int) -> int:
     kernel = _kernel_id()
-    return kernel and (kernel ^ device) & (1 << 63) - 1
+    if not kernel:
+        return 0
+    return (kernel ^ device) & ((1 << 63) - 1)
 
 
 @functools.cache

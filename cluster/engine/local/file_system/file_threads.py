@@ -51,7 +51,8 @@ class FileThreads:
                 self.running.end(number)
 
         def job() -> _T:
-            with (running := threading.Lock()):
+            running = threading.Lock()
+            with running:
                 self._jobs.add(running)
                 try:
                     if self._is_joined:

@@ -42,9 +42,16 @@ def parse_mounts(mountinfo: str) -> list[Mount]:
         number, _, device, root, point, of_mount, *_ = before.split(" ")
         kind, source, *_, of_file_system = after.split(" ")
         options = frozenset(f"{of_mount},{of_file_system}".split(","))
-        at = PurePath(_unescape(point))
-        below = PurePath(_unescape(root))
-        mounts.append(Mount(int(number), device, _unescape(source), at, kind, options, below))
+        mount = Mount(
+            id=int(number),
+            device=device,
+            source=_unescape(source),
+            point=PurePath(_unescape(point)),
+            kind=kind,
+            options=options,
+            root=PurePath(_unescape(root)),
+        )
+        mounts.append(mount)
     return mounts
 
 
@@ -55,4 +62,4 @@ def find_mount(mounts: Sequence[Mount], resolved: PurePath) -> Mount | None:
 
 
 def _unescape(field: str) -> str:
-    return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field)
+    return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), field)

@@ -98,6 +98,19 @@ class IndexedDrive(ABC):
         self.write_error = ""  # the first commit error, even if it came after leaving service
         self.state_directory = ""  # see DriveStatus
         self._closed: trio.Event | None = None  # created when closing begins
+        self._start_index_threads()
+        self._open_rows(opening)
+        self._space = FreeSpace(
+            min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio
+        )
+        # The shards that are being written, reconciled, or cleaned up after an abort.
+        self._writing: set[ShardKey] = set()
+        self._prepare_background_work()
+
+    def _start_index_threads(self) -> None:
+        """Starts the writer and the readers, and the queues `_commits` and `_reads` through which they get work."""
+        storage = self.storage
+        threads = self._threads
         soon = partial(loop_calls().soon, self._run_callback)
         self._writer = WriterThread(
             storage.apply, threads.running, self._report_bug, on_idle=storage.drop_cache
@@ -112,22 +125,27 @@ class IndexedDrive(ABC):
             ),
             soon,
             self._handle_commit_failure,
-            incarnation=runtime.rng.getrandbits(63),
+            incarnation=self._runtime.rng.getrandbits(63),
             durable=storage.durable,
         )
         self.incarnations = Incarnations(
             self._commits, storage.incarnations or b"", lambda: self.layout.data
         )
         self._reads = GroupRead(
-            lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
+            lambda reads, deliver: self._reader.begin(reads, partial(self._run_callback, deliver)),
             soon,
             partial(self.health.fail, kind=DiskErrorKind.READ),
             prefetcher=self._prefetcher,
-            begin_scan=lambda some, deliver: self._scanner.begin(
-                some, partial(self._run_callback, deliver)
+            begin_scan=lambda reads, deliver: self._scanner.begin(
+                reads, partial(self._run_callback, deliver)
             ),
         )
         self.health.when_out(self._commits.fail, self._reads.fail, threads.fail)
+
+    def _open_rows(self, opening: DriveOpening) -> None:
+        """Creates the acceptor, and the registers and shard rows that are stored in the index."""
+        storage = self.storage
+        settings = self._settings
         self._acceptor = Acceptor(
             storage.control,
             set_id=opening.set_id,
@@ -142,7 +160,7 @@ class IndexedDrive(ABC):
             cache_bytes=settings.cache_bytes,
             last_body=storage.last_body,
             has_changes=storage.has_changes,
-            steady_ms=runtime.steady_ms,
+            steady_ms=self._runtime.steady_ms,
             grace_ms=settings.read_grace_ms,
             on_layout=self._apply_layout,
             on_write=settings.on_write,
@@ -152,13 +170,16 @@ class IndexedDrive(ABC):
         self.lost_rows = self._registers.lost_rows
         self._rows = ShardRows(self._registers, self._commits, self._reads)
         self._rows.on_damage = self.health.report_damage
-        self._space = FreeSpace(
-            min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio
-        )
-        # The shards that are being written, reconciled, or cleaned up after an abort.
-        self._writing: set[ShardKey] = set()
-        self._throttle = throttle = settings.background.throttle(opening.drive)
+
+    def _prepare_background_work(self) -> None:
+        """Creates the garbage collector, the scrubber and their throttle. Nothing runs before `run_jobs`."""
+        storage = self.storage
+        settings = self._settings
+        runtime = self._runtime
+        threads = self._threads
+        throttle = settings.background.throttle(self.drive_id)
         throttle.load = self._measure_load
+        self._throttle = throttle
         self.garbage = GarbageCollector(
             self._rows,
             self._unlink,
@@ -265,12 +286,10 @@ class IndexedDrive(ABC):
     async def run_jobs(self) -> None:
         """Runs the periodic jobs until the drive leaves service or the call is cancelled."""
         settings = self._settings
-        jobs = [
-            *self._list_jobs(),
-            (settings.flags_seconds, self._write_chosen_flags),
-            *([(settings.free_seconds, self._scrubber.run)] if self._scrubber else []),
-            (settings.collect_seconds, self.garbage.run),
-        ]
+        jobs = [*self._list_jobs(), (settings.flags_seconds, self._write_chosen_flags)]
+        if self._scrubber:
+            jobs.append((settings.free_seconds, self._scrubber.run))
+        jobs.append((settings.collect_seconds, self.garbage.run))
         await self.periodic.run(jobs)
 
     @property
@@ -320,10 +339,9 @@ class IndexedDrive(ABC):
 
     def _apply_layout(self) -> None:
         """Makes the drive's state follow the votes that a new layout gives it."""
-        health = self.health
-        health.set_state(
-            *state_by_vote(health.state, health.reason, voting=self._acceptor.holdings.votes)
-        )
+        votes = self._acceptor.holdings.votes
+        state, reason = state_by_vote(self.health.state, self.health.reason, voting=votes)
+        self.health.set_state(state, reason)
 
     # -- registers
 

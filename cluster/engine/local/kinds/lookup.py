@@ -59,9 +59,10 @@ def _load(scheme: str) -> DriveKind:
         kind: DriveKind = entry_point.load()()
     except ImportError as error:
         package = entry_point.dist
-        advice = "".join(
-            f"; {advise_extra(extra, package.name)}" for extra in entry_point.extras if package
-        )
+        advice = ""
+        if package:
+            for extra in entry_point.extras:
+                advice += f"; {advise_extra(extra, package.name)}"
         raise ConfigError(
             f"drives at {scheme}:// need a library that is missing ({error}){advice}"
         ) from error

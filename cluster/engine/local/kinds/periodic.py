@@ -61,13 +61,12 @@ class PeriodicJobs:
                 return  # the index was busy, or the drive is out of service
             except (OSError, apsw.Error) as error:
                 if classify_error(error) is ErrorClass.BROKEN:
-                    is_file = isinstance(error, OSError)
-                    self._health.fail(
-                        f"the drive's files: {error}"
-                        if is_file
-                        else describe_index_error(error, "checked"),
-                        DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ,
-                    )
+                    if isinstance(error, OSError):
+                        reason = f"the drive's files: {error}"
+                    else:
+                        reason = describe_index_error(error, "checked")
+                    kind = DiskErrorKind.WRITE if is_write_error(error) else DiskErrorKind.READ
+                    self._health.fail(reason, kind)
 
         name = f"{job.__qualname__} of {self._root}"
         await run_isolated(work, task=name, emit=self._runtime.emit)

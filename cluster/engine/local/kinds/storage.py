@@ -101,10 +101,13 @@ def resume_commits(
     drive stores a layout before it accepts a request under it, so its copy shows the highest level of its rows.
     """
     durable = int(index.value(COMMIT_SEQ) or 0)
-    if (restart := restart_commits_at(index.value("layout") or b"", drive)) > durable:
+    restart = restart_commits_at(index.value("layout") or b"", drive)
+    if restart > durable:  # a forced recovery has readmitted the drive
         apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b"", INCARNATIONS: b""}))
         durable = restart
     rollback = (index.value(ROLLBACK) or b"").decode()
-    if not rollback and (rollback := describe_rollback(acknowledged=acknowledged, found=durable)):
-        apply(Batch(ctl={ROLLBACK: rollback.encode()}))
+    if not rollback:
+        rollback = describe_rollback(acknowledged=acknowledged, found=durable)
+        if rollback:
+            apply(Batch(ctl={ROLLBACK: rollback.encode()}))
     return durable, rollback

@@ -64,7 +64,8 @@ class DirectFile:
         for offset in range(start, min(start + length, os.fstat(self._direct).st_size), PAGE_BYTES):
             page = self._try_read(offset, PAGE_BYTES)
             if isinstance(page, OSError):
-                unreadable[offset], page = page, bytes(PAGE_BYTES)
+                unreadable[offset] = page
+                page = bytes(PAGE_BYTES)
             pages.append(page)
             if len(unreadable) == _MAX_ERRORS or len(page) < PAGE_BYTES:
                 break

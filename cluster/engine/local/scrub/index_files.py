@@ -20,26 +20,28 @@ def find_bad_pages(
 
     `frozen` must checkpoint the log, because a page that a crash has torn is not damaged while the log has it.
     """
-    found: dict[int, Damage] = dict(piece.unreadable)
+    damage: dict[int, Damage] = dict(piece.unreadable)
     if suspects := _find_wrong_pages(file, piece):
         with frozen:
             for offset in suspects:
                 again = file.read(offset, PAGE_BYTES)
-                found |= {**again.unreadable, **_find_wrong_pages(file, again)}
-    return {offset // PAGE_BYTES + 1: found[offset] for offset in sorted(found)}
+                damage |= {**again.unreadable, **_find_wrong_pages(file, again)}
+    return {offset // PAGE_BYTES + 1: damage[offset] for offset in sorted(damage)}
 
 
 def _find_wrong_pages(file: DirectFile, piece: FilePiece) -> dict[int, str]:
-    wrong = {piece.start + at: "it fails its checksum" for at in find_mismatches(piece.data)}
+    wrong = {
+        piece.start + mismatch: "it fails its checksum" for mismatch in find_mismatches(piece.data)
+    }
     # Zeros have a valid checksum, and are right for a free page. Only the cache can show that they are not.
     data_from = 0
     for offset in range(piece.start, piece.stop, PAGE_BYTES):
         is_zero = piece.data.startswith(_ZEROS, offset - piece.start)
         if is_zero and offset >= data_from and offset not in piece.unreadable:
-            if (found := file.find_data(offset)) is None:
+            if (next_data := file.find_data(offset)) is None:
                 break
-            data_from = found
-            if found == offset and file.read_cached(offset, PAGE_BYTES) != _ZEROS:
+            data_from = next_data
+            if next_data == offset and file.read_cached(offset, PAGE_BYTES) != _ZEROS:
                 wrong[offset] = DIFFERS
     return wrong
 

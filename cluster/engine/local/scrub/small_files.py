@@ -57,7 +57,7 @@ class SmallFiles:
 
     def remember(self) -> dict[str, Damage]:
         """Reads the files that have been written since the last call, and returns the damaged ones among them."""
-        found: dict[str, Damage] = {}
+        damage: dict[str, Damage] = {}
         for name in SMALL_FILES:
             try:
                 with (self._root / name).open("rb") as file:
@@ -65,14 +65,15 @@ class SmallFiles:
                     if name in self._known and self._known[name][0] == version:
                         continue
                     self._known[name] = version, None
-                    if _is_valid(name, content := file.read(PIECE_BYTES)):
+                    content = file.read(PIECE_BYTES)
+                    if _is_valid(name, content):
                         self._known[name] = version, content
                     elif content:  # a power failure can leave a file empty
-                        found[name] = DIFFERS
+                        damage[name] = DIFFERS
             except OSError as error:
                 if is_disk_error(error):
-                    found[name] = error
-        return found
+                    damage[name] = error
+        return damage
 
     def check(self, name: str) -> Damage | None:
         """Returns what is wrong with a file on the disk. Raises OSError, also if the file does not exist."""
@@ -117,7 +118,10 @@ def _is_valid(name: str, data: bytes) -> bool:
     if name == OPENED_FILE:
         return is_mark(data)
     try:
-        (decode_format if name in COPIES else json.loads)(data)
+        if name in COPIES:
+            decode_format(data)
+        else:
+            json.loads(data)
     except (FormatError, ValueError):
         return False
     return True

@@ -45,9 +45,8 @@ def check_shard(
     except FileNotFoundError as error:
         raise ShardMissingError(path.name) from error
     try:
-        yield from _check(
-            _Pieces(fd, os.fstat(fd).st_size, files, buffer or make_check_buffer()), cluster, row
-        )
+        pieces = _Pieces(fd, os.fstat(fd).st_size, files, buffer or make_check_buffer())
+        yield from _check(pieces, cluster, row)
     except ShardFormatError as error:
         raise ShardCorruptError(f"{path.name}: {error}") from error
     finally:
@@ -92,7 +91,9 @@ class _Pieces:
         self.size = size
         self._files = files
         self._buffer = buffer[: (size // _PAGE_BYTES + 1) * _PAGE_BYTES]
-        self._start = self._stop = 0
+        # The range of the file that the buffer holds.
+        self._start = 0
+        self._stop = 0
         self.bytes_read = 0
 
     def read(self, start: int, stop: int) -> memoryview:

@@ -41,7 +41,7 @@ class WholePages:
             while left:
                 piece = left[: DIRECT_WRITE_BYTES - filled]
                 aligned[filled : filled + len(piece)] = piece
-                filled = filled + len(piece)
+                filled += len(piece)
                 left = left[len(piece) :]
                 if filled == DIRECT_WRITE_BYTES:
                     self._write(aligned)

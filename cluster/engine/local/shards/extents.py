@@ -22,9 +22,8 @@ def locate_file(path: Path, files: FileOps) -> int:
         return _NOWHERE
     try:
         with suppress(OSError):
-            count, address = struct.unpack_from(
-                _ANSWER, fcntl.ioctl(fd, _FS_IOC_FIEMAP, _FIRST_BYTE)
-            )
+            answer = fcntl.ioctl(fd, _FS_IOC_FIEMAP, _FIRST_BYTE)
+            count, address = struct.unpack_from(_ANSWER, answer)
             if count:
                 return int(address)
         # Most file systems allocate inodes and blocks in a similar order.

@@ -76,12 +76,15 @@ def make_directories(root: Path, files: FileOps) -> None:
 
 def set_aside(root: Path, shards: Sequence[tuple[DataId, int]], files: FileOps) -> None:
     """Durably moves the files of shards to the directory `damaged`, which only operators use. Raises OSError."""
-    if paths := [path for shard in set(shards) if (path := shard_path(root, *shard)).exists()]:
-        (root / SET_ASIDE).mkdir(exist_ok=True)
-        files.sync_directory(root)
-        for path in paths:
-            files.replace(path, root / SET_ASIDE / path.name)
-        files.sync_directory(root / SET_ASIDE)
+    paths = [shard_path(root, data_id, position) for data_id, position in set(shards)]
+    existing = [path for path in paths if path.exists()]
+    if not existing:
+        return
+    (root / SET_ASIDE).mkdir(exist_ok=True)
+    files.sync_directory(root)
+    for path in existing:
+        files.replace(path, root / SET_ASIDE / path.name)
+    files.sync_directory(root / SET_ASIDE)
 
 
 def timed_sync(fd: int, files: FileOps) -> float:
@@ -245,7 +248,8 @@ def read_blocks(
     blocks = into or [memoryview(bytearray(length)) for length in lengths]
     path = shard_path(root, header.data_id, header.position)
     try:
-        _check_blocks(path, header, first, blocks, fill_blocks(path, header, first, blocks, files))
+        crcs = fill_blocks(path, header, first, blocks, files)
+        _check_blocks(path, header, first, blocks, crcs)
     except OSError as error:
         if len(lengths) > 1 or not is_medium_error(error):
             raise
@@ -264,8 +268,8 @@ def fill_blocks(
     """
     crcs = memoryview(bytearray(CRC_BYTES * len(blocks)))
     buffers: list[memoryview] = []
-    for at, block in enumerate(blocks):
-        buffers += (block, crcs[CRC_BYTES * at : CRC_BYTES * (at + 1)])
+    for index, block in enumerate(blocks):
+        buffers += (block, crcs[CRC_BYTES * index : CRC_BYTES * (index + 1)])
     fd = _open(path, files)
     try:
         is_whole = _fill(fd, buffers, block_offset(first, header.block), files)
@@ -304,14 +308,17 @@ def read_direct(
         got = files.read(fd, [buffer], page * DISK_PAGE)
     finally:
         files.close(fd)
-    buffers = list[memoryview]()
-    at = before
+    blocks = []
+    crcs = []
+    offset = before
     for length in lengths:
-        buffers += (buffer[at : at + length], buffer[at + length : at + length + CRC_BYTES])
-        at += length + CRC_BYTES
-    is_whole = got >= at
-    _check_blocks(path, header, first, buffers[::2], b"".join(buffers[1::2]) if is_whole else None)
-    return buffers[::2]
+        crc_offset = offset + length
+        blocks.append(buffer[offset:crc_offset])
+        offset = crc_offset + CRC_BYTES
+        crcs.append(buffer[crc_offset:offset])
+    is_whole = got >= offset
+    _check_blocks(path, header, first, blocks, b"".join(crcs) if is_whole else None)
+    return blocks
 
 
 def _check_blocks(
@@ -320,9 +327,11 @@ def _check_blocks(
     """Verifies blocks against their stored CRCs, which are None if the read was short."""
     if crcs is None:
         raise ShardCorruptError(f"{path.name}: shorter than its record says")
-    if (found := block_crcs(header, first, blocks)) != crcs:
-        at = next(at for at, byte in enumerate(found) if byte != crcs[at])
-        raise ShardCorruptError(f"{path.name}: block {first + at // CRC_BYTES} fails its checksum")
+    computed = block_crcs(header, first, blocks)
+    if computed != crcs:
+        mismatch = next(offset for offset, byte in enumerate(computed) if byte != crcs[offset])
+        number = first + mismatch // CRC_BYTES
+        raise ShardCorruptError(f"{path.name}: block {number} fails its checksum")
 
 
 def read_footer(
@@ -402,7 +411,9 @@ def verify_unknown_shard(
     except ShardFormatError:
         return None
     blocks, rest = divmod(payload_bytes, header.block)
-    lengths = [header.block] * blocks + [rest] * bool(rest)
+    lengths = [header.block] * blocks
+    if rest:
+        lengths.append(rest)
     try:
         for first in range(0, len(lengths), _BLOCKS_AT_A_TIME):
             read_blocks(root, header, first, lengths[first : first + _BLOCKS_AT_A_TIME], files)

@@ -108,7 +108,8 @@ class GroupSync:
         """
         if not self._is_running:
             raise DriveError(_CLOSED)
-        self._waiting.append(member := _Member(file, directory))
+        member = _Member(file, directory)
+        self._waiting.append(member)
         self._arrived.unpark()
         await member.done.wait()
         if isinstance(member.error, DriveError):
@@ -161,7 +162,8 @@ class GroupSync:
             _call_together(calls)
 
     def _note_group(self, group: Sequence[_Member]) -> None:
-        if times := sorted(member.seconds for member in group if member.seconds is not None):
+        times = sorted(member.seconds for member in group if member.seconds is not None)
+        if times:
             self.note_sync(times[len(times) // 2])
         _GROUPS.add()
         _FILES.add(len(group))

@@ -25,9 +25,8 @@ if sys.platform == "linux":  # commands such as `apply` import this module on an
     _FOR_LOOKUP = _OPEN_HOW.pack(os.O_PATH | os.O_CLOEXEC, 0, _RESOLVE_CACHED)
 # The flags of a read, by file system. tmpfs has no disk, and refuses RWF_NOWAIT.
 _READ_FLAGS = {"tmpfs": 0}
-if hasattr(
-    os, "RWF_NOWAIT"
-):  # a Python that was built for an old C library, as conda's is, lacks it
+# A Python that was built for an old C library, as conda's is, lacks this flag.
+if hasattr(os, "RWF_NOWAIT"):
     _READ_FLAGS |= dict.fromkeys(("ext4", "xfs", "btrfs", "f2fs"), os.RWF_NOWAIT)
 
 _syscall = ctypes.PyDLL(None, use_errno=True)["syscall"]  # keeps the GIL, since it does not wait

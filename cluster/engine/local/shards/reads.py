@@ -59,13 +59,13 @@ class ShardReads:
         """See Drive."""
         self.reads += 1
         if is_row_shard(first, lengths):
-            row = await self._find_row_shard(header)
-            if row is not None:
-                if len(row[1]) != lengths[0]:
-                    raise self._report_corrupt(
-                        header, "the shard's row is not as long as its record says"
-                    )
-                return [memoryview(row[1])]
+            stored = await self._find_row_shard(header)
+            if stored is not None:
+                _, payload = stored
+                if len(payload) != lengths[0]:
+                    reason = "the shard's row is not as long as its record says"
+                    raise self._report_corrupt(header, reason)
+                return [memoryview(payload)]
         return await self._read_cached(
             header, lambda: read_blocks(self._root, header, first, lengths, self._files, into)
         )
@@ -73,9 +73,11 @@ class ShardReads:
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""
         if stripes == 1:
-            row = await self._find_row_shard(header)
-            if row is not None and row[0].digests is not None:
-                return row[0].digests
+            stored = await self._find_row_shard(header)
+            if stored is not None:
+                row, _ = stored
+                if row.digests is not None:
+                    return row.digests
         footer = await self._read_cached(
             header, lambda: read_footer(self._root, self._cluster, header, stripes, self._files)
         )
@@ -126,10 +128,10 @@ class ShardReads:
             is_outdated = data is None and index.shard(header.data_id, header.position) != row
             return work(index) if is_outdated else (row, data)
 
-        found = await self._rows.read(work)
-        if found is None:
+        stored = await self._rows.read(work)
+        if stored is None:
             return None
-        row, data = found
+        row, data = stored
         if data is None:
             raise self._report_corrupt(row, ROW_CORRUPT)
         return row, data
@@ -166,10 +168,9 @@ class ShardReads:
                 raise ShardMissingError(str(error)) from error
             if isinstance(error, ShardCorruptError):
                 self._count_error(header, error)
-            # A repair or a late write may also have stored the shard since the attempt to open it.
-            if isinstance(error, ShardCorruptError) or (
-                await self.stat(header.data_id, header.position) is None
-            ):
+                self._rows.queue_repair(header, str(error))
+            # A repair or a late write may have stored the shard since the attempt to open it.
+            elif await self.stat(header.data_id, header.position) is None:
                 self._rows.queue_repair(header, str(error))
             raise
         except OSError as error:

@@ -66,7 +66,7 @@ class UnindexedShards:
     def _check_directory(self) -> None:
         """Raises DriveError unless the directory holds the drive, or the one that has renewed its index (I15)."""
         form = inspect_directory(self._root).format
-        if form is None or all(one.drive != self._drive for one in form.members):
+        if form is None or all(member.drive != self._drive for member in form.members):
             raise DriveError(f"{self._root} does not hold the drive now")
         if form.drive != self._drive and form.me.path != str(self._root):
             raise DriveError(f"{self._root} holds a different drive")

@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from cluster.engine.local.file_system.directory_calls import call_for_directories
@@ -17,14 +18,13 @@ def ballast_bytes(roots: Iterable[Path]) -> int:
     """Returns the ballast size for a node's drives, which is large only if each has its own file system. Blocks."""
 
     def find_device(root: Path) -> list[int | None]:
-        with suppress(OSError):  # a missing drive does not count
+        """Returns the device of a mount point, None for another directory, and nothing for a missing one."""
+        with suppress(OSError):
             device = root.stat().st_dev
             return [device if os.path.ismount(root) else None]
         return []
 
-    devices = [
-        device for found in call_for_directories(find_device, roots).values() for device in found
-    ]
+    devices = list(chain.from_iterable(call_for_directories(find_device, roots).values()))
     is_own = None not in devices and len(set(devices)) == len(devices)
     return _OWN_BYTES if is_own else _SHARED_BYTES
 

@@ -47,7 +47,10 @@ class FreePages:
         self.residue = 0
         self.file_bytes = 0  # the space that the index took at the last measurement
         self._cursor: _Cursor | None = None
-        self._wanted = self._returned = self._trunks = 0  # of the current pass
+        # The current pass aims to return `_wanted` bytes. It has returned some, and has read some trunks.
+        self._wanted = 0
+        self._returned = 0
+        self._trunks = 0
 
     def close(self) -> None:
         """Closes the file. That drops all POSIX locks of the process on it, so SQLite must have closed it before."""
@@ -79,23 +82,22 @@ class FreePages:
             content = self._read(page)
             trunk = parse_trunk(content)
             before = os.fstat(self._fd)
-            trunks = trunks + 1
-            self._trunks = self._trunks + 1
+            trunks += 1
+            self._trunks += 1
             if self._trunks * PAGE_BYTES > before.st_size:
                 raise apsw.CorruptError("the free list is circular")
             for offset, length in trunk.runs():
                 self._punch(offset, length)
                 holes += 1
             self._returned += allocated_bytes(before) - allocated_bytes(os.fstat(self._fd))
-            if (
-                trunk.following
-                and trunk.leaves
-                and (trunks >= _STEP_TRUNKS or holes >= _STEP_HOLES)
-            ):
+            has_done_enough = trunks >= _STEP_TRUNKS or holes >= _STEP_HOLES
+            can_resume = trunk.following and trunk.leaves  # see `_resume`
+            if has_done_enough and can_resume:
                 self._cursor = _Cursor(page, content)
                 return True
             page = trunk.following
-        if not page and self._returned <= 0 < self._wanted and self.is_supported:
+        was_futile = not page and self._wanted > 0 and self._returned <= 0
+        if was_futile and self.is_supported:
             self.residue += self._wanted + slack
         return False
 

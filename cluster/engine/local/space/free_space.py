@@ -82,7 +82,8 @@ class FreeSpace:
             spare = 0
             journal = NO_JOURNAL
         self._journal = journal
-        self._free_inodes, self._inode_reserve = inodes[1], self.inode_reserve_of(inodes[0])
+        total_inodes, self._free_inodes = inodes
+        self._inode_reserve = self.inode_reserve_of(total_inodes)
         available = max(0, free + journal.stored - self.reserve_of(total)) if total else UNLIMITED
         self.usage = DriveUsage(
             total=total,
@@ -94,7 +95,8 @@ class FreeSpace:
         )
         self._measured_log_bytes = committed
         self._announced.clear()
-        self._spare_bytes, self._reserved_bytes = spare, self._log_bytes
+        self._spare_bytes = spare
+        self._reserved_bytes = self._log_bytes
 
     @property
     def _log_bytes(self) -> int:
@@ -119,8 +121,9 @@ class FreeSpace:
             return self.of_index.reserve(size, in_index=True, for_repair=for_repair)
         if not self.fits(size, in_index=in_index, for_repair=for_repair):
             return False
-        # A repair also reserves space for its commit, since the write-ahead log could otherwise fill the disk.
-        self._reserved_bytes += size + for_repair * _COMMIT_BYTES
+        self._reserved_bytes += size
+        if for_repair:  # the write-ahead log of its commits could otherwise fill the disk
+            self._reserved_bytes += _COMMIT_BYTES
         return True
 
     def reserve_announced(self, size: int, bucket: Hashable) -> bool:
