@@ -12,7 +12,7 @@ gives the safety argument. When a drive is reopened depends on its fault:
     rollback         never; it is quarantined until it is replaced or a forced recovery readmits it
 
 An I/O error that stays in the index while the rest of the disk works counts as corruption. Until the drive returns, its
-shard files are served without the index, unless it hangs or its directory is not the right one (ADR 85).
+shard files are served without the index, unless it hangs or its directory is not the right one (ADR 18).
 """
 
 import errno

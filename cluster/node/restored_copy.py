@@ -1,4 +1,4 @@
-"""Finishes the restore of a file copy of a running store of one drive, before clients are served (ADR 111).
+"""Finishes the restore of a file copy of a running store of one drive, before clients are served (ADR 110).
 
 The index is one state of the store, but the copy lacks the files of some objects that were written or deleted while it
 was made. These versions are deleted, so that they are absent instead of unreadable. If one of them has replaced

@@ -79,6 +79,14 @@ def test_the_map_and_its_pages_name_only_code_that_exists():
     assert {path for path in paths if not (ROOT / path).exists()} == set()
 
 
+def test_the_page_on_index_damage_names_only_modules_that_exist():
+    paths = re.findall(r"`([\w/]+\.py)`", (ROOT / "docs/design/index-damage.md").read_text())
+    package = ROOT / "cluster/engine/local/index_damage"
+    modules = [ROOT / path if path.startswith("cluster/") else package / path for path in paths]
+    assert modules
+    assert [module for module in modules if not module.exists()] == []
+
+
 def test_the_generated_pages_are_current():
     stale = [path.name for path, text in render_pages().items() if path.read_text() != text]
     assert stale == [], "run `make docs`"

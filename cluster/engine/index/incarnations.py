@@ -1,4 +1,4 @@
-"""The history of a drive's incarnations, which tells the drive from an old copy of itself (ADR 60).
+"""The history of a drive's incarnations, which tells the drive from an old copy of itself (ADR 18).
 
 Commit numbers alone cannot do that. A copy makes commits of its own whenever it is opened, and so reaches the numbers
 of the original without having its rows. The history says which incarnation has made which commits.

@@ -1,4 +1,4 @@
-"""Keeps repair from rebuilding the shard files that a drive has kept through the renewal of its index (ADR 85).
+"""Keeps repair from rebuilding the shard files that a drive has kept through the renewal of its index (ADR 18).
 
 Such a drive queues all its shards for repair when it copies the records. Its reconciler takes them out of the queue as
 it verifies their files, which on a large drive takes days.

@@ -1,4 +1,4 @@
-"""Verifies the frames of a write-ahead log, and tells the traces of a crash from damage (ADR 85). Pure.
+"""Verifies the frames of a write-ahead log, and tells the traces of a crash from damage (ADR 18). Pure.
 
 SQLite takes the first frame that fails its checksum for the end of the log. That is right after a crash, which can tear
 only the last transaction. But if another transaction has begun after that of the bad frame, the frame had been synced

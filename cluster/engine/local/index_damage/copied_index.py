@@ -1,4 +1,4 @@
-"""Tells the index that a drive has written from a copy of its files, also from one in the same place (ADR 111).
+"""Tells the index that a drive has written from a copy of its files, also from one in the same place (ADR 110).
 
 A copy of an open index can mix pages from different times, each of which passes its checksum. No program can set the
 ctime of a file. One that preserves times therefore leaves a ctime that differs from the mtime, and any other changes

@@ -1,4 +1,4 @@
-"""Finds damage in the write-ahead log of an index, which SQLite would not report (ADR 85). All I/O blocks.
+"""Finds damage in the write-ahead log of an index, which SQLite would not report (ADR 18). All I/O blocks.
 
 SQLite verifies frames only when it opens the log, and silently drops everything after a bad one. The checksum VFS does
 not cover the log, so a checkpoint would give a damaged page a valid checksum.

@@ -1,4 +1,4 @@
-"""Reads the shard files of a drive whose index is out of service (ADR 85).
+"""Reads the shard files of a drive whose index is out of service (ADR 18).
 
 A file is found by its name and verified by its own checksums, so neither the index nor the drive's lock is needed.
 Nothing is written, and no file stays open between reads, so that the disk can be unmounted.

@@ -62,7 +62,7 @@ class GarbageCollector:
         may_be_copied: Callable[[], bool],
         wall_ms: Callable[[], int],
     ) -> None:
-        """`measure` updates `space`. `may_be_copied` says whether a live copy of the drive is a backup (ADR 111)."""
+        """`measure` updates `space`. `may_be_copied` says whether a live copy of the drive is a backup (ADR 110)."""
         self._rows = rows
         self._unlink = unlink
         self._throttle = throttle

@@ -1,4 +1,4 @@
-"""A drive's history never contradicts a watermark that the drive itself has reported (ADR 60)."""
+"""A drive's history never contradicts a watermark that the drive itself has reported (ADR 18)."""
 
 from random import Random
 

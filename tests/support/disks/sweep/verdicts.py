@@ -69,7 +69,7 @@ DEVIATIONS = (
         CORRUPTIONS,
         Finding.NOT_REPORTED,
         "After a crash, a damaged last commit looks like a torn write, unless a watermark has recorded it "
-        "([ADR 85](../adr/0085-shard-files-outlive-the-index.md)). The drive votes without that commit until "
+        "([ADR 18](../adr/0018-a-drive-returns-if-it-has-its-commits.md)). The drive votes without that commit until "
         "anti-entropy brings it back. A write that only a bare majority had stored can be lost in this way.",
     ),
     Deviation(

@@ -1,4 +1,4 @@
-"""Decides whether a drive opens with its index, or with a new one from its journal (ADR 111, I39). Pure."""
+"""Decides whether a drive opens with its index, or with a new one from its journal (ADR 110, I39). Pure."""
 
 import attrs
 

@@ -1,4 +1,4 @@
-"""Gives a key its former version back if a restored copy lacks the data of the current one (ADR 111, I39).
+"""Gives a key its former version back if a restored copy lacks the data of the current one (ADR 110, I39).
 
 This runs while the drive is being opened, because the data of a former version is garbage, which the drive would
 collect. It writes rows without a ballot, which only the one drive of a store can do. All calls block.

@@ -1,4 +1,4 @@
-"""What cuts have detached from an index, and how its rows come back if the fault passes (ADR 108). All calls block.
+"""What cuts have detached from an index, and how its rows come back if the fault passes (ADR 84). All calls block.
 
 SQLite never writes to a detached page, so the page holds the drive's last durable state of each of its rows, unless the
 row has been written or deleted since.

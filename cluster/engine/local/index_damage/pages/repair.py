@@ -3,7 +3,7 @@
 SQLite does not say which page has failed. The work is therefore repeated on a connection that notes the pages it reads,
 and these lead from a root to the damage. The cost does not depend on the size of the index. Everything here blocks.
 
-A cut destroys nothing (I38). The damaged page is kept until it is readable again, or until no row needs it (ADR 108).
+A cut destroys nothing (I38). The damaged page is kept until it is readable again, or until no row needs it.
 """
 
 import time
