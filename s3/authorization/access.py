@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -63,6 +64,17 @@ _UNREAD = ObjectMeta()  # until `check_version` has seen a version, it counts as
 _MISSING = b""  # the attributes of a version that does not exist, which has neither tags nor an ACL
 
 
+class _Protection(msgspec.Struct, frozen=True):
+    """What the bucket and the object contribute to one decision, as opposed to the caller's own policies."""
+
+    bucket_owner: str  # the name of the account
+    ownership: (
+        Ownership  # of the object if its ACL can grant the action, and otherwise of the bucket
+    )
+    acl_permission: str | None  # the permission by which an ACL grants the action, if it can
+    policy: Statements  # the statements of the bucket policy that apply
+
+
 class RequestAccess:
     """The implementation of s3.request.Access. `target` is the main permission of the request's operation.
 
@@ -85,6 +97,7 @@ class RequestAccess:
         self._buckets: dict[str, Bucket | NotFoundError] = {}
         self._fresh_until = -math.inf
         self._versions: dict[tuple[str, bytes | None, bytes | None], Object | NotFoundError] = {}
+        # The permissions that `require_possible` and `require` have checked, which `renew` checks again.
         self._possible: tuple[Sequence[Need], bool] | None = None
         self._required: list[Need] = []
         self.has_read_key = False  # a quorum has answered for a key, which validates `cached`
@@ -99,10 +112,10 @@ class RequestAccess:
 
     async def bucket(self, name: str) -> Bucket:
         """See Access."""
-        found = await self.look_up(name)
-        if isinstance(found, NotFoundError):
-            raise found
-        return found
+        bucket = await self.look_up(name)
+        if isinstance(bucket, NotFoundError):
+            raise bucket
+        return bucket
 
     async def require_possible(self, needs: Sequence[Need], *, anywhere: bool = False) -> None:
         """Refuses a caller who can have none of these permissions, whatever the rest of the request says.
@@ -136,12 +149,14 @@ class RequestAccess:
 
     async def find_version(self, need: Need) -> Object:
         """See Access."""
-        found = await self._read_version(need)
+        stored = await self._read_version(need)
         del self._versions[need.bucket, need.key, need.version_id]  # a second attempt reads again
-        if isinstance(found, NotFoundError):
-            raise S3Error("AccessDenied") if self.must_conceal(found, need) else found
-        self.check_version(need, found.version.attributes)
-        return found
+        if isinstance(stored, NotFoundError):
+            if self.must_conceal(stored, need):
+                raise S3Error("AccessDenied")
+            raise stored
+        self.check_version(need, stored.version.attributes)
+        return stored
 
     def check_version(self, need: Need, attributes: bytes) -> None:
         """See Access."""
@@ -153,10 +168,9 @@ class RequestAccess:
         match error:
             case NotFoundError(kind="key" | "version") | PreconditionError(absent=True):
                 dialect = self._context.dialect
-                is_revealed = (
-                    dialect and dialect.reveals_missing_keys and self.allows(need.reading())
-                )
-                return not (is_revealed or self._may_list(need))
+                if dialect and dialect.reveals_missing_keys and self.allows(need.reading()):
+                    return False
+                return not self._may_list(need)
         return False
 
     async def renew(self, identity: Identity) -> None:
@@ -173,7 +187,8 @@ class RequestAccess:
         self._buckets = {name: await self._fetch(name) for name in self._buckets}
         self._versions.clear()
         if self._possible is not None:
-            await self.require_possible(self._possible[0], anywhere=self._possible[1])
+            needs, anywhere = self._possible
+            await self.require_possible(needs, anywhere=anywhere)
         for need in self._required:
             if not await self.may(need):
                 raise S3Error("AccessDenied")
@@ -191,12 +206,12 @@ class RequestAccess:
                 return True
             if self._decide(need, None, optimistic=True) is not Decision.ALLOW:
                 return False
-            found = await self._read_version(need)
-            attributes = _MISSING if isinstance(found, NotFoundError) else found.version.attributes
-        return (
-            self._decide(need, attributes, optimistic=optimistic, anywhere=anywhere)
-            is Decision.ALLOW
-        )
+            stored = await self._read_version(need)
+            attributes = (
+                _MISSING if isinstance(stored, NotFoundError) else stored.version.attributes
+            )
+        decision = self._decide(need, attributes, optimistic=optimistic, anywhere=anywhere)
+        return decision is Decision.ALLOW
 
     def _count_cost(self, bucket: Bucket | NotFoundError | None) -> int:
         """Returns the cost of the policies that tenants can write: those of the bucket, the key and the session."""
@@ -247,8 +262,8 @@ class RequestAccess:
         is_concealed = self._facts.identity.access_key or self._context.dialect
         if isinstance(bucket, NotFoundError) and is_bucket_name(need.bucket) and not is_concealed:
             return S3Error("NoSuchBucket", BucketName=need.bucket)
-        found = self._versions.get((need.bucket, need.key, None))
-        is_missing = isinstance(found, NotFoundError) and found.kind == "key"
+        stored = self._versions.get((need.bucket, need.key, None))
+        is_missing = isinstance(stored, NotFoundError) and stored.kind == "key"
         is_plain_read = (
             need.action == "s3:GetObject" and self._decide(need, _MISSING) is Decision.IMPLICIT_DENY
         )
@@ -275,54 +290,86 @@ class RequestAccess:
         """Decides on a permission whose bucket has been looked up. `attributes` is None if the version is unread."""
         identity = self._facts.identity
         own = identity.grants
-        actor = identity.actor
-        if need.action in _ALWAYS_FOR_ROOT and own.everything and not (own.limits or actor):
+        is_root = own.everything and not own.limits
+        if is_root and need.action in _ALWAYS_FOR_ROOT and identity.actor is None:
             return Decision.ALLOW
         meta = None if attributes is None else decode(attributes)
-        owner = identity.owner
-        of_bucket = _NO_STATEMENTS
-        ownership = Ownership(identity.owner_id, None)
-        permission = (_BY_OBJECT_ACL if need.existing else _BY_BUCKET_ACL).get(need.action)
-        if not self._of_account and isinstance(bucket := self._buckets[need.bucket], Bucket):
-            owner = bucket.owner
-            # The object's owner controls the actions that its ACL can grant, and the bucket's account all others.
-            is_of_object = need.existing and permission is not None
-            ownership = ownership_of(bucket, (meta or _UNREAD) if is_of_object else None)
-            if settings_of(bucket).policy:
-                of_bucket = bucket_statements(bucket.name, bucket.attributes)
-                if ownership.owner_id != bucket_owner_id(bucket):
-                    of_bucket = of_bucket.denials()
-        is_signed = bool(identity.access_key)
-        is_foreign = is_signed and ownership.owner_id != identity.owner_id
-        if own.everything and not (is_foreign or own.statements or own.limits or of_bucket):
+        protection = self._protection_of(need, meta)
+        is_foreign = (
+            identity.access_key != "" and protection.ownership.owner_id != identity.owner_id
+        )
+        # Most requests of a root user concern its own resources, and no statement exists that could deny them.
+        if is_root and not (is_foreign or own.statements or protection.policy):
             return Decision.ALLOW
         if self._context.dialect and need.key and need.key.startswith(b"/"):
             # A policy for MinIO names keys without the slash, also if this bucket keeps it (ADR 116).
-            short = replace(need, key=need.key.lstrip(b"/"))
-            decision = self._decide(short, attributes, optimistic=optimistic, anywhere=anywhere)
+            stripped = replace(need, key=need.key.lstrip(b"/"))
+            decision = self._decide(stripped, attributes, optimistic=optimistic, anywhere=anywhere)
             if decision is Decision.EXPLICIT_DENY:
                 return decision
-        facts = PermissionFacts(self._facts, need, owner, None if meta is None else meta.tags)
-        question = Question(
-            need.action, _resource(need, anywhere=anywhere), facts, optimistic, anywhere
+        return self._evaluate(
+            need, meta, protection, is_foreign=is_foreign, optimistic=optimistic, anywhere=anywhere
         )
-        if actor is not None:
+
+    def _protection_of(self, need: Need, meta: ObjectMeta | None) -> _Protection:
+        """Finds the owner, the ACL and the policy of a resource. Without a bucket, it counts as the caller's own."""
+        permission = (_BY_OBJECT_ACL if need.existing else _BY_BUCKET_ACL).get(need.action)
+        bucket = None if self._of_account else self._buckets[need.bucket]
+        if not isinstance(bucket, Bucket):
+            identity = self._facts.identity
+            ownership = Ownership(identity.owner_id, None)
+            return _Protection(identity.owner, ownership, permission, _NO_STATEMENTS)
+        # The object's owner controls the actions that its ACL can grant, and the bucket's account all others.
+        if need.existing and permission is not None:
+            ownership = ownership_of(bucket, meta or _UNREAD)
+        else:
+            ownership = ownership_of(bucket)
+        policy = _NO_STATEMENTS
+        if settings_of(bucket).policy:
+            policy = bucket_statements(bucket.name, bucket.attributes)
+            if ownership.owner_id != bucket_owner_id(bucket):
+                # A bucket policy cannot grant access to the object of another account.
+                policy = policy.denials()
+        return _Protection(bucket.owner, ownership, permission, policy)
+
+    def _evaluate(
+        self,
+        need: Need,
+        meta: ObjectMeta | None,
+        protection: _Protection,
+        *,
+        is_foreign: bool,
+        optimistic: bool,
+        anywhere: bool,
+    ) -> Decision:
+        """Combines the caller's policies with the bucket policy and the ACL. See Question for the flags."""
+        identity = self._facts.identity
+        own = identity.grants
+        tags = None if meta is None else meta.tags
+        facts = PermissionFacts(self._facts, need, protection.bucket_owner, tags)
+        resource = _resource(need, anywhere=anywhere)
+        question = Question(need.action, resource, facts, optimistic, anywhere)
+        if identity.actor is not None:
             # Acting as an account replaces every Allow, but each Deny and each limit also sees the real caller.
-            of_actor = replace(facts, request=replace(self._facts, identity=actor))
-            decision = evaluate(replace(question, facts=of_actor), own, of_bucket, is_foreign=False)
+            actor_facts = replace(facts, request=replace(self._facts, identity=identity.actor))
+            about_actor = replace(question, facts=actor_facts)
+            decision = evaluate(about_actor, own, protection.policy, is_foreign=False)
             if decision is not Decision.ALLOW:
                 return decision
-        if permission is None:
+        if protection.acl_permission is None:
             by_acl = False
         elif need.existing and meta is None:
+            # The ACL of a version that has not been read yet could grant anything.
             by_acl = optimistic and isinstance(self._buckets[need.bucket], Bucket)
         else:
-            # A grant to the owner's own account gives its users nothing: their policies decide.
-            grantee = identity.owner_id if is_foreign else ""
+            # A grant to the owner's own account gives its users nothing, because their policies decide.
             by_acl = allows(
-                ownership.acl or (), permission, is_signed=is_signed, account_id=grantee
+                protection.ownership.acl or (),
+                protection.acl_permission,
+                is_signed=bool(identity.access_key),
+                account_id=identity.owner_id if is_foreign else "",
             )
-        return evaluate(question, own, of_bucket, is_foreign=is_foreign, by_acl=by_acl)
+        return evaluate(question, own, protection.policy, is_foreign=is_foreign, by_acl=by_acl)
 
 
 def _listings_of(key: str) -> Iterator[dict[str, str]]:

@@ -53,11 +53,10 @@ def is_denied(identity: Identity, action: str, *, remote: str, is_secure: bool, 
     """
     question = Question(action, ARN, caller_facts(identity, action, remote, is_secure, now))
     grants = identity.grants
-    denials = [
-        s for statements in (grants.statements, *grants.limits) for s in statements.denials()
-    ]
+    denials = grants.all_denials()
     if action in {ASSUME_WITH_WEB_IDENTITY, ASSUME_WITH_LDAP_IDENTITY}:
-        denials = [s for s in denials if attrs.evolve(s, allow=True).names(action)]
+        # The actions of an Allow are matched in just this strict way.
+        denials = [denial for denial in denials if attrs.evolve(denial, allow=True).names(action)]
     denying = attrs.evolve(grants, statements=denials, limits=(), everything=True)
     return evaluate(question, denying, _NO_STATEMENTS, is_foreign=False) is not Decision.ALLOW
 

@@ -71,11 +71,14 @@ def condition_needs(target: Need, expect: Sequence[Precondition]) -> list[Need]:
 
     As in AWS, `If-None-Match: *` does not require that permission.
     """
-    return [] if all(isinstance(one, Absent) for one in expect) else [target.reading()]
+    if all(isinstance(condition, Absent) for condition in expect):
+        return []
+    return [target.reading()]
 
 
 def deletion_needs(target: Need, expect: Sequence[Precondition]) -> list[Need]:
     """Returns the permissions for a deletion. As in AWS, `If-Match: *` does not require the permission to read."""
-    others = [one for one in expect if not isinstance(one, Present)]
-    arguments = {"s3:if-match": "*"} if len(others) < len(expect) else condition_arguments(expect)
+    others = [condition for condition in expect if not isinstance(condition, Present)]
+    has_wildcard = len(others) < len(expect)
+    arguments = {"s3:if-match": "*"} if has_wildcard else condition_arguments(expect)
     return [target.given(arguments), *condition_needs(target, others)]

@@ -54,9 +54,9 @@ async def run_on_cached_bucket(
 
 
 def _has_same_content(cached: Bucket, current: Bucket | NotFoundError) -> bool:
-    return isinstance(current, Bucket) and current == replace(
-        cached, epoch=current.epoch, is_cached=False
-    )
+    if not isinstance(current, Bucket):
+        return False
+    return current == replace(cached, epoch=current.epoch, is_cached=False)
 
 
 class _ReplayableBody:

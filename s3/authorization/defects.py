@@ -87,68 +87,52 @@ class KnownActions:
     def _match(self, pattern: Pattern) -> frozenset[str]:
         text = pattern.text.lower()
         if pattern.is_literal:
-            found = frozenset([self._names[text]] if text in self._names else ())
+            actions = frozenset([self._names[text]] if text in self._names else ())
         else:
-            found = frozenset(filter(pattern.matches, self._names.values()))
+            actions = frozenset(filter(pattern.matches, self._names.values()))
         if text.startswith(ADMIN_SERVICE):
-            return _OF_ADMINS if found or not self._has_admins else found
-        if self._is_open and not found and text not in ACTION_OF_OPERATION:
+            return _OF_ADMINS if actions or not self._has_admins else actions
+        if self._is_open and not actions and text not in ACTION_OF_OPERATION:
             return frozenset({pattern.text})
-        return found
+        return actions
 
 
 def find_defects(statement: Statement, known: KnownActions) -> Iterator[Defect]:
     """Yields the defects of a statement of an identity policy or a bucket policy."""
+    actions_restrict = statement.allow == statement.not_action
+    resources_restrict = statement.allow == statement.not_resource
+    # This maps the text of each action pattern to the actions that it covers. Each step below narrows them.
     named = {pattern.text: known.matching(pattern) for pattern in statement.actions}
-    if statement.allow == statement.not_action:
+    if actions_restrict:
         yield from _unknown_actions(named)
-    if statement.not_action:
-        others = (_OF_S3 if statement.allow else _ALL).difference(*named.values())
-        named = {"any action of the statement": others}
-    # The resources and keys of an extension's actions are unknown, so nothing more is said about those.
-    named = {text: actions & _ALL for text, actions in named.items() if actions & _ALL}
+    named = _built_in_actions(statement, named)
     if not named:
         return
-    if statement.principals and statement.principals.everybody and statement.principals.excluded:
-        yield Defect('NotPrincipal "*" exempts everybody')
-    exempted = statement.resources if statement.not_resource and not statement.allow else ()
-    for one in exempted:
-        if one.text.removeprefix(ARN) == "*":
-            yield Defect('NotResource "*" exempts every resource', one.text)
-    if statement.allow == statement.not_resource:
+    yield from _total_exemptions(statement)
+    if resources_restrict:
         yield from _idle_resources(statement.resources, frozenset[str]().union(*named.values()))
     if not statement.not_resource:
         reached = frozenset[str]().union(*map(_actions_on, statement.resources))
         named = {text: actions & reached for text, actions in named.items()}
-    if not (statement.allow or statement.not_action):
+    if actions_restrict and not statement.allow:
         yield from _idle_actions(named, is_of_bucket=bool(statement.bucket))
     named = {text: actions for text, actions in named.items() if actions}
-    for condition in statement.conditions if named else ():
-        if _fails_open(statement, condition):
-            yield from _missing_key(condition, named)
+    if named:
+        for condition in statement.conditions:
+            if _fails_open(statement, condition):
+                yield from _missing_key(condition, named)
     yield from _idle_values(statement, is_condition_key)
 
 
 def find_trust_defects(trust: TrustStatement) -> Iterator[Defect]:
     """Yields the defects of a statement of a trust policy."""
     statement = trust.statement
-    principals = trust.principals
-    known = KnownActions(())
-    has_users = bool(principals.user_ids or principals.account_ids)
-    by_key, by_token = map(statement.names, (ASSUME_ROLE, ASSUME_WITH_WEB_IDENTITY))
     if not statement.allow:
-        yield from _unknown_actions({one.text: known.matching(one) for one in statement.actions})
-        if has_users and by_token and not by_key:
-            yield Defect(f"a user or an account is denied only by the action {ASSUME_ROLE}")
-        if trust.issuers and by_key and not by_token:
-            yield Defect(f"a provider is denied only by the action {ASSUME_WITH_WEB_IDENTITY}")
-    by_key = by_key and (has_users or principals.everybody)
-    by_token = by_token and (bool(trust.issuers) or principals.everybody)
-    for key in (one.key for one in statement.conditions if _fails_open(statement, one)):
-        if key in CALLER_KEYS and by_token and not by_key:
-            yield Defect(f"a web identity has no {key} when it assumes a role: test a claim")
-        if key not in TRUST_KEYS and by_key and not by_token:
-            yield Defect(f"only a web identity has the claim {key}")
+        known = KnownActions(())
+        named = {pattern.text: known.matching(pattern) for pattern in statement.actions}
+        yield from _unknown_actions(named)
+        yield from _principals_of_other_action(trust)
+    yield from _keys_of_other_callers(trust)
     prefixes = tuple(issuer.claim_prefix for issuer in trust.issuers)
     yield from _idle_values(
         statement,
@@ -156,9 +140,63 @@ def find_trust_defects(trust: TrustStatement) -> Iterator[Defect]:
     )
 
 
+def _principals_of_other_action(denial: TrustStatement) -> Iterator[Defect]:
+    """Yields a defect if a Deny names principals that assume roles only by an action that it does not cover."""
+    covers_keys = denial.statement.names(ASSUME_ROLE)
+    covers_tokens = denial.statement.names(ASSUME_WITH_WEB_IDENTITY)
+    has_users = denial.principals.user_ids or denial.principals.account_ids
+    if has_users and covers_tokens and not covers_keys:
+        yield Defect(f"a user or an account is denied only by the action {ASSUME_ROLE}")
+    if denial.issuers and covers_keys and not covers_tokens:
+        yield Defect(f"a provider is denied only by the action {ASSUME_WITH_WEB_IDENTITY}")
+
+
+def _keys_of_other_callers(trust: TrustStatement) -> Iterator[Defect]:
+    """Yields a defect for each restriction by a condition key that none of the statement's callers has."""
+    statement = trust.statement
+    principals = trust.principals
+    has_users = bool(principals.everybody or principals.user_ids or principals.account_ids)
+    has_providers = bool(principals.everybody or trust.issuers)
+    covers_keys = has_users and statement.names(ASSUME_ROLE)
+    covers_tokens = has_providers and statement.names(ASSUME_WITH_WEB_IDENTITY)
+    if covers_keys == covers_tokens:
+        return
+    for condition in statement.conditions:
+        if not _fails_open(statement, condition):
+            continue
+        key = condition.key
+        if covers_tokens and key in CALLER_KEYS:
+            yield Defect(f"a web identity has no {key} when it assumes a role: test a claim")
+        if covers_keys and key not in TRUST_KEYS:
+            yield Defect(f"only a web identity has the claim {key}")
+
+
+def _built_in_actions(
+    statement: Statement, named: Mapping[str, frozenset[str]]
+) -> dict[str, frozenset[str]]:
+    """Returns the actions that a statement covers, without those of extensions, whose resources are unknown."""
+    if statement.not_action:
+        possible = _OF_S3 if statement.allow else _ALL
+        named = {"any action of the statement": possible.difference(*named.values())}
+    return {text: actions & _ALL for text, actions in named.items() if actions & _ALL}
+
+
+def _total_exemptions(statement: Statement) -> Iterator[Defect]:
+    """Yields a defect for each NotPrincipal or NotResource that leaves nothing to deny."""
+    principals = statement.principals
+    if principals is not None and principals.everybody and principals.excluded:
+        yield Defect('NotPrincipal "*" exempts everybody')
+    if statement.not_resource and not statement.allow:
+        for resource in statement.resources:
+            if resource.text.removeprefix(ARN) == "*":
+                yield Defect('NotResource "*" exempts every resource', resource.text)
+
+
 def _unknown_actions(named: Mapping[str, frozenset[str]]) -> Iterator[Defect]:
     covered = frozenset[str]().union(*named.values())
-    for text in (text for text, actions in named.items() if not actions):
+    for text, actions in named.items():
+        if actions:
+            continue
         meant = ACTION_OF_OPERATION.get(text.lower())
         if meant not in covered:
             advice = f"that operation needs {meant}" if meant else "correct or remove it"
@@ -174,16 +212,25 @@ def _idle_actions(named: Mapping[str, frozenset[str]], *, is_of_bucket: bool) ->
 
 
 def _idle_resources(resources: Sequence[Pattern], actions: frozenset[str]) -> Iterator[Defect]:
-    """It is customary to list both BUCKET and BUCKET/*, so one fitting resource is enough for each bucket."""
-    fitting = {bucket_in(one.text) for one in resources if not actions.isdisjoint(_actions_on(one))}
-    for one in resources:
-        yield from map(Defect, impossible_variables(one, is_condition_key))
-        if bucket_in(one.text) in fitting or "*" in fitting:
+    """Yields a defect for each resource to which none of the actions applies.
+
+    It is customary to list both BUCKET and BUCKET/*, so one fitting resource is enough for each bucket.
+    """
+    fitting = {
+        bucket_in(resource.text)
+        for resource in resources
+        if not actions.isdisjoint(_actions_on(resource))
+    }
+    for resource in resources:
+        yield from map(Defect, impossible_variables(resource, is_condition_key))
+        if bucket_in(resource.text) in fitting or "*" in fitting:
             continue
-        if not _actions_on(one):
-            yield Defect(f"no bucket or object can have the ARN {one.text}", one.text)
+        if not _actions_on(resource):
+            yield Defect(f"no bucket or object can have the ARN {resource.text}", resource.text)
         else:
-            yield Defect(f"none of the actions applies to {one.text}: {_RESOURCE_ADVICE}", one.text)
+            yield Defect(
+                f"none of the actions applies to {resource.text}: {_RESOURCE_ADVICE}", resource.text
+            )
 
 
 def _actions_on(resource: Pattern) -> frozenset[str]:
@@ -198,7 +245,8 @@ def _actions_on(resource: Pattern) -> frozenset[str]:
         return ON_BUCKETS
     if rest[0] not in "/*?$" or rest == "/" or name[0] == "/":
         return frozenset()
-    return ON_OBJECTS if "/" in re.sub(r"\$\{[^{}]*\}", "", rest) else _OF_S3
+    without_variables = re.sub(r"\$\{[^{}]*\}", "", rest)
+    return ON_OBJECTS if "/" in without_variables else _OF_S3
 
 
 def _fails_open(statement: Statement, condition: Condition) -> bool:
@@ -207,6 +255,7 @@ def _fails_open(statement: Statement, condition: Condition) -> bool:
 
 
 def _missing_key(condition: Condition, named: Mapping[str, frozenset[str]]) -> Iterator[Defect]:
+    """Yields a defect if the key of a condition does not exist for the actions that the author must have meant."""
     key = condition.key
     family = next((tag for tag in (EXISTING_TAG, REQUEST_TAG) if key.startswith(tag)), key)
     if condition.operator == "Null" and True in condition.values and family != EXISTING_TAG:

@@ -103,9 +103,8 @@ class PermissionFacts(msgspec.Struct, frozen=True):
         if key in _OF_REQUEST:
             value = _OF_REQUEST[key](self.request)
         elif key in _OF_SIGNED_REQUEST:
-            value = (
-                _OF_SIGNED_REQUEST[key](self.request) if self.request.identity.access_key else None
-            )
+            is_signed = bool(self.request.identity.access_key)
+            value = _OF_SIGNED_REQUEST[key](self.request) if is_signed else None
         elif key in {"aws:resourceaccount", "s3:resourceaccount"}:
             value = self.resource_owner or None
         elif key == "s3:versionid":
@@ -116,9 +115,8 @@ class PermissionFacts(msgspec.Struct, frozen=True):
         elif key in LDAP_KEYS:
             return dict(self.request.identity.ldap).get(key) or None
         elif key.startswith(EXISTING_TAG):
-            return (
-                _tag(self.existing_tags, key.removeprefix(EXISTING_TAG)) if need.existing else None
-            )
+            name = key.removeprefix(EXISTING_TAG)
+            return _tag(self.existing_tags, name) if need.existing else None
         else:
             return self._argument(key)
         return None if value is None else (value,)
@@ -126,17 +124,18 @@ class PermissionFacts(msgspec.Struct, frozen=True):
     def _argument(self, key: str) -> Sequence[str] | None:
         is_tag = key.startswith(REQUEST_TAG)
         arguments = self.need.arguments
-        if (REQUEST_TAG if is_tag else key) not in ARGUMENT_KEYS.get(self.need.action, ()):
+        family = REQUEST_TAG if is_tag else key
+        if family not in ARGUMENT_KEYS.get(self.need.action, ()):
             return None
         if arguments is None:
             raise UnknownFactError(key)
         if is_tag:
             return _tag(arguments, key)
         if key == _TAG_KEYS:
-            return (
-                tuple(k.removeprefix(REQUEST_TAG) for k in arguments if k.startswith(REQUEST_TAG))
-                or None
+            tag_keys = tuple(
+                name.removeprefix(REQUEST_TAG) for name in arguments if name.startswith(REQUEST_TAG)
             )
+            return tag_keys or None
         if key == _RETENTION_DAYS and RETAIN_UNTIL in arguments:
             seconds = parse_date(arguments[RETAIN_UNTIL]) - self.request.received
             return (str(math.ceil(seconds / 86400)),)  # a partial day counts as a day
@@ -180,7 +179,9 @@ def _principal_type(facts: RequestFacts) -> str:
 def _username(facts: RequestFacts) -> str | None:
     """Returns the name of the caller. That of a role's session is left out, because the caller chooses it."""
     identity = facts.identity
-    return role_principal(identity.role) if identity.role else identity.user or None
+    if identity.role:
+        return role_principal(identity.role)
+    return identity.user or None
 
 
 def _auth_type(facts: RequestFacts) -> str:

@@ -42,13 +42,13 @@ def trusts_caller(role: TrustingRole, identity: Identity, request: RoleRequest) 
     """Returns whether the holder of an access key may assume a role."""
     facts = _TrustFacts.of(identity, ASSUME_ROLE, request)
     grants = identity.grants
-    named = [one for one in role.trust if one.principals.include(facts, with_users=True)]
-    matching = [one for one in named if _holds(one.statement, ASSUME_ROLE, facts)]
-    if not matching or not all(one.statement.allow for one in matching):
+    named = [trust for trust in role.trust if trust.principals.include(facts, with_users=True)]
+    matching = [trust for trust in named if _holds(trust.statement, ASSUME_ROLE, facts)]
+    if not matching or not all(trust.statement.allow for trust in matching):
         return False
     if _denies_everywhere(grants, ASSUME_ROLE, facts):
         return False
-    is_named = any(one.principals.include(facts, with_users=False) for one in matching)
+    is_named = any(trust.principals.include(facts, with_users=False) for trust in matching)
     if is_named and identity.owner_id == role.account_id:
         grants = attrs.evolve(grants, everything=True)
     question = Question(ASSUME_ROLE, role.arn, facts)
@@ -64,9 +64,11 @@ def trusts_web_identity(
     """Returns whether a verified web identity may assume a role. A claim that is not in `claims` is unknown."""
     identity = replace(ANONYMOUS, claims=claims)
     facts = _TrustFacts.of(identity, ASSUME_WITH_WEB_IDENTITY, request, issuer.claim_prefix)
-    named = [one for one in role.trust if one.principals.everybody or issuer in one.issuers]
-    matching = [one for one in named if _holds(one.statement, ASSUME_WITH_WEB_IDENTITY, facts)]
-    return bool(matching) and all(one.statement.allow for one in matching)
+    named = [trust for trust in role.trust if trust.principals.everybody or issuer in trust.issuers]
+    matching = [
+        trust for trust in named if _holds(trust.statement, ASSUME_WITH_WEB_IDENTITY, facts)
+    ]
+    return bool(matching) and all(trust.statement.allow for trust in matching)
 
 
 def denies_web_identity(role: TrustingRole, identity: Identity, request: RoleRequest) -> bool:
@@ -81,8 +83,9 @@ def denies_web_identity(role: TrustingRole, identity: Identity, request: RoleReq
 
 def _denies_everywhere(grants: Grants, action: str, facts: Facts) -> bool:
     # "arn:aws:s3:::*" also stands for all resources, although it does not match the ARN of a role.
-    own = (s for statements in (grants.statements, *grants.limits) for s in statements.denials())
-    return any(s.everywhere and _holds(s, action, facts) for s in own)
+    return any(
+        denial.everywhere and _holds(denial, action, facts) for denial in grants.all_denials()
+    )
 
 
 def _holds(statement: Statement, action: str, facts: Facts) -> bool:

@@ -41,14 +41,19 @@ def validate_session_policy(document: str) -> None:
     The S3 port does not know the admin actions, so no Deny may depend on their names.
     """
     validate_limit_policy(document, ())
-    named = [
-        (statement.allow, one.text)
-        for statement in parse_policy(document)
-        for one in statement.actions
-        if not statement.not_action and one.text.lower().startswith(ADMIN_SERVICE)
-    ]
-    denied = [text for allow, text in named if not allow and text.lower() != f"{ADMIN_SERVICE}*"]
-    if denied and any(allow for allow, _ in named):
+    allowed: list[str] = []
+    denied: list[str] = []
+    for statement in parse_policy(document):
+        if statement.not_action:
+            continue
+        for action in statement.actions:
+            if not action.text.lower().startswith(ADMIN_SERVICE):
+                continue
+            if statement.allow:
+                allowed.append(action.text)
+            elif action.text.lower() != f"{ADMIN_SERVICE}*":
+                denied.append(action.text)
+    if allowed and denied:
         raise PolicyError(
             f"STS cannot verify a Deny of {denied[0]}: allow only the admin actions that are needed, "
             "or use `storectl token create`"
@@ -58,7 +63,7 @@ def validate_session_policy(document: str) -> None:
 def validate_trust_policy(document: str) -> Sequence[Statement]:
     """Returns the statements of the trust policy of a role."""
     parsed = parse_trust_policy(document)
-    statements = [one.statement for one in parsed]
+    statements = [trust.statement for trust in parsed]
     _check_tenant_cost(statements)
     _refuse_defects(map(find_trust_defects, parsed))
     return statements
@@ -66,7 +71,12 @@ def validate_trust_policy(document: str) -> Sequence[Statement]:
 
 def _check_tenant_cost(statements: Sequence[Statement]) -> None:
     check_cost(statements, with_lists=True)
-    wildcards = {one.text for s in statements for one in s.actions if not one.is_literal}
+    wildcards = {
+        action.text
+        for statement in statements
+        for action in statement.actions
+        if not action.is_literal
+    }
     if len(wildcards) > _MAX_WILDCARD_ACTIONS:
         raise PolicyError(
             f"the policy has more than {_MAX_WILDCARD_ACTIONS} actions with wildcards"

@@ -51,7 +51,9 @@ _MAX_GRANTS = 100  # as in S3
 def allows(acl: Acl, permission: str, *, is_signed: bool, account_id: str = "") -> bool:
     """Returns whether a stored ACL grants a permission to one of the caller's groups, or to the given account."""
     grantees = ("all", "signed", _ACCOUNT + account_id) if is_signed else ("all",)
-    return any(f"{name} {one}" in acl for name in grantees for one in (permission, "FULL_CONTROL"))
+    return any(
+        f"{name} {granted}" in acl for name in grantees for granted in (permission, "FULL_CONTROL")
+    )
 
 
 def granted_accounts(acl: Acl) -> Sequence[str]:
@@ -67,7 +69,9 @@ def without_public(acl: Acl) -> Acl:
 
 def without_owner(acl: Acl, owner: str) -> Acl:
     """Leaves out the grants to the owner, whose name or id is given."""
-    return tuple(g for g in acl if not g.startswith((f"{_OWNER} ", f"{_ACCOUNT}{owner} ")))
+    return tuple(
+        grant for grant in acl if not grant.startswith((f"{_OWNER} ", f"{_ACCOUNT}{owner} "))
+    )
 
 
 def names_grantees(acl: Acl | None) -> bool:
@@ -77,15 +81,15 @@ def names_grantees(acl: Acl | None) -> bool:
 
 def bind(acl: Acl, ids: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> Acl:
     """Converts a requested ACL to its stored form. `ids` maps each name in `granted_accounts` to its id."""
-    bound = {_ACCOUNT + name: found for name, found in ids.items()}
+    bound = {_ACCOUNT + name: account_id for name, account_id in ids.items()}
     bound |= {_OWNER: owner_id, _BUCKET_OWNER: bucket_owner_id}
-    return tuple(
-        f"{_ACCOUNT}{bound[grantee]} {permission}"
-        if grantee in bound
-        else f"{grantee} {permission}"
-        for grantee, permission in map(str.split, acl)
-        if grantee != _BUCKET_OWNER or bucket_owner_id != owner_id
-    )
+    grants = []
+    for grantee, permission in map(str.split, acl):
+        if grantee == _BUCKET_OWNER and bucket_owner_id == owner_id:
+            continue  # the canned ACL has a grant to the owner already
+        stored = _ACCOUNT + bound[grantee] if grantee in bound else grantee
+        grants.append(f"{stored} {permission}")
+    return tuple(grants)
 
 
 def canned_name(acl: Acl, owner: str) -> str | None:
@@ -107,9 +111,17 @@ def grant_headers(acl: Acl) -> dict[str, str]:
 def acl_of_headers(headers: Headers) -> Acl | None:
     """Parses x-amz-acl or x-amz-grant-*, and returns None if there is neither. Raises S3Error."""
     canned = headers.get(b"x-amz-acl")
-    given = [(p, headers.get(name) or "") for p, name in _GRANT_HEADERS.items() if name in headers]
+    given = {
+        permission: headers.get(name) or ""
+        for permission, name in _GRANT_HEADERS.items()
+        if name in headers
+    }
     if canned is None:
-        grants = [f"{_grantee(one)} {p}" for p, text in given for one in text.split(",")]
+        grants = [
+            f"{_grantee(grantee)} {permission}"
+            for permission, grantees in given.items()
+            for grantee in grantees.split(",")
+        ]
         return _acl(grants) if given else None
     if given:
         raise S3Error(
@@ -135,10 +147,13 @@ def _parse_grant(grant: Element) -> str:
     permission = grant.get("Permission")
     if len(grantees) != 1 or permission not in _GRANT_HEADERS:
         raise S3Error("MalformedACLError")
-    kind, *others = [k for k in ("URI", "EmailAddress", "ID") if grantees[0].get(k)] or ["ID"]
-    if others:
+    grantee = grantees[0]
+    kinds = [kind for kind in ("URI", "EmailAddress", "ID") if grantee.get(kind)]
+    if len(kinds) > 1:
         raise S3Error("MalformedACLError", "A grantee has only one of ID, URI and EmailAddress.")
-    return f"{_checked_grantee(kind.lower(), grantees[0].get(kind) or '')} {permission}"
+    kind = kinds[0] if kinds else "ID"
+    name = _checked_grantee(kind.lower(), grantee.get(kind) or "")
+    return f"{name} {permission}"
 
 
 def _grantee(text: str) -> str:

@@ -69,7 +69,9 @@ _OPERATORS: Mapping[str, _Operator] = {
     "BinaryEquals": _Operator(str, str, operator.eq),
     "Bool": _Operator(_boolean, _boolean, operator.eq),
     "Null": _Operator(_boolean, _boolean, operator.eq),
-    "IpAddress": _Operator(partial(ip_network, strict=False), _address, lambda a, net: a in net),
+    "IpAddress": _Operator(
+        partial(ip_network, strict=False), _address, lambda address, network: address in network
+    ),
     **{f"Numeric{name}": _Operator(float, float, test) for name, test in _ORDERINGS.items()},
     **{f"Date{name}": _Operator(_seconds, _seconds, test) for name, test in _ORDERINGS.items()},
 }
@@ -101,7 +103,9 @@ class Condition(msgspec.Struct, frozen=True):
     @property
     def cost(self) -> int:
         """An upper estimate of the time of `holds`, in the unit of Pattern.cost."""
-        return _PARSING_COST + sum(v.cost for v in self.values if isinstance(v, Pattern))
+        return _PARSING_COST + sum(
+            value.cost for value in self.values if isinstance(value, Pattern)
+        )
 
     def cost_for_list(self, weight: int) -> int:
         """Like `cost`, for a key whose values take `weight` times as long to match as one long text."""
@@ -111,39 +115,40 @@ class Condition(msgspec.Struct, frozen=True):
 
     def holds(self, facts: Facts) -> bool:
         """Returns whether the condition holds for a request."""
-        found = facts.get(self.key)
+        actual = facts.get(self.key)
         if self.operator == "Null":
-            return (not found) in self.values
-        if not found:
+            return (not actual) in self.values
+        if not actual:
             return (
                 self.if_exists or self.each == "ForAllValues" or (self.is_negated and not self.each)
             )
         # "Some value differs" is "not all values match", and "all values differ" is "not any value matches".
         needs_all = self.each == ("ForAnyValue" if self.is_negated else "ForAllValues")
-        return self._match_values(found, facts, needs_all=needs_all) is not self.is_negated
+        return self._match_values(actual, facts, needs_all=needs_all) is not self.is_negated
 
-    def _match_values(self, found: Sequence[str], facts: Facts, *, needs_all: bool) -> bool:
+    def _match_values(self, actual: Sequence[str], facts: Facts, *, needs_all: bool) -> bool:
         if self.literals is None:
-            return (all if needs_all else any)(self._matches(text, facts) for text in found)
-        texts = map(str.casefold, found) if self.operator == "StringEqualsIgnoreCase" else found
+            matches = (self._matches(text, facts) for text in actual)
+            return all(matches) if needs_all else any(matches)
+        texts = map(str.casefold, actual) if self.operator == "StringEqualsIgnoreCase" else actual
         return self.literals.issuperset(texts) if needs_all else not self.literals.isdisjoint(texts)
 
     def _matches(self, text: str, facts: Facts) -> bool:
-        how = _OPERATORS[self.operator]
-        if how.test is None:
+        comparison = _OPERATORS[self.operator]
+        if comparison.test is None:
             return any(pattern.matches(text, facts) for pattern in self.values)
         try:
-            fact = how.parse_fact(text)
+            fact = comparison.parse_fact(text)
         except ValueError:
             return False
-        return any(how.test(fact, value) for value in self.values)
+        return any(comparison.test(fact, value) for value in self.values)
 
 
 def parse_condition(name: str, key: str, texts: list[str]) -> Condition:
     """Parses one comparison: the operator's name, the key in lower case, and the values. Raises PolicyError."""
-    each, colon, rest = name.rpartition(":")
-    signed = rest.removesuffix("IfExists")
-    plain = _NEGATED.get(signed, signed)
+    each, colon, without_prefix = name.rpartition(":")
+    without_suffix = without_prefix.removesuffix("IfExists")
+    plain = _NEGATED.get(without_suffix, without_suffix)
     if plain not in _OPERATORS or (colon and each not in {"ForAllValues", "ForAnyValue"}):
         raise PolicyError(f"condition operator {name} is not supported")
     values = []
@@ -152,6 +157,14 @@ def parse_condition(name: str, key: str, texts: list[str]) -> Condition:
             values.append(_OPERATORS[plain].parse_value(text))
         except ValueError:
             raise PolicyError(f"{name} cannot compare {key} with {text!r}") from None
-    are_literal = all(isinstance(one, Pattern) and one.is_literal for one in values)
-    literals = frozenset(one.literal for one in values) if are_literal else None
-    return Condition(plain, key, tuple(values), signed in _NEGATED, signed != rest, each, literals)
+    are_literal = all(isinstance(value, Pattern) and value.is_literal for value in values)
+    literals = frozenset(value.literal for value in values) if are_literal else None
+    return Condition(
+        plain,
+        key,
+        tuple(values),
+        is_negated=without_suffix in _NEGATED,
+        if_exists=without_suffix != without_prefix,
+        each=each,
+        literals=literals,
+    )

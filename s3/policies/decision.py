@@ -65,10 +65,13 @@ def evaluate(
         is_foreign: The caller has signed, and belongs to another account than the bucket.
         by_acl: An ACL grants the action, which counts like an Allow in the bucket's policy.
     """
+    # Whether the caller's side and the bucket's side allow the action. Once one does, only its Denies still matter.
     allowed = [own.everything, by_acl]
     for side, statements in enumerate((own.statements, of_bucket)):
         for statement in statements.about(question.action):
-            if (statement.allow and allowed[side]) or not _matches(statement, question, is_foreign):
+            if statement.allow and allowed[side]:
+                continue
+            if not _matches(statement, question, is_foreign):
                 continue
             if not statement.allow:
                 return Decision.EXPLICIT_DENY
@@ -85,11 +88,13 @@ def _matches(statement: Statement, question: Question, is_foreign: bool) -> bool
     try:
         if not question.is_prefix:
             return statement.is_about(question.resource, question.facts, is_foreign=is_foreign)
-        covers = (
-            _may_cover(statement, question.resource) if statement.allow else statement.everywhere
-        )
+        if statement.allow:
+            covers = _may_cover(statement, question.resource)
+        else:
+            covers = statement.everywhere
         return covers and statement.applies(question.facts, is_foreign=is_foreign)
     except UnknownFactError:
+        # An optimistic question assumes that an Allow matches and a Deny does not, and any other one the opposite.
         return statement.allow is question.optimistic
 
 

@@ -38,6 +38,7 @@ PrincipalIds: TypeAlias = tuple[tuple[PrincipalName, str], ...]
 # policies, and any anonymous request causes them to be evaluated.
 MAX_COST = 4096
 ARN = "arn:aws:s3:::"
+_ALL_RESOURCES = frozenset({"*", f"{ARN}*"})
 _VERSIONS = frozenset({"2012-10-17", "2008-10-17"})  # the older one has no variables
 ADMIN_SERVICE = "admin:"  # the prefix of the actions of admin operations
 _STS_SERVICE = "sts:"
@@ -146,14 +147,18 @@ class Statement:
         An action of "admin:" or "sts:" is allowed only by a pattern that begins so, and never by "*" or by NotAction.
         """
         if self.allow and action.startswith(_NAMED_SERVICES):
-            named = (p for p in self.actions if p.text.startswith(_NAMED_SERVICES))
+            named = (
+                pattern for pattern in self.actions if pattern.text.startswith(_NAMED_SERVICES)
+            )
             return not self.not_action and any(pattern.matches(action) for pattern in named)
         return any(pattern.matches(action) for pattern in self.actions) is not self.not_action
 
     @property
     def everywhere(self) -> bool:
         """Whether the statement covers all resources."""
-        return not self.not_resource and any(p.text in {"*", f"{ARN}*"} for p in self.resources)
+        if self.not_resource:
+            return False
+        return any(pattern.text in _ALL_RESOURCES for pattern in self.resources)
 
     def applies(self, facts: Facts, *, is_foreign: bool = False) -> bool:
         """Returns whether the statement's principals and conditions match a request.
@@ -202,10 +207,11 @@ class Statements(tuple[Statement, ...]):
 
     def about(self, action: str) -> tuple[Statement, ...]:
         """Returns the statements that cover an action."""
-        found = self._by_action.get(action)
-        if found is None:
-            found = self._by_action[action] = tuple(s for s in self if s.names(action))
-        return found
+        covering = self._by_action.get(action)
+        if covering is None:
+            covering = tuple(statement for statement in self if statement.names(action))
+            self._by_action[action] = covering
+        return covering
 
 
 def _statements(given: Iterable[Statement]) -> Statements:
@@ -221,6 +227,10 @@ class Grants:
     # The policies of the access key and of the session. Each must allow a request, whatever else allows it.
     limits: tuple[Statements, ...] = ()
 
+    def all_denials(self) -> list[Statement]:
+        """Returns the statements whose effect is Deny, including those of the limits."""
+        return [denial for policy in (self.statements, *self.limits) for denial in policy.denials()]
+
 
 EVERYTHING = Grants(everything=True)
 NO_GRANTS = Grants()  # a bucket may still allow something
@@ -234,10 +244,12 @@ def grants_of(documents: tuple[str, ...], denying: tuple[str, ...] = ()) -> Gran
     If one cannot be parsed, everything is denied, since it might contain any Deny.
     """
     try:
-        denials = (s for document in denying for s in parse_policy(document) if not s.allow)
-        return Grants((*(s for document in documents for s in parse_policy(document)), *denials))
+        statements = [statement for document in documents for statement in parse_policy(document)]
+        for document in denying:
+            statements += [statement for statement in parse_policy(document) if not statement.allow]
     except PolicyError:
         return DENIED
+    return Grants(statements)
 
 
 def limit_grants(grants: Grants, documents: Sequence[str]) -> Grants:
@@ -312,18 +324,27 @@ def read_statements(text: str, known: frozenset[str]) -> Iterator[tuple[str, Map
 
 def names_roles(statements: Sequence[Statement]) -> bool:
     """Returns whether a policy has a role among its resources."""
-    return any(pattern.text.startswith(IAM_ARN) for s in statements for pattern in s.resources)
+    return any(
+        pattern.text.startswith(IAM_ARN)
+        for statement in statements
+        for pattern in statement.resources
+    )
 
 
 def uses_ldap_keys(statements: Sequence[Statement]) -> bool:
     """Returns whether a policy has a condition on a person of the directory."""
-    return any(condition.key in LDAP_KEYS for s in statements for condition in s.conditions)
+    return any(
+        condition.key in LDAP_KEYS for statement in statements for condition in statement.conditions
+    )
 
 
 def _cost_of(statements: Sequence[Statement], *, with_lists: bool) -> int:
-    cost = sum(pattern.cost for s in statements for pattern in (*s.actions, *s.resources))
-    for condition in (condition for s in statements for condition in s.conditions):
-        cost += condition.cost_for_list(_weight_of(condition.key)) if with_lists else condition.cost
+    cost = 0
+    for statement in statements:
+        cost += sum(pattern.cost for pattern in (*statement.actions, *statement.resources))
+        for condition in statement.conditions:
+            weight = _weight_of(condition.key) if with_lists else 1
+            cost += condition.cost_for_list(weight)
     return cost
 
 
@@ -341,7 +362,10 @@ def check_cost(statements: Sequence[Statement], *, with_lists: bool = False) -> 
 
 
 def _weight_of(key: str) -> int:
-    """A person has up to 1,000 groups and an object 10 tags. Claims are bounded by the size of a session token."""
+    """Returns how many times as long the values of a condition key take to match as one long text.
+
+    A person has up to 1,000 groups and an object 10 tags. Claims are bounded by the size of a session token.
+    """
     if key.startswith(CLAIM):
         return 1 if key in {f"{CLAIM}sub", f"{CLAIM}iss"} else 16
     return {"ldap:groups": 64, "s3:requestobjecttagkeys": 4}.get(key, 1)
@@ -368,20 +392,17 @@ def _statement(
     fields: Mapping[str, Any], where: str, bucket: str, ids: Mapping[PrincipalName, str]
 ) -> Statement:
     actions, not_action = _texts(fields, "Action", where)
-    for action in actions:
-        if not _ACTION.fullmatch(action) or (bucket and not action.startswith(("*", "s3:"))):
-            others = "" if bucket else ', "admin:Name", "sts:Name"'
-            raise PolicyError(f'{where}: Action {action!r} must be "*"{others} or "s3:Name"')
-    is_global = [not not_action and a.startswith(_NAMED_SERVICES) for a in actions]
+    _check_actions(actions, where, is_of_bucket=bool(bucket))
+    # The actions of admin: and sts: concern no bucket.
+    is_global = [not not_action and action.startswith(_NAMED_SERVICES) for action in actions]
     if all(is_global) and "NotResource" not in fields:
         fields = {"Resource": "*", **fields}  # MinIO's policies leave it out
     resources, not_resource = _texts(fields, "Resource", where)
-    if any(is_global) and (not_resource or not {"*", f"{ARN}*"} & set(resources)):
-        has_roles = any(resource.startswith(IAM_ARN) for resource in resources)
-        if not has_roles or any(action.startswith(ADMIN_SERVICE) for action in actions):
-            raise PolicyError(
-                f'{where}: admin: and sts: actions need the Resource "*", or roles for sts:'
-            )
+    covers_everything = not not_resource and not _ALL_RESOURCES.isdisjoint(resources)
+    if any(is_global) and not covers_everything and not _is_about_roles(actions, resources):
+        raise PolicyError(
+            f'{where}: admin: and sts: actions need the Resource "*", or roles for sts:'
+        )
     return Statement(
         allow=fields["Effect"] == "Allow",
         actions=tuple(compile_pattern(action, ignore_case=True) for action in actions),
@@ -393,6 +414,20 @@ def _statement(
         bucket=bucket,
         ids=ids,
     )
+
+
+def _check_actions(actions: Sequence[str], where: str, *, is_of_bucket: bool) -> None:
+    for action in actions:
+        is_available = not is_of_bucket or action.startswith(("*", "s3:"))
+        if not (is_available and _ACTION.fullmatch(action)):
+            others = "" if is_of_bucket else ', "admin:Name", "sts:Name"'
+            raise PolicyError(f'{where}: Action {action!r} must be "*"{others} or "s3:Name"')
+
+
+def _is_about_roles(actions: Sequence[str], resources: Sequence[str]) -> bool:
+    """Returns whether a statement names a role, and has no admin action, to which a role could not apply."""
+    has_role = any(resource.startswith(IAM_ARN) for resource in resources)
+    return has_role and not any(action.startswith(ADMIN_SERVICE) for action in actions)
 
 
 def _resource(text: str, where: str, bucket: str) -> Pattern:
@@ -415,14 +450,14 @@ def _texts(fields: Mapping[str, Any], name: str, where: str) -> tuple[Sequence[s
     negated = f"Not{name}"
     if (name in fields) and (negated in fields):
         raise PolicyError(f"{where}: {name} and {negated} exclude each other")
-    found = negated if negated in fields else name
-    return policy_texts(fields.get(found), f"{where}: {found}"), found == negated
+    used = negated if negated in fields else name
+    return policy_texts(fields.get(used), f"{where}: {used}"), used == negated
 
 
 def policy_texts(value: Any, where: str) -> Sequence[str]:
     """Returns the values of a field that is a text or a list of texts. Raises PolicyError."""
     texts = [value] if isinstance(value, str) else value
-    if not isinstance(texts, list) or not texts or not all(isinstance(t, str) for t in texts):
+    if not isinstance(texts, list) or not texts or not all(isinstance(text, str) for text in texts):
         raise PolicyError(f"{where} must be text, or a list of texts")
     return texts
 
@@ -455,7 +490,8 @@ def is_condition_key(key: str) -> bool:
 def _condition(operator: str, name: str, given: Any) -> Condition:
     key = name.lower()
     texts = []
-    for value in given if isinstance(given, list) else [given]:
+    values = given if isinstance(given, list) else [given]
+    for value in values:
         if not isinstance(value, str | int | float):
             raise PolicyError(f"{operator} cannot compare {name} with a list, an object or null")
         text = str(value).lower() if isinstance(value, bool) else str(value)
@@ -501,6 +537,8 @@ def _principals(
 
 def without_effect(statements: Sequence[Statement], actions: Iterable[str]) -> Sequence[str]:
     """Lists the action patterns that match none of `actions`: typing errors, or actions of features that are absent."""
-    patterns = {pattern.text: pattern for s in statements for pattern in s.actions}
+    patterns = {pattern.text: pattern for statement in statements for pattern in statement.actions}
     known = list(actions)
-    return [text for text, p in sorted(patterns.items()) if not any(map(p.matches, known))]
+    return [
+        text for text, pattern in sorted(patterns.items()) if not any(map(pattern.matches, known))
+    ]

@@ -100,7 +100,12 @@ class Pattern(msgspec.Struct, frozen=True):
     @property
     def variables(self) -> list[str]:
         """The condition keys of the variables, in lower case."""
-        return [part.key for one in self._segments for part in one if isinstance(part, _Variable)]
+        return [
+            part.key
+            for segment in self._segments
+            for part in segment
+            if isinstance(part, _Variable)
+        ]
 
     def matches(self, text: str, facts: Facts = NO_FACTS) -> bool:
         """Returns whether the whole text matches. A variable without a value or a default matches nothing."""
@@ -118,10 +123,10 @@ class Pattern(msgspec.Struct, frozen=True):
         if start > end or not first.is_at(text, 0) or not last.is_at(text, end):
             return False
         for segment in fixed[1:-1]:
-            found = segment.find(text, start, end)
-            if found < 0:
+            position = segment.find(text, start, end)
+            if position < 0:
                 return False
-            start = found + segment.length
+            start = position + segment.length
         return True
 
     def _substitute(self, facts: Facts, longest: int) -> list[_Fixed]:
@@ -135,8 +140,9 @@ class Pattern(msgspec.Struct, frozen=True):
                     continue
                 known = facts.get(part.key)
                 value = known[0] if known is not None and len(known) == 1 else part.default
-                if value is None or (longest := longest - len(value)) < 0:
+                if value is None or len(value) > longest:
                     return []
+                longest -= len(value)
                 parts.append(value.casefold() if self.ignores_case else value)
             fixed.append(_fix(parts))
         return fixed
@@ -146,11 +152,13 @@ def compile_pattern(text: str, *, ignore_case: bool = False, wildcards: bool = T
     """Parses a pattern. Without `wildcards`, stars and question marks are ordinary characters."""
     segments: list[list[str | int | _Variable]] = [[]]
     for index, token in enumerate(_TOKEN.split(text)):
-        if index % 2 and token[0] == "$":
+        # The pieces alternate between literal texts and what _TOKEN has matched.
+        is_special = index % 2 == 1
+        if is_special and token[0] == "$":
             segments[-1].append(_parse_variable(token[2:-1]))
-        elif index % 2 and wildcards and token[0] == "*":
+        elif is_special and wildcards and token[0] == "*":
             segments.append([])
-        elif index % 2 and wildcards:
+        elif is_special and wildcards:
             segments[-1].append(len(token))
         elif token:
             segments[-1].append(token.casefold() if ignore_case else token)
@@ -158,7 +166,9 @@ def compile_pattern(text: str, *, ignore_case: bool = False, wildcards: bool = T
     cost = _PATTERN_COST + _VARIABLE_COST * variables + sum(map(_search_cost, segments[1:-1]))
     if variables:
         return Pattern(text, ignore_case, cost, (), tuple(map(tuple, segments)))
-    fixed = (_fix([p for p in segment if not isinstance(p, _Variable)]) for segment in segments)
+    fixed = (
+        _fix([part for part in segment if not isinstance(part, _Variable)]) for segment in segments
+    )
     return Pattern(text, ignore_case, cost, tuple(fixed), ())
 
 
@@ -180,7 +190,7 @@ def _fix(parts: Sequence[str | int]) -> _Fixed:
     literals: list[tuple[int, str]] = []
     length = 0
     run = list[str]()
-    for part in (*parts, 0):
+    for part in (*parts, 0):  # the final 0 ends the last run of literal texts
         if isinstance(part, str):
             run.append(part)
             continue

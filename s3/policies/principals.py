@@ -114,13 +114,15 @@ def split_role_arn(text: str) -> tuple[str, str] | None:
     """Returns the account, as it is spelled, and the name in the ARN of a role, or None for any other text."""
     arn = _IAM_ARN.fullmatch(text)
     member = _MEMBER.fullmatch(arn[2]) if arn else None
-    return (arn[1], member[2]) if arn and member and member[1] == "role" else None
+    if arn and member and member[1] == "role":
+        return arn[1], member[2]
+    return None
 
 
 def normalize_role_resource(text: str) -> str | None:
     """Returns a Resource as a pattern for the results of role_arn, or None if it cannot be one."""
-    found = _ROLE_PATTERN.fullmatch(text)
-    return None if found is None else role_arn(account_in_arn(found[1]), found[2] or found[3])
+    match = _ROLE_PATTERN.fullmatch(text)
+    return None if match is None else role_arn(account_in_arn(match[1]), match[2] or match[3])
 
 
 def account_in_arn(text: str) -> str:
@@ -141,6 +143,7 @@ def normalize_condition_value(key: str, text: str) -> str:
 
 
 def _account_in_condition(key: str, text: str) -> PrincipalName | None:
+    key = key.lower()
     if key == _ACCOUNT_KEY and _ACCOUNT_NAME.fullmatch(text):
         return PrincipalName(account_in_arn(text))
     arn = _IAM_ARN.fullmatch(text) if key == _ARN_KEY else None
@@ -194,19 +197,29 @@ def with_removed_as_ids(text: str, removed: Mapping[PrincipalName, str]) -> str:
 def _replace_names(document: Any, replacement: Callable[[PrincipalName], str | None]) -> None:
     """Replaces each value that names a principal, in place, unless `replacement` returns None."""
 
-    def replace(field: Any, key: str, parse: Callable[[str, str], PrincipalName | None]) -> None:
-        def one(value: Any) -> Any:
+    def replace_in(field: Any, key: str, parse: Callable[[str, str], PrincipalName | None]) -> None:
+        def replaced(value: Any) -> Any:
             name = parse(key, str(value))
-            return value if name is None else replacement(name) or value
+            if name is None:
+                return value
+            return replacement(name) or value
 
         given = field[key]
-        field[key] = [one(value) for value in given] if isinstance(given, list) else one(given)
+        if isinstance(given, list):
+            field[key] = [replaced(value) for value in given]
+        else:
+            field[key] = replaced(given)
 
     statements = document["Statement"]
-    for statement in statements if isinstance(statements, list) else [statements]:
+    if not isinstance(statements, list):
+        statements = [statements]
+    for statement in statements:
         principals = statement.get("Principal") or statement["NotPrincipal"]
-        for kind in principals if isinstance(principals, dict) else ():
-            replace(principals, kind, _principal_name)
+        if isinstance(principals, dict):
+            for kind in principals:
+                replace_in(principals, kind, _principal_name)
         for operator, comparisons in statement.get("Condition", {}).items():
-            for key in () if "Null" in operator else comparisons:
-                replace(comparisons, key, lambda k, text: _account_in_condition(k.lower(), text))
+            if "Null" in operator:
+                continue  # its values are booleans
+            for key in comparisons:
+                replace_in(comparisons, key, _account_in_condition)

@@ -86,7 +86,7 @@ def parse_trust_policy(text: str, ids: PrincipalIds = ()) -> tuple[TrustStatemen
     """Parses a trust policy. Raises PolicyError."""
     bound = dict(ids)
     parsed = tuple(_parse(fields, where, bound) for where, fields in read_statements(text, _FIELDS))
-    check_cost([one.statement for one in parsed])
+    check_cost([trust.statement for trust in parsed])
     if any(name.user.startswith(ROLE_MARK) for name in named_principals(text)):
         raise PolicyError("a Principal cannot be a role, because a session cannot assume a role")
     return parsed
@@ -112,8 +112,8 @@ def _parse(
         where,
         lambda key: key in TRUST_KEYS or key.startswith(prefixes),
     )
-    for issuer in issuers if allow else ():
-        if not any(_requires_claim(condition, issuer) for condition in conditions):
+    for issuer in issuers:
+        if allow and not any(_requires_claim(condition, issuer) for condition in conditions):
             raise PolicyError(
                 f"{where}: a Condition must test a claim such as {issuer.issuer}:sub, because anybody may be able "
                 "to get a token from that issuer"
@@ -131,10 +131,12 @@ def _parse_principal(
     if not isinstance(value, dict) or not value or not set(value) <= {"AWS", "Federated"}:
         raise PolicyError('must be {"AWS": …} or {"Federated": …}')
     issuers = set()
-    for text in policy_texts(value["Federated"], "Federated") if "Federated" in value else ():
-        if (found := _PROVIDER.fullmatch(text)) is None:
-            raise PolicyError(f"{text!r} must be {IAM_ARN}ACCOUNT:oidc-provider/ISSUER")
-        issuers.add(TrustedIssuer(account_in_arn(found[1]), short_issuer(found[2])))
+    if "Federated" in value:
+        for text in policy_texts(value["Federated"], "Federated"):
+            provider = _PROVIDER.fullmatch(text)
+            if provider is None:
+                raise PolicyError(f"{text!r} must be {IAM_ARN}ACCOUNT:oidc-provider/ISSUER")
+            issuers.add(TrustedIssuer(account_in_arn(provider[1]), short_issuer(provider[2])))
     if "AWS" not in value:
         return Principals(), frozenset(issuers)
     return parse_principals({"AWS": value["AWS"]}, ids, excluded=False), frozenset(issuers)
@@ -145,7 +147,7 @@ def _requires_claim(condition: Condition, issuer: TrustedIssuer) -> bool:
     holds_without = condition.is_negated or condition.if_exists or condition.each == "ForAllValues"
     if holds_without or condition.operator == "Null":
         return False
-    if any(isinstance(one, Pattern) and not one.text.strip("*?") for one in condition.values):
+    if any(isinstance(value, Pattern) and not value.text.strip("*?") for value in condition.values):
         return False
     return any(
         condition.key.startswith(prefix)
