@@ -82,7 +82,9 @@ class ChunkSignatures:
         text = f"{self._previous}\n{EMPTY_SHA256}\n{self._hash.hexdigest()}"
         check_signature(self._verified, "PAYLOAD", text, signature)
         self._chunks.popleft()
-        self._previous, self._hash, self._hashed = signature, sha256(), 0
+        self._previous = signature
+        self._hash = sha256()
+        self._hashed = 0
 
 
 class ChunkDecoder:
@@ -106,23 +108,24 @@ class ChunkDecoder:
         self._small_chunks = 0
         self.trailers: dict[bytes, bytes] = {}
 
-    def decode(self, raw: memoryview, at: int = 0, size: int = 0) -> tuple[int, int]:
-        """Decodes the bytes from `at` on in place, and appends their data to the first `size` bytes. Raises S3Error.
+    def decode(self, raw: memoryview, offset: int = 0, size: int = 0) -> tuple[int, int]:
+        """Decodes the bytes from `offset` on in place, and appends their data to the first `size` bytes.
 
-        Returns the new values of `at` and `size`. It stops early after a few small chunks, which bounds its duration.
+        Returns the new values of `offset` and `size`. It stops early after a few small chunks, which bounds its
+        duration. Raises S3Error.
         """
         most_small_chunks = self._small_chunks + _SMALL_CHUNKS_AT_ONCE
-        while at < len(raw) and self._small_chunks < most_small_chunks:
+        while offset < len(raw) and self._small_chunks < most_small_chunks:
             if self._left:
-                count = min(self._left, len(raw) - at)
-                if size < at:
-                    raw[size : size + count] = raw[at : at + count]
+                count = min(self._left, len(raw) - offset)
+                if size < offset:
+                    raw[size : size + count] = raw[offset : offset + count]
                 self._left -= count
                 size += count
-                at += count
+                offset += count
             else:
-                at += self._add_to_line(bytes(raw[at : at + _MAX_LINE_BYTES]))
-        return at, size
+                offset += self._add_to_line(bytes(raw[offset : offset + _MAX_LINE_BYTES]))
+        return offset, size
 
     def finish(self) -> None:
         """Raises S3Error unless the body is complete. The final empty line is optional, since some clients omit it."""
@@ -149,9 +152,10 @@ class ChunkDecoder:
     def _check_line(self, line: bytes) -> None:
         """Checks a complete line. Only a trailer may end in a bare newline."""
         text = line.removesuffix(b"\r\n")
+        has_bare_newline = text == line
         if self._expected is _Expected.TRAILER:
             # AWS signs a trailer with a newline appended, and minio-go sends that newline before the line's CRLF.
-            if text == line:
+            if has_bare_newline:
                 self._trailer = line[:-1]
                 self._expected = _Expected.TRAILER_END
             else:
@@ -160,7 +164,7 @@ class ChunkDecoder:
             if text:
                 raise S3Error("MalformedTrailerError")
             self._check_trailer(self._trailer)
-        elif text == line:
+        elif has_bare_newline:
             raise S3Error("InvalidChunkSizeError")
         elif self._expected is _Expected.CHUNK_END:
             if text:
@@ -170,24 +174,26 @@ class ChunkDecoder:
             self._check_chunk(text)
 
     def _check_chunk(self, line: bytes) -> None:
-        found = (_PLAIN_LINE if self.signatures is None else _SIGNED_LINE).fullmatch(line)
-        if found is None:
+        pattern = _PLAIN_LINE if self.signatures is None else _SIGNED_LINE
+        match = pattern.fullmatch(line)
+        if match is None:
             raise S3Error("IncompleteBody" if not line else "InvalidChunkSizeError")
-        size = int(found[1], 16)
-        self._small_chunks += size < _SMALL_CHUNK_BYTES
+        size = int(match[1], 16)
+        if size < _SMALL_CHUNK_BYTES:
+            self._small_chunks += 1
         if self._small_chunks > _MAX_SMALL_CHUNKS:
             raise S3Error("InvalidChunkSizeError")
         if size > self._missing:
             raise S3Error("IncompleteBody", "The body is longer than x-amz-decoded-content-length.")
         if self.signatures is not None:
-            self._previous = found[2].decode()
+            self._previous = match[2].decode()
             self.signatures.expect(size, self._previous)
         if size == 0 and self._missing:
             raise S3Error(
                 "IncompleteBody", "The body is shorter than x-amz-decoded-content-length."
             )
         self._left = size
-        self._missing = self._missing - size
+        self._missing -= size
         self._expected = _Expected.CHUNK_END if size else _Expected.TRAILER
 
     def _check_trailer(self, line: bytes) -> None:
@@ -198,7 +204,8 @@ class ChunkDecoder:
             return
         name, colon, value = line.partition(b":")
         name = name.strip().lower()
-        if not (self._has_trailer and colon) or name not in self._known or name in self.trailers:
+        is_expected = self._has_trailer and name in self._known and name not in self.trailers
+        if not colon or not is_expected:
             raise S3Error("MalformedTrailerError")
         self.trailers[name] = value.strip()
         self._expected = _Expected.TRAILER

@@ -31,6 +31,7 @@ from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 
 MAX_PUT_BYTES = 5 << 30
 _HEX = re.compile(r"[0-9a-f]{64}")
+_FORMS_WITH_TRAILER = frozenset({aws_chunked.SIGNED_TRAILER, aws_chunked.UNSIGNED_TRAILER})
 _SCRATCH_BYTES = 16 * 1024
 _QUICK_BYTES = 1024  # a document of this size takes less time to parse than the rest of its request
 _MIN_READ_BYTES = 8 * 1024  # the smallest read from an aws-chunked body
@@ -67,44 +68,29 @@ class SignedBody:
             )
         self._content_md5 = content_md5(head.headers)
         self._form = verified.payload
-        self._decoder: ChunkDecoder | None = None
-        self.size_hint: int | None = raw.length
         self._decoded_length = _decoded_length(head)
+        self.size_hint: int | None = raw.length
+        # The form says how the data is authenticated: chunk by chunk, by its SHA-256, or not at all.
+        self._decoder: ChunkDecoder | None = None
+        self._sha256 = None
         if self._form in aws_chunked.FORMS:
-            if self._decoded_length is None:
-                raise S3Error("MissingContentLength")
+            self._decoder = _new_decoder(head, verified, self._decoded_length)
             self.size_hint = self._decoded_length
-            trailer = (head.headers.get(b"x-amz-trailer") or "").strip().lower().encode() or None
-            self._decoder = ChunkDecoder(self._form, verified, self.size_hint, trailer)
-        elif self._form.startswith("STREAMING-"):
-            raise S3Error("NotImplemented", f"x-amz-content-sha256 {self._form} is not supported.")
-        elif self._form != UNSIGNED_PAYLOAD and not _HEX.fullmatch(self._form):
-            raise S3Error(
-                "InvalidArgument",
-                "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, a STREAMING form, or a valid sha256 value.",
-            )
-        if (
-            self._wanted is not None
-            and self._wanted.value is None
-            and self._form
-            not in {
-                aws_chunked.SIGNED_TRAILER,
-                aws_chunked.UNSIGNED_TRAILER,
-            }
-        ):
-            raise S3Error("MalformedTrailerError")
+        elif self._form != UNSIGNED_PAYLOAD:
+            if not _HEX.fullmatch(self._form):
+                raise _unknown_form(self._form)
+            self._sha256 = hashlib.sha256()
+        self._checksum: Hasher | None = None
+        if self._wanted is not None:
+            if self._wanted.value is None and self._form not in _FORMS_WITH_TRAILER:
+                raise S3Error("MalformedTrailerError")
+            self._checksum = self._wanted.algorithm.new()
         if self.size_hint is not None and self.size_hint > MAX_PUT_BYTES:
             raise S3Error(
                 "EntityTooLarge", ProposedSize=self.size_hint, MaxSizeAllowed=MAX_PUT_BYTES
             )
         self._seen = 0
         self._md5 = hashlib.md5(usedforsecurity=False)
-        self._sha256 = (
-            hashlib.sha256() if self._decoder is None and self._form != UNSIGNED_PAYLOAD else None
-        )
-        self._checksum: Hasher | None = None
-        if self._wanted is not None:
-            self._checksum = self._wanted.algorithm.new()
         self._is_unannounced = False  # the client did not announce the checksum
         self._decoded = memoryview(b"")  # data that did not fit the caller's buffer
         self._ended = False
@@ -140,11 +126,10 @@ class SignedBody:
         """See cluster.objects.model.Source."""
         if self._ended:
             return 0
-        count = await (
-            self._raw.readinto(buffer)
-            if self._decoder is None
-            else self._read_chunked(self._decoder, buffer)
-        )
+        if self._decoder is None:
+            count = await self._raw.readinto(buffer)
+        else:
+            count = await self._read_chunked(self._decoder, buffer)
         self._seen += count
         if self._seen > MAX_PUT_BYTES:
             raise S3Error("EntityTooLarge", MaxSizeAllowed=MAX_PUT_BYTES)
@@ -186,14 +171,14 @@ class SignedBody:
         if self._decoder is not None and self._decoder.signatures is not None:
             self._decoder.signatures.digest()
         md5 = self._md5.digest()
-        if self._sha256 is not None and not hmac.compare_digest(
-            self._sha256.hexdigest(), self._form
-        ):
-            raise S3Error(
-                "XAmzContentSHA256Mismatch",
-                ClientComputedContentSHA256=self._form,
-                S3ComputedContentSHA256=self._sha256.hexdigest(),
-            )
+        if self._sha256 is not None:
+            sha256 = self._sha256.hexdigest()
+            if not hmac.compare_digest(sha256, self._form):
+                raise S3Error(
+                    "XAmzContentSHA256Mismatch",
+                    ClientComputedContentSHA256=self._form,
+                    S3ComputedContentSHA256=sha256,
+                )
         if self._content_md5 is not None and self._content_md5 != md5:
             raise S3Error(
                 "BadDigest",
@@ -205,20 +190,20 @@ class SignedBody:
             return VerifiedBody(size, md5, None)
         algorithm = self._wanted.algorithm
         computed = self._checksum.digest()
-        expected = self._wanted.value
-        if expected is None and not self._is_unannounced:
-            sent = (
-                self._decoder.trailers.get(algorithm.header) if self._decoder is not None else None
-            )
-            if sent is None:
-                raise S3Error("MalformedTrailerError")
-            expected = parse_value(algorithm, sent.decode("latin-1"))
-        if expected is not None and expected != computed:
-            raise S3Error(
-                "BadDigest",
-                f"The {algorithm.name} you specified did not match the calculated checksum.",
-            )
+        if not self._is_unannounced:
+            expected = self._wanted.value or self._checksum_in_trailer(algorithm)
+            if expected != computed:
+                raise S3Error(
+                    "BadDigest",
+                    f"The {algorithm.name} you specified did not match the calculated checksum.",
+                )
         return VerifiedBody(size, md5, (algorithm, computed))
+
+    def _checksum_in_trailer(self, algorithm: Algorithm) -> bytes:
+        """Parses the checksum that has followed the data. Raises S3Error if it is missing or malformed."""
+        if self._decoder is None or algorithm.header not in self._decoder.trailers:
+            raise S3Error("MalformedTrailerError")
+        return parse_value(algorithm, self._decoder.trailers[algorithm.header].decode("latin-1"))
 
     async def read_all(self, limit: int) -> bytes:
         """Reads and verifies a small body, such as XML, and waits for the caller's turn to parse it.
@@ -247,18 +232,33 @@ class SignedBody:
     @property
     def is_protected(self) -> bool:
         """Whether the client sent a checksum or MD5 of the body, which DeleteObjects requires."""
-        return self._content_md5 is not None or (
-            self._wanted is not None and not self._is_unannounced
-        )
+        has_checksum = self._wanted is not None and not self._is_unannounced
+        return has_checksum or self._content_md5 is not None
+
+
+def _new_decoder(head: RequestHead, verified: Verified, decoded_length: int | None) -> ChunkDecoder:
+    if decoded_length is None:
+        raise S3Error("MissingContentLength")
+    trailer = (head.headers.get(b"x-amz-trailer") or "").strip().lower().encode()
+    return ChunkDecoder(verified.payload, verified, decoded_length, trailer or None)
+
+
+def _unknown_form(form: str) -> S3Error:
+    if form.startswith("STREAMING-"):
+        return S3Error("NotImplemented", f"x-amz-content-sha256 {form} is not supported.")
+    return S3Error(
+        "InvalidArgument",
+        "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, a STREAMING form, or a valid sha256 value.",
+    )
 
 
 async def _decode_in_turns(decoder: ChunkDecoder, raw: memoryview) -> int:
     """Decodes the bytes in place, and returns the length of their data."""
-    at, size = decoder.decode(raw)
-    while at < len(raw):
+    offset, size = decoder.decode(raw)
+    while offset < len(raw):
         with trio.CancelScope(shield=True):  # a cancelled read must not lose bytes
             await wait_for_turn()
-        at, size = decoder.decode(raw, at, size)
+        offset, size = decoder.decode(raw, offset, size)
     return size
 
 

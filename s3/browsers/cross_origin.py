@@ -47,13 +47,20 @@ class CorsHandler:
     async def headers_for(self, head: RequestHead, bucket: str | None) -> Fields:
         """Returns the CORS headers for the response to a request that has an Origin header."""
         origin = head.headers.get(b"origin") or ""
-        if head.method == "OPTIONS" or (rules := await self._find_rules(bucket)) is None:
+        if head.method == "OPTIONS":
             return []
-        if not rules:
-            return [*(self._default(head) if origin else ()), VARY] if self._default else []
-        # This header overrides the method, although browsers send it only in preflight requests.
-        method = head.headers.get(b"access-control-request-method") or head.method
-        return [*(cors_headers(rules, origin, method) if origin else ()), VARY]
+        rules = await self._find_rules(bucket)
+        if rules is None:
+            return []
+        if rules:
+            # This header overrides the method, although browsers send it only in preflight requests.
+            method = head.headers.get(b"access-control-request-method") or head.method
+            headers = cors_headers(rules, origin, method) if origin else []
+        elif self._default is not None:
+            headers = self._default(head) if origin else []
+        else:
+            return []
+        return [*headers, VARY]
 
     def vary_for(self, bucket: str | None) -> Fields:
         """Returns Vary for the response to a request without Origin, if one with it might get CORS headers.
@@ -63,13 +70,13 @@ class CorsHandler:
         """
         if self._default is not None:
             return [VARY]
-        known = None if bucket is None else self._objects.known_bucket(bucket)
-        return [VARY] if known is not None and settings_of(known).cors else []
+        record = None if bucket is None else self._objects.known_bucket(bucket)
+        return [VARY] if record is not None and settings_of(record).cors else []
 
     async def _find_rules(self, bucket: str | None) -> tuple[CorsRule, ...] | None:
         """Returns None if the rules are unknown, in which case the default must not replace them."""
         try:
-            found = await self._buckets.find(bucket)
+            record = await self._buckets.find(bucket)
         except ClusterError:
             return None  # the operation itself reports the error
-        return () if found is None else settings_of(found).cors
+        return () if record is None else settings_of(record).cors

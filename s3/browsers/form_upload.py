@@ -71,37 +71,35 @@ class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
     credential: Credential | None  # None if the form is not signed
     fields: Mapping[str, str]
 
-    def answer(self, done: Response) -> Response:
+    def answer(self, stored: Response) -> Response:
         """Converts the response of the PutObject to the redirect or status that the form asked for."""
-        headers = {name.lower(): value for name, value in done.headers}
+        headers = {name.lower(): value for name, value in stored.headers}
         bucket = self.route.bucket or ""
         key = (self.route.key or b"").decode()
         etag = headers[b"etag"].decode()
         page = self.fields.get("success_action_redirect") or self.fields.get("redirect") or ""
         if _is_redirect_url(page):
             query = urlencode({"bucket": bucket, "key": key, "etag": etag}, quote_via=quote)
-            target = f"{page}{'&' if '?' in page else '?'}{query}"
-            return Response(status=303, headers=[*done.headers, (b"Location", target.encode())])
+            separator = "&" if "?" in page else "?"
+            target = f"{page}{separator}{query}"
+            return Response(status=303, headers=[*stored.headers, (b"Location", target.encode())])
         location = f"{self.head.origin}{self.head.path.decode('latin-1').rstrip('/')}/{quote(key)}"
-        answer = Response(status=204, headers=[*done.headers, (b"Location", location.encode())])
+        answer = Response(status=204, headers=[*stored.headers, (b"Location", location.encode())])
         if self.fields.get("success_action_status") == "200":
             answer.status = 200
         elif self.fields.get("success_action_status") == "201":
             names = {"Location": location, "Bucket": bucket, "Key": key, "ETag": etag}
             answer.status = 201
             answer.headers.append(XML_TYPE)
-            answer.body = document(
-                "PostResponse",
-                "".join(element(*pair) for pair in names.items()),
-                has_namespace=False,
-            )
+            content = "".join(element(name, value) for name, value in names.items())
+            answer.body = document("PostResponse", content, has_namespace=False)
         return answer
 
 
 async def read_form_upload(
     head: RequestHead,
     body: RequestBody,
-    found: Route,
+    route: Route,
     credentials: Credentials,
     *,
     region: str,
@@ -121,18 +119,18 @@ async def read_form_upload(
     if not fields.get("key"):
         raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'key'.")
     fields = _substitute_filename(fields, form.filename)
-    fields["bucket"] = found.bucket or ""
+    fields["bucket"] = route.bucket or ""
     verified, credential = await _verify(fields, credentials, region, signature_v2=signature_v2)
     sizes = check_policy(fields["policy"], fields, now) if fields.get("policy") else SizeRange()
     key = fields["key"].encode()
     check_key(key)
-    kept = [item for item in head.headers.items if item[0] in _KEPT_HEADERS]
+    kept = [(name, value) for name, value in head.headers.items if name in _KEPT_HEADERS]
     headers = _headers_of(fields)
     if not keeps_raw_metadata:
         headers = [(name, _for_header(name, value)) for name, value in headers]
     return FormUpload(
         head=replace(head, headers=Headers([*kept, *headers])),
-        route=Route(operation="PutObject", bucket=found.bucket, key=key, query=QueryString(())),
+        route=Route(operation="PutObject", bucket=route.bucket, key=key, query=QueryString(())),
         body=_Sized(form, sizes),
         verified=verified,
         credential=credential,
@@ -161,6 +159,7 @@ async def _verify(
 ) -> tuple[Verified, Credential | None]:
     """Verifies the signature of the policy. The credential is None for an unsigned form. Raises S3Error."""
     policy = fields.get("policy", "")
+    names_access_key = fields.get("awsaccesskeyid") or fields.get("x-amz-credential")
     amz_date = ""
     scope_text = ""
     if "x-amz-signature" in fields:
@@ -170,7 +169,7 @@ async def _verify(
                 "InvalidArgument", f"The region '{scope.region}' is wrong; expecting '{region}'."
             )
         access_key = scope.access_key
-        given = fields["x-amz-signature"]
+        signature = fields["x-amz-signature"]
         region = scope.region
         amz_date = _signing_time(fields.get("x-amz-date", ""), scope.date)
         scope_text = scope.text
@@ -180,42 +179,40 @@ async def _verify(
             return hmac.new(key, policy.encode(), "sha256").hexdigest().encode()
     elif "signature" in fields and signature_v2:
         access_key = fields.get("awsaccesskeyid", "")
-        given = fields["signature"]
+        signature = fields["signature"]
 
         def sign(secret: str) -> bytes:
             return sign_v2(secret, policy)
-    elif "signature" not in fields and (
-        fields.get("awsaccesskeyid") or fields.get("x-amz-credential")
-    ):
+    elif "signature" not in fields and names_access_key:
         name = "X-Amz-Signature" if "x-amz-credential" in fields else "Signature"
         raise S3Error("InvalidArgument", f"Bucket POST must contain a field named '{name}'.")
     else:
         return UNSIGNED, None
     if not policy:
         raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'policy'.")
-    known = await credentials.find(access_key, fields.get("x-amz-security-token", ""))
-    expected = sign(DUMMY_SECRET if known is None else known.secret)
-    equal = hmac.compare_digest(expected, given.encode())
-    if known is None:
+    credential = await credentials.find(access_key, fields.get("x-amz-security-token", ""))
+    expected = sign(DUMMY_SECRET if credential is None else credential.secret)
+    is_valid = hmac.compare_digest(expected, signature.encode())
+    if credential is None:
         raise unknown_access_key(access_key)
-    if not equal:
+    if not is_valid:
         raise S3Error(
             "SignatureDoesNotMatch",
             AWSAccessKeyId=access_key,
             StringToSign=policy,
-            SignatureProvided=given,
+            SignatureProvided=signature,
         )
     verified = Verified(
         access_key=access_key,
         payload=UNSIGNED_PAYLOAD,
         presigned=True,
-        signature=given,
+        signature=signature,
         is_form=True,
         region=region,
         amz_date=amz_date,
         scope=scope_text,
     )
-    return verified, known
+    return verified, credential
 
 
 def _signing_time(amz_date: str, day: str) -> str:
@@ -231,8 +228,9 @@ def _signing_time(amz_date: str, day: str) -> str:
 
 def _headers_of(fields: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     """Converts the fields of a form to PutObject headers. Raises S3Error."""
-    for name in filter(is_extension, fields):
-        raise S3Error("NotImplemented", f"The field {name} is not supported.")
+    for name in fields:
+        if is_extension(name):
+            raise S3Error("NotImplemented", f"The field {name} is not supported.")
     headers = {
         name: value
         for name, value in fields.items()

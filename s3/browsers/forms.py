@@ -77,9 +77,8 @@ class Form:
             return 0
         count = min(len(self._unread), len(buffer))
         buffer[:count] = self._unread[:count]
-        self._unread = self._unread[count:] or memoryview(
-            b""
-        )  # an empty slice would keep the piece
+        # An empty slice would keep the whole piece in memory.
+        self._unread = self._unread[count:] or memoryview(b"")
         return count
 
     async def _next_event(self, scratch: memoryview | None = None) -> _Event:

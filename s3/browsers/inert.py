@@ -80,7 +80,7 @@ def inert_headers(
     if is_object:
         kind = preview if preview in PREVIEW_TYPES else "application/octet-stream"
         return [*kept, *download_headers((key or "").rpartition("/")[2], kind)]
-    kept = [header for header in kept if not header[0].startswith(b"X-Stored-")]
+    kept = [(name, value) for name, value in kept if not name.startswith(b"X-Stored-")]
     return [*kept, *download_headers("response.xml", "application/xml")]
 
 

@@ -56,15 +56,14 @@ def check_policy(encoded: str, fields: Mapping[str, str], now: float) -> SizeRan
             case [str(operator), str(name), str(wanted)] if name.startswith("$"):
                 _check(operator.lower(), name[1:].lower(), wanted, fields, condition)
                 named.add(name[1:].lower())
-            case dict() if condition and all(
-                isinstance(value, str) for value in condition.values()
-            ):
+            case dict() if _has_only_texts(condition):
                 for name, wanted in condition.items():
                     _check("eq", name.lower(), wanted, fields, condition)
                     named.add(name.lower())
             case _:
                 raise _malformed(f"Invalid condition: {json.dumps(condition)}")
-    extra = [n for n in fields if n not in named | _EXEMPT_FIELDS and not n.startswith(_IGNORED)]
+    covered = named | _EXEMPT_FIELDS
+    extra = [name for name in fields if name not in covered and not name.startswith(_IGNORED)]
     if extra:
         raise _failure(f"Extra input fields: {', '.join(sorted(extra))}")
     return sizes
@@ -78,6 +77,10 @@ def _parse(encoded: str) -> dict[str, Any]:
     if not isinstance(document, dict):
         raise _malformed("Invalid JSON.")
     return document
+
+
+def _has_only_texts(condition: Mapping[str, object]) -> bool:
+    return bool(condition) and all(isinstance(value, str) for value in condition.values())
 
 
 def _size(value: object) -> int:

@@ -74,9 +74,10 @@ class ConnectionBody:
             self.wants_continue = False
         if self._chunked:
             return await self._read_chunked(buffer)
-        connection = self._connection
         part = buffer[: self._left]
-        count = connection.take_received(part) or await connection.receive_into(part, len(part))
+        count = self._connection.take_received(part)
+        if not count:
+            count = await self._connection.receive_into(part, len(part))
         if not count:
             raise BodyError("the client closed the connection before the end of the body")
         self._left -= count
@@ -87,7 +88,7 @@ class ConnectionBody:
     async def _read_chunked(self, buffer: memoryview) -> int:
         while not self._chunk:
             self._events += 1
-            if not self._events % _EVENTS_PER_TURN:
+            if self._events % _EVENTS_PER_TURN == 0:
                 await wait_for_turn()
             try:
                 event = self._parser.next_event()

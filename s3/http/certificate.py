@@ -94,10 +94,10 @@ class Certificate:
         warned: dt.date | None = None
         while True:
             today = dt.datetime.fromtimestamp(self._now(), dt.UTC)
-            left = (self._loaded.expires - today).days
-            if left < _WARN_DAYS and warned != today.date():
+            days_left = (self._loaded.expires - today).days
+            if days_left < _WARN_DAYS and warned != today.date():
                 warned = today.date()
-                self._emit(CertificateExpires(str(self._certificate), left))
+                self._emit(CertificateExpires(str(self._certificate), days_left))
             await trio.sleep(_POLL_SECONDS)
             async with self._reading:
                 await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
@@ -123,12 +123,12 @@ class Certificate:
             self._emit(CertificateRead(str(self._certificate), str(self._loaded.expires)))
 
     def _stat_files(self) -> tuple[tuple[int, int, int], ...]:
-        found = []
+        stats = []
         for path in (self._certificate, self._key):
             with suppress(OSError):
                 stat = path.stat()
-                found.append((stat.st_mtime_ns, stat.st_size, stat.st_ino))
-        return tuple(found)
+                stats.append((stat.st_mtime_ns, stat.st_size, stat.st_ino))
+        return tuple(stats)
 
     def _load(self, pem: PemFiles | None = None) -> _Loaded:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

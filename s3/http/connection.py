@@ -105,12 +105,14 @@ class Connection:
             return False
         self.requests += 1
         head, parser = parse_head(raw, self.remote, self._tls)
-        self._head = head = self._resolve(head)
+        head = self._resolve(head)
+        self._head = head
         self.is_download = False
         with self._admit(head):
             return await self._answer(head, parser)
 
     async def _answer(self, head: RequestHead, parser: h11.Connection) -> bool:
+        """Calls the handler and sends its response. Returns whether the connection can be reused."""
         body = ConnectionBody(self, head, parser)
         if body.wants_continue and body.is_read:
             # The body is empty, but without "100 Continue" botocore misreads the next response on the connection.
@@ -118,7 +120,8 @@ class Connection:
         self._begin_phase(busy=True, handling=True)
         response = await self._handler.handle(head, body)
         self._begin_phase(busy=True, handling=False)
-        keep = not (response.close or self.closing) and body.is_worth_reading and _keeps_alive(head)
+        must_close = response.close or self.closing
+        keep = not must_close and body.is_worth_reading and _keeps_alive(head)
         self.is_download = head.method == "GET" and response.status < 300
         early = self._early
         self._early = None
@@ -127,10 +130,7 @@ class Connection:
         try:
             if early is not None and early.has_begun:
                 keep = keep and early.is_chunked
-                unsent = self._early_unsent
-                self._early_unsent = b""
-                await self._send(unsent + early.finish(response))
-                self._sent = len(response.body) if isinstance(response.body, bytes) else 0
+                await self._finish_early(early, response)
             else:
                 await self._respond(head, response, keep=keep)
             is_complete = True
@@ -148,12 +148,17 @@ class Connection:
         if keep and not body.is_read:
             await body.skip()
         self._begin_phase(busy=False, handling=False)
+        if not keep:
+            await self._wait_before_closing(body, is_streamed=is_streamed)
+        return keep
+
+    async def _wait_before_closing(self, body: ConnectionBody, *, is_streamed: bool) -> None:
+        """Keeps the socket open after the last response for as long as closing it could destroy that response."""
         if not body.is_read:
             await self._linger()
-        elif is_streamed and not (keep or self.closing):
+        elif is_streamed and not self.closing:
             # Megabytes may still be queued, and the kernel would drop them from a closed socket if the client pauses.
             await self._linger(longest=math.inf, quiet=math.inf, most=MAX_HEAD_BYTES)
-        return keep
 
     def is_read_abandoned(self) -> bool:
         """Returns whether the handler works on a GET or HEAD whose client has gone."""
@@ -189,8 +194,10 @@ class Connection:
         """Sends more of an early response, if there is one, without blocking. Errors surface when the response ends."""
         if self._early is not None:
             with suppress(BodyError):
-                unsent = self._early_unsent = self._early_unsent or self._early.more(now)
-                self._early_unsent = unsent[self._client.send_some([unsent]) :]
+                if not self._early_unsent:
+                    self._early_unsent = self._early.more(now)
+                count = self._client.send_some([self._early_unsent])
+                self._early_unsent = self._early_unsent[count:]
 
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
         if busy != self.busy:
@@ -203,6 +210,7 @@ class Connection:
             self.progress.restart(math.inf if handling else self.since)
 
     async def _receive_head(self) -> bytes | None:
+        """Returns the next head with its empty line, or None if the client has closed the stream. Raises HeadError."""
         # A client may pipeline many requests, so let other tasks run between them.
         if self._pending:
             await trio.lowlevel.checkpoint()
@@ -279,8 +287,10 @@ class Connection:
         body = response.body
         if isinstance(body, bytes):
             start = response_head(head.http_version, response, len(body), keep=keep)
-            await self._send(start if head.method == "HEAD" else start + body)
-            self._sent = 0 if head.method == "HEAD" else len(body)
+            if head.method == "HEAD":
+                body = b""
+            await self._send(start + body)
+            self._sent = len(body)
             return
         try:
             if response.length is None:
@@ -303,6 +313,13 @@ class Connection:
         finally:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
                 await body.aclose()
+
+    async def _finish_early(self, early: EarlyResponse, response: Response) -> None:
+        """Sends the result of a request whose status and headers the client has got already."""
+        unsent = self._early_unsent
+        self._early_unsent = b""
+        await self._send(unsent + early.finish(response))
+        self._sent = len(response.body) if isinstance(response.body, bytes) else 0
 
     async def _stream(self, head: RequestHead, response: Response, body: Reader) -> None:
         """Sends a body of unknown length as its pieces appear, until it ends or the server stops."""
@@ -353,7 +370,7 @@ class Connection:
         count = self._client.send_some(pending)
         _remove_sent(pending, count)
         count -= len(start)
-        if count < 0:
+        if count < 0:  # the rest of `start` cannot be given back to the body
             await self._send(pending.pop(0))
         body.give_back(pending)
         return max(0, count)
@@ -388,4 +405,6 @@ def _broken(head: RequestHead, response: Response, error: Exception) -> Response
 
 def _keeps_alive(head: RequestHead) -> bool:
     option = (head.headers.raw(b"connection") or b"").lower()
-    return option != b"close" if head.http_version == "1.1" else option == b"keep-alive"
+    if head.http_version == "1.1":
+        return option != b"close"
+    return option == b"keep-alive"

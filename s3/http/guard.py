@@ -96,10 +96,10 @@ def check_head(head: bytes) -> CheckedHead:
     framing: list[tuple[bytes, bytes]] = []
     framing_lines = [request_line]
     for line in lines[1:-2]:
-        found = _HEADER.fullmatch(line)
-        if found is None:
+        match = _HEADER.fullmatch(line)
+        if match is None:
             raise HeadError(400, "InvalidRequest", "a header line is malformed")
-        header = found[1].lower(), found[2].rstrip(b" \t")
+        header = match[1].lower(), match[2].rstrip(b" \t")
         headers.append(header)
         if header[0] in _FRAMING:
             framing.append(header)
@@ -109,26 +109,31 @@ def check_head(head: bytes) -> CheckedHead:
     if hosts > 1 or (hosts == 0 and request_line.endswith(b"1.1")):
         raise HeadError(400, "InvalidRequest", "exactly one Host header is needed")
     if authority is not None:  # it replaces the Host header (RFC 9112, 3.2.2)
-        headers = [(b"host", authority), *(header for header in headers if header[0] != b"host")]
+        others = [(name, value) for name, value in headers if name != b"host"]
+        headers = [(b"host", authority), *others]
     return CheckedHead(headers, b"\r\n".join((*framing_lines, b"", b"")))
 
 
 def is_header(name: bytes, value: bytes) -> bool:
     """Returns whether a request could carry this header (RFC 9110, section 5)."""
-    found = _HEADER.fullmatch(b"%b:%b" % (name, value))
-    return found is not None and found[1] == name
+    match = _HEADER.fullmatch(b"%b:%b" % (name, value))
+    return match is not None and match[1] == name
 
 
 def _check_request_line(line: bytes) -> tuple[bytes, bytes | None]:
     """Returns the line with its target in ASCII origin form, and the authority if the target was an absolute URL."""
-    found = _REQUEST_LINE.fullmatch(line)
-    if found is None:
+    match = _REQUEST_LINE.fullmatch(line)
+    if match is None:
         raise HeadError(400, "InvalidURI", "the request line is malformed")
-    method, authority, target, version = found.groups()
-    if not target.startswith(b"/") and (target == b"*") == (authority is not None):
+    method, authority, target, version = match.groups()
+    if authority is None:
+        is_valid = target.startswith(b"/") or target == b"*"
+    else:
+        is_valid = target != b"*"
+        if not target.startswith(b"/"):  # the path of an absolute URL may be empty
+            target = b"/" + target
+    if not is_valid:
         raise HeadError(400, "InvalidURI", "the request line is malformed")
-    if authority is not None and not target.startswith(b"/"):
-        target = b"/" + target
     if not target.isascii():  # simple clients send keys as raw UTF-8
         target = quote_from_bytes(target, safe=string.punctuation).encode()
     line = b" ".join((method, target, version))

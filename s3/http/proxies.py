@@ -91,17 +91,20 @@ class TrustedProxies:
 
 def _from_the_right(header: str | None) -> list[str]:
     """Splits a list at every comma, so that an open quote of the client cannot swallow what a proxy has appended."""
-    return [item.strip() for item in header.split(",")[: -_MAX_HOPS - 1 : -1]] if header else []
+    if not header:
+        return []
+    last_hops = header.split(",")[-_MAX_HOPS:]
+    return [hop.strip() for hop in reversed(last_hops)]
 
 
 def _parse_element(element: str) -> dict[str, str]:
     """Parses the `for`, `proto` and `host` of one element of Forwarded (RFC 7239, 4). Raises HeadError."""
     hop: dict[str, str] = {}
     for pair in filter(None, map(str.strip, element.split(";"))):
-        found = _PAIR.fullmatch(pair)
-        if found is None or found[1].lower() in hop:
+        match = _PAIR.fullmatch(pair)
+        if match is None or match[1].lower() in hop:
             raise _refusal("the Forwarded header is malformed")
-        hop[found[1].lower()] = found[2] or found[3] or ""
+        hop[match[1].lower()] = match[2] or match[3] or ""
     parsers: dict[str, Callable[[str], str]] = {
         "for": _parse_address,
         "proto": str.lower,
@@ -112,9 +115,11 @@ def _parse_element(element: str) -> dict[str, str]:
 
 def _parse_address(node: str) -> str:
     """Returns the normal form of an address that may have brackets and a port (RFC 7239, 6)."""
-    found = _WITH_PORT.fullmatch(node)
+    if with_port := _WITH_PORT.fullmatch(node):
+        node = with_port[1] or with_port[2]
+    without_zone = node.partition("%")[0]
     try:
-        address = ipaddress.ip_address((found[1] or found[2] if found else node).partition("%")[0])
+        address = ipaddress.ip_address(without_zone)
     except ValueError:
         return UNKNOWN_CLIENT
     return str(getattr(address, "ipv4_mapped", None) or address)

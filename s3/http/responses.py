@@ -5,7 +5,10 @@ from http import HTTPStatus
 
 from s3.protocol.messages import BodyError, EarlyStart, Response
 
-_STATUS_LINES = {s.value: b"HTTP/1.1 %d %s" % (s.value, s.phrase.encode()) for s in HTTPStatus}
+_STATUS_LINES = {
+    status.value: b"HTTP/1.1 %d %s" % (status.value, status.phrase.encode())
+    for status in HTTPStatus
+}
 LAST_CHUNK = b"0\r\n\r\n"
 
 
@@ -77,7 +80,9 @@ class EarlyResponse:
         if not self.is_chunked:
             return rest
         late = [
-            h for h in response.headers if h[0].startswith(b"x-amz-") and h not in self._headers
+            (name, value)
+            for name, value in response.headers
+            if name.startswith(b"x-amz-") and (name, value) not in self._headers
         ]
         return rest + _section([b"0", *map(b": ".join, late)])
 
@@ -88,6 +93,7 @@ class EarlyResponse:
 def _section(lines: Sequence[bytes]) -> bytes:
     """Joins lines, and ends them with an empty one. Raises BodyError if one of them would split the response."""
     section = b"\r\n".join((*lines, b"", b""))
-    if not section.count(b"\r") == section.count(b"\n") == len(lines) + 1 or b"\0" in section:
+    has_only_own_breaks = section.count(b"\r") == section.count(b"\n") == len(lines) + 1
+    if not has_only_own_breaks or b"\0" in section:
         raise BodyError("a header value of the response would split it")
     return section

@@ -170,7 +170,7 @@ class HttpServer:
                     if is_intruder(client):
                         client.close()
                         continue
-                    # sets TCP_NODELAY
+                    # SocketStream is used only because it sets TCP_NODELAY.
                     sock = trio.SocketStream(trio.socket.from_stdlib_socket(client)).socket
                     if not self._admit(sock, connections):
                         break
@@ -205,11 +205,10 @@ class HttpServer:
             self._counts.add(group, -1)
             sock.close()
             return not is_full
-        client = (
-            ClientSocket(sock)
-            if self._certificate is None
-            else TlsClientSocket(sock, self._certificate.context)
-        )
+        if self._certificate is None:
+            client = ClientSocket(sock)
+        else:
+            client = TlsClientSocket(sock, self._certificate.context)
         note_idle = partial(self._idle.note, group)
         connection = Connection(
             client, self._handler, remote, self._emit, self._resolve, note_idle, self._admit_request
@@ -278,12 +277,8 @@ class HttpServer:
 
 
 def _enforce_time_limits(connection: Connection, settings: ServerSettings, now: float) -> None:
+    """Closes a connection whose client has exceeded the time limit of its current phase."""
     spent = now - connection.since
-    pause, setting = (
-        (settings.download_pause_seconds, "s3.download_pause_seconds")
-        if connection.is_download
-        else (settings.upload_pause_seconds, "s3.upload_pause_seconds")
-    )
     if connection.reading_head:
         if spent > settings.head_seconds:
             connection.scope.cancel()
@@ -299,6 +294,12 @@ def _enforce_time_limits(connection: Connection, settings: ServerSettings, now: 
         if not (connection.is_download and connection.progress.has_unsent):
             connection.scope.cancel()
             return
+    if connection.is_download:
+        pause = settings.download_pause_seconds
+        setting = "s3.download_pause_seconds"
+    else:
+        pause = settings.upload_pause_seconds
+        setting = "s3.upload_pause_seconds"
     if connection.progress.is_too_slow(pause, settings.rate_bytes):
         connection.disconnect_slow_client(
             f"the client moved less than {settings.rate_bytes} bytes in {pause:g} s ({setting})"

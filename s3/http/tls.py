@@ -112,9 +112,12 @@ class TlsClientSocket(ClientSocket):
                     raise connection_lost(error) from error
                 filled += count
                 self._has_ended = not count
-            elif is_last or (data := self._read()) is None:
+            elif is_last:
                 break
             else:
+                data = self._read()
+                if data is None:
+                    break
                 self._incoming.write(data)
                 self._has_ended = not data
                 received += len(data)

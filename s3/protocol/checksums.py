@@ -113,13 +113,13 @@ class ExpectedChecksum(msgspec.Struct, frozen=True):
 
 def algorithm_named(name: str) -> Algorithm:
     """Returns the algorithm with this name. Raises S3Error if it is unknown."""
-    found = ALGORITHMS.get(name.upper())
-    if found is None:
+    algorithm = ALGORITHMS.get(name.upper())
+    if algorithm is None:
         raise S3Error(
             "InvalidRequest",
             "Checksum algorithm provided is unsupported. Please try again with any of the valid types.",
         )
-    return found
+    return algorithm
 
 
 def announced_checksum(headers: Headers) -> ExpectedChecksum | None:

@@ -184,9 +184,9 @@ def parse_document(data: bytes, root: str, schema: ElementSchema | None = None) 
         S3Error: NotImplemented for an element of S3 that is not supported. MalformedXML for invalid XML, an unknown
             element, a repeated one that may occur only once, or text between elements.
     """
-    found = parse_xml(data, root)
-    _check(found, schema or SCHEMAS[root])
-    return found
+    document = parse_xml(data, root)
+    _check(document, schema or SCHEMAS[root])
+    return document
 
 
 def _check(node: Element, schema: ElementSchema) -> None:
@@ -194,17 +194,17 @@ def _check(node: Element, schema: ElementSchema) -> None:
         raise S3Error("MalformedXML", f"{node.name} must not contain text.")
     seen = set()
     for child in node.children:
-        known = schema.children.get(child.name)
-        if known is None:
+        child_schema = schema.children.get(child.name)
+        if child_schema is None:
             raise S3Error("MalformedXML", f"{child.name} is not an element of {node.name}.")
-        if not known.is_supported:
-            message = f"{child.name} in {node.name} is not supported. {known.advice}"
+        if not child_schema.is_supported:
+            message = f"{child.name} in {node.name} is not supported. {child_schema.advice}"
             raise S3Error("NotImplemented", message.rstrip())
-        if child.name in seen and not known.repeats:
+        if child.name in seen and not child_schema.repeats:
             raise S3Error("MalformedXML", f"{child.name} may occur only once in {node.name}.")
         seen.add(child.name)
-        if known.children or child.children:
-            _check(child, known)
+        if child_schema.children or child.children:
+            _check(child, child_schema)
 
 
 def parse_boolean(text: str | None, name: str, code: str = "MalformedXML") -> bool | None:

@@ -47,14 +47,14 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     condition: str | None = None  # the names of the request's precondition headers
 
 
-def subject_of(found: Route, headers: Headers) -> Subject:
+def subject_of(route: Route, headers: Headers) -> Subject:
     """Returns the subject of a routed request."""
     named = [name for name in _CONDITIONS if name.lower().encode() in headers]
     return Subject(
-        bucket=found.bucket,
-        key=None if found.key is None else found.key.decode(),
-        version=found.query.get("versionId"),
-        upload=found.query.get("uploadId"),
+        bucket=route.bucket,
+        key=None if route.key is None else route.key.decode(),
+        version=route.query.get("versionId"),
+        upload=route.query.get("uploadId"),
         condition=", ".join(named) or None,
     )
 

@@ -70,7 +70,8 @@ class Headers:
 
     def replacing(self, name: bytes, value: bytes) -> "Headers":
         """Returns a copy in which this is the only value of the header."""
-        return Headers([*(item for item in self.items if item[0] != name), (name, value)])
+        others = [header for header in self.items if header[0] != name]
+        return Headers([*others, (name, value)])
 
     def __contains__(self, name: bytes) -> bool:
         return name in self._index
@@ -112,9 +113,9 @@ class RequestHead(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         Signatures, routing and operations all read these pairs, so that no spelling of a query can mean one thing to
         the verifier and another to the operation. A plus is a space; bytes that are not UTF-8 become surrogates.
         """
-        items = (item.partition(b"=") for item in self.query.split(b"&") if item)
+        fields = (field.partition(b"=") for field in self.query.split(b"&") if field)
         return tuple(
-            (_decode_parameter(name), _decode_parameter(value)) for name, _, value in items
+            (_decode_parameter(name), _decode_parameter(value)) for name, _, value in fields
         )
 
     @property

@@ -28,8 +28,8 @@ from s3.protocol.messages import Headers, http_date
 def etags(header: str) -> list[str]:
     """Splits a list of ETags, and removes their quotes and any W/ prefix. "*" is returned unchanged."""
     tags = []
-    for item in header.split(","):
-        tag = item.strip()
+    for member in header.split(","):
+        tag = member.strip()
         tags.append(tag.removeprefix("W/").strip('"'))
     return tags
 
@@ -51,33 +51,36 @@ def check_read(headers: Headers, version: Version, now: float, *, prefix: bytes 
     """
     if headers.are_plain:
         return
-    etag = version.etag
-    if_match = headers.get(prefix + b"if-match")
-    if if_match is not None:
-        if "*" not in (tags := etags(if_match)) and etag not in tags:
+    # In both pairs of headers, the one with ETags takes precedence over the one with a date.
+    if (tags := headers.get(prefix + b"if-match")) is not None:
+        if not _is_listed(version, tags):
             raise S3Error("PreconditionFailed", Condition="If-Match")
-    else:
-        since = headers.get(prefix + b"if-unmodified-since")
-        seconds = http_seconds(since) if since is not None else None
+    elif (date := headers.get(prefix + b"if-unmodified-since")) is not None:
+        seconds = http_seconds(date)
         if seconds is not None and _is_modified(version, seconds):
             raise S3Error("PreconditionFailed", Condition="If-Unmodified-Since")
-    none_match = headers.get(prefix + b"if-none-match")
-    changed: str | None = None
-    if none_match is not None:
-        if "*" in (tags := etags(none_match)) or etag in tags:
-            changed = "If-None-Match"
-    else:
-        since = headers.get(prefix + b"if-modified-since")
-        seconds = http_seconds(since) if since is not None else None
+    is_copy = prefix != b""
+    if (tags := headers.get(prefix + b"if-none-match")) is not None:
+        if _is_listed(version, tags):
+            raise _unchanged_error("If-None-Match", is_copy=is_copy)
+    elif (date := headers.get(prefix + b"if-modified-since")) is not None:
+        seconds = http_seconds(date)
         # A date in the future is invalid (RFC 2616, 14.25), since a wrong clock may have given it to other content.
         # A copy still honours such a date, because refusing the copy cannot leave stale content in a cache.
-        latest = math.inf if prefix else now + MAX_SKEW_MS / 1000
+        latest = math.inf if is_copy else now + MAX_SKEW_MS / 1000
         if seconds is not None and seconds <= latest and not _is_modified(version, seconds):
-            changed = "If-Modified-Since"
-    if changed is not None:
-        if prefix:
-            raise S3Error("PreconditionFailed", Condition=changed)
-        raise S3Error("NotModified")
+            raise _unchanged_error("If-Modified-Since", is_copy=is_copy)
+
+
+def _is_listed(version: Version, header: str) -> bool:
+    tags = etags(header)
+    return "*" in tags or version.etag in tags
+
+
+def _unchanged_error(condition: str, *, is_copy: bool) -> S3Error:
+    if is_copy:
+        return S3Error("PreconditionFailed", Condition=condition)
+    return S3Error("NotModified")
 
 
 def applicable_range(headers: Headers, version: Version) -> str | None:
@@ -98,7 +101,7 @@ def _is_modified(version: Version, since: float) -> bool:
     """Returns whether the version may be newer than content dated `since`. HTTP dates have whole seconds."""
     modified = version.mtime_ms // 1000
     misdated = version.misdated_ms // 1000
-    if since == modified != misdated:
+    if since == modified and since != misdated:
         return False
     return since < modified or 0 < since <= misdated
 

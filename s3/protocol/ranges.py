@@ -12,12 +12,12 @@ def parse_range(header: str | None, size: int) -> tuple[int, int] | None:
     """Returns the half-open byte range (start, stop), or None for the whole object. Raises S3Error (InvalidRange)."""
     if header is None:
         return None
-    found = _RANGE.fullmatch(header.strip().replace(" ", ""))
-    if found is None or found[0] == "bytes=-":
+    match = _RANGE.fullmatch(header.strip().replace(" ", ""))
+    if match is None or match[0] == "bytes=-":
         # Several ranges, other units or an empty range get status 200 and the whole object.
         return None
-    first = found[1]
-    last = found[2]
+    first = match[1]
+    last = match[2]
     if not first:
         length = int(last)
         if length == 0:
@@ -45,15 +45,15 @@ def unsatisfiable(header: str, size: int) -> S3Error:
 
 def parse_copy_range(header: str, size: int) -> tuple[int, int]:
     """Parses x-amz-copy-source-range to (start, stop). Raises S3Error unless both ends lie within the source."""
-    found = re.fullmatch(r"bytes=([0-9]{1,19})-([0-9]{1,19})", header)
-    if found is None:
+    match = re.fullmatch(r"bytes=([0-9]{1,19})-([0-9]{1,19})", header)
+    if match is None:
         raise invalid_argument(
             "x-amz-copy-source-range",
             header,
             "The x-amz-copy-source-range value must be of the form bytes=first-last",
         )
-    start = int(found[1])
-    stop = int(found[2]) + 1
+    start = int(match[1])
+    stop = int(match[2]) + 1
     if start >= stop or stop > size:
         raise S3Error("InvalidRange", RangeRequested=header, ActualObjectSize=size)
     return start, stop

@@ -101,12 +101,14 @@ class S3Router:
     def __init__(self, operations: Iterable[Routable]) -> None:
         self._by_address: dict[tuple[ResourceType, str, str], list[Routable]] = {}
         self._of_target = {target: set(names) for target, names in _UNSUPPORTED.items()}
-        for one in operations:
-            candidates = self._by_address.setdefault((one.target, one.query, one.method), [])
-            candidates.insert(0, one)
+        for operation in operations:
+            candidates = self._by_address.setdefault(
+                (operation.target, operation.query, operation.method), []
+            )
+            candidates.insert(0, operation)
             candidates.sort(key=lambda candidate: candidate.when is None)
-            if one.query:
-                self._of_target[one.target].add(one.query)
+            if operation.query:
+                self._of_target[operation.target].add(operation.query)
         self.subresources = frozenset[str]().union(*self._of_target.values())
 
     def route(self, head: RequestHead, base_domains: Sequence[str] = ()) -> Route:
@@ -133,14 +135,18 @@ class S3Router:
         is_service = target is ResourceType.SERVICE
         if is_plain_change and not is_service and any(map(self._changes_meaning, query.pairs)):
             return NOT_IMPLEMENTED
-        for one in self._by_address.get((target, subresource, method), ()):
-            if one.when is None or one.when(query, head.headers):
-                return one.name
+        for operation in self._by_address.get((target, subresource, method), ()):
+            if operation.when is None or operation.when(query, head.headers):
+                return operation.name
         if method == "POST" and target is ResourceType.BUCKET and not query.pairs:
             return POST_OBJECT
         if subresource or (method == "POST" and not is_service):
             return NOT_IMPLEMENTED
-        allowed = ", ".join(m for t, q, m in self._by_address if (t, q) == (target, ""))
+        allowed = ", ".join(
+            known_method
+            for known_target, known_subresource, known_method in self._by_address
+            if known_target is target and not known_subresource
+        )
         raise S3Error(
             "MethodNotAllowed",
             headers=((b"Allow", allowed.encode()),),

@@ -29,7 +29,11 @@ def _amz(*names: str) -> frozenset[str]:
 BODY_CHECKSUMS = frozenset(algorithm.header.decode() for algorithm in ALGORITHMS.values())
 ETAG_CONDITIONS = frozenset({"if-match", "if-none-match"})
 GRANTS = _amz(
-    "acl", *(f"grant-{p}" for p in ("full-control", "read", "read-acp", "write", "write-acp"))
+    "acl",
+    *(
+        f"grant-{permission}"
+        for permission in ("full-control", "read", "read-acp", "write", "write-acp")
+    ),
 )
 _CUSTOMER_KEY = [
     f"server-side-encryption-customer-{name}" for name in ("algorithm", "key", "key-md5")
@@ -58,7 +62,7 @@ COPY_SOURCE = _amz(
     "copy-source-if-none-match",
     "copy-source-if-unmodified-since",
     "source-expected-bucket-owner",
-    *(f"copy-source-{n}" for n in _CUSTOMER_KEY),
+    *(f"copy-source-{name}" for name in _CUSTOMER_KEY),
 )
 # The AWS Common Runtime splits a large PUT or copy into an upload, and repeats these with all of its requests. The
 # copied parts and the completion evaluate them.
@@ -119,20 +123,26 @@ _DEFAULT_VALUES = frozenset({b"", b"false"})
 _DEFAULT_HEADERS = frozenset({(b"x-amz-bucket-namespace", b"global")})
 
 _EXTENSION_PREFIXES = (
+    # MinIO
     "x-minio-",
     "minio-",
     "x-amz-meta-snowball-auto-extract",
-    "x-amz-meta-minio-snowball-",  # MinIO
+    "x-amz-meta-minio-snowball-",
+    # Ceph
     "x-rgw-",
-    "rgwx-",  # Ceph
-    "x-goog-",  # Google Cloud Storage
+    "rgwx-",
+    # Google Cloud Storage
+    "x-goog-",
+    # Cloudflare R2
     "cf-copy-destination-",
-    "cf-create-bucket-",  # Cloudflare R2
+    "cf-create-bucket-",
+    # OpenStack Swift
     "x-delete-after",
     "x-delete-at",
     "x-object-manifest",
     "x-object-meta-",
-    "x-symlink-",  # OpenStack Swift
+    "x-symlink-",
+    # Other servers
     "x-bz-",
     "x-cos-",
     "x-emc-",
@@ -161,29 +171,33 @@ _HARMLESS_PREFIXES = (
 )
 _EXTENSION_PARAMETERS = frozenset(
     {
+        # MinIO
         "events",
         "lambdaArn",
         "replication-check",
         "replication-metrics",
-        "replication-reset",  # MinIO
+        "replication-reset",
         "replication-reset-status",
+        # Ceph
         "append",
         "bulk-delete",
         "extract-archive",
         "layout",
         "mdsearch",
-        "usage",  # Ceph
+        "usage",
+        # Google Cloud Storage
         "billing",
         "compose",
         "defaultObjectAcl",
         "encryptionConfig",
         "generation",
-        "ifGenerationMatch",  # Google
+        "ifGenerationMatch",
         "ifMetagenerationMatch",
         "storageClass",
         "websiteConfig",
+        # Alibaba OSS
         "objectMeta",
-        "symlink",  # Alibaba OSS
+        "symlink",
     }
 )
 
@@ -201,18 +215,27 @@ def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
     """
     is_change = head.method not in {"GET", "HEAD"}
     if not head.headers.are_plain:
-        for raw_name, value in head.headers.items:
-            name = raw_name.decode("latin-1")
-            if name in accepted or name in _ACCEPTED_EVERYWHERE:
-                continue
-            is_refused = is_extension(name) or (is_change and _is_feature(name, accepted))
-            if is_refused and not _is_default(raw_name, value):
-                message = f"The header {name} is not supported for this operation."
-                code = "InvalidRequest" if name.startswith("x-amz-checksum-") else "NotImplemented"
-                raise S3Error(code, message, Header=name)
-        if is_change and _claims_replica(head):
-            message = f"The header {_REPLICATION_STATUS} cannot mark a change as replicated."
-            raise S3Error("NotImplemented", message, Header=_REPLICATION_STATUS)
+        _refuse_headers(head, accepted, is_change=is_change)
+    if head.parameters:
+        _refuse_parameters(head, accepted, is_change=is_change)
+
+
+def _refuse_headers(head: RequestHead, accepted: frozenset[str], *, is_change: bool) -> None:
+    for raw_name, value in head.headers.items:
+        name = raw_name.decode("latin-1")
+        if name in accepted or name in _ACCEPTED_EVERYWHERE:
+            continue
+        is_refused = is_extension(name) or (is_change and _is_feature(name, accepted))
+        if is_refused and not _is_default(raw_name, value):
+            message = f"The header {name} is not supported for this operation."
+            code = "InvalidRequest" if name.startswith("x-amz-checksum-") else "NotImplemented"
+            raise S3Error(code, message, Header=name)
+    if is_change and _claims_replica(head):
+        message = f"The header {_REPLICATION_STATUS} cannot mark a change as replicated."
+        raise S3Error("NotImplemented", message, Header=_REPLICATION_STATUS)
+
+
+def _refuse_parameters(head: RequestHead, accepted: frozenset[str], *, is_change: bool) -> None:
     is_presigned = any(name in {"Signature", "X-Amz-Signature"} for name, _ in head.parameters)
     for name, text in head.parameters:
         if name in accepted and not name.startswith("x-"):

@@ -107,10 +107,13 @@ def parse_xml(data: bytes, root: str | None) -> Element:
         if len(stack) >= MAX_DEPTH or max(element_count, attribute_count) > MAX_ELEMENTS:
             raise S3Error("MalformedXML")
         # <Filter Prefix="logs/"/> must not be read as an empty filter. Only a grantee has a type.
-        if any(one not in {"xmlns", "type"} and ":" not in one for one in attributes):
+        if any(
+            attribute not in {"xmlns", "type"} and ":" not in attribute for attribute in attributes
+        ):
             raise S3Error("MalformedXML")
         node = Element(name.rpartition(":")[2])
-        (stack[-1][0].children if stack else top).append(node)
+        siblings = stack[-1][0].children if stack else top
+        siblings.append(node)
         stack.append((node, []))
 
     def end(_name: str) -> None:

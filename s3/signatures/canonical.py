@@ -62,7 +62,8 @@ def canonical_variants(head: RequestHead, signed: _Signed) -> Iterator[str]:
         yield canonical_request(heads[-1], signed)
     # Go's url.Values, and so mc, sorts parameters by name alone.
     if len(dict(head.parameters)) < len(head.parameters):
-        yield from (canonical_request(one, signed, sort_values=False) for one in heads)
+        for variant in heads:
+            yield canonical_request(variant, signed, sort_values=False)
 
 
 def canonical_request(head: RequestHead, signed: _Signed, *, sort_values: bool = True) -> str:
@@ -72,7 +73,8 @@ def canonical_request(head: RequestHead, signed: _Signed, *, sort_values: bool =
         value = head.headers.raw(name.encode("latin-1", "replace"))
         if value is None:
             value = _restore_removed(name, head.headers) or b""
-        lines.append(f"{name}:{' '.join(value.decode('utf-8', 'surrogateescape').split())}\n")
+        words = value.decode("utf-8", "surrogateescape").split()
+        lines.append(f"{name}:{' '.join(words)}\n")
     return "\n".join(
         (
             head.method,
@@ -134,7 +136,9 @@ def canonical_query(parameters: Iterable[tuple[str, str]], *, sort_values: bool 
 
     Without `sort_values`, the values of a repeated parameter stay in the client's order.
     """
-    pairs = [(_encode(n), _encode(value)) for n, value in parameters if n != "X-Amz-Signature"]
+    pairs = [
+        (_encode(name), _encode(value)) for name, value in parameters if name != "X-Amz-Signature"
+    ]
     pairs.sort(key=None if sort_values else itemgetter(0))
     return "&".join(map("=".join, pairs))
 

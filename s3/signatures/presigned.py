@@ -38,7 +38,9 @@ def session_token_of(head: RequestHead) -> str:
     """Returns the session token of a request, from its header or its presigned URL, or "" if it has none."""
     token = head.headers.get(b"x-amz-security-token")
     if token is None and head.parameters:
-        token = next((v for name, v in head.parameters if name == "X-Amz-Security-Token"), None)
+        token = next(
+            (value for name, value in head.parameters if name == "X-Amz-Security-Token"), None
+        )
     return token or ""
 
 
@@ -52,20 +54,21 @@ def with_headers_of_query(head: RequestHead) -> RequestHead:
     by_version_4 = "X-Amz-Signature" in names
     if not by_version_4 and "Signature" not in names:
         return head
-    known = _VERSION_4 if by_version_4 else _VERSION_2
-    found = [
+    header_name = _VERSION_4 if by_version_4 else _VERSION_2
+    in_query = [
         (name.lower().encode(), value.encode("utf-8", "surrogateescape").strip(b" \t"))
         for name, value in sorted(head.parameters)  # the signature does not cover their order
-        if known.fullmatch(name.lower())
+        if header_name.fullmatch(name.lower())
     ]
-    if by_version_4 and _EMPTY_BODY_CHECKSUM in found:
-        found.remove(_EMPTY_BODY_CHECKSUM)
-    # Version 2 signs the resulting headers. Version 4 signs the parameters, so no header may override one.
-    for name, value in found if by_version_4 else ():
-        if name in head.headers and head.headers.get(name) != decode_header(value):
-            raise S3Error("InvalidArgument", f"The header {name.decode()} contradicts the URL.")
-    found = [(name, value) for name, value in found if name not in head.headers]
-    return replace(head, headers=_with_more(head.headers, found)) if found else head
+    if by_version_4:
+        if _EMPTY_BODY_CHECKSUM in in_query:
+            in_query.remove(_EMPTY_BODY_CHECKSUM)
+        # Version 2 signs the resulting headers. Version 4 signs the parameters, so no header may override one.
+        for name, value in in_query:
+            if name in head.headers and head.headers.get(name) != decode_header(value):
+                raise S3Error("InvalidArgument", f"The header {name.decode()} contradicts the URL.")
+    missing = [(name, value) for name, value in in_query if name not in head.headers]
+    return replace(head, headers=_with_more(head.headers, missing)) if missing else head
 
 
 def with_descriptions_of_query(headers: Headers, parameters: Sequence[tuple[str, str]]) -> Headers:
@@ -74,19 +77,19 @@ def with_descriptions_of_query(headers: Headers, parameters: Sequence[tuple[str,
     MinIO reads them in every upload, presigned or not. Raises S3Error if a value is not valid in a header.
     """
     is_version_2 = any(name == "Signature" for name, _ in parameters)  # its Expires ends the URL
-    found = {
+    in_query = {
         name.lower().encode(): value.encode("utf-8", "surrogateescape").strip(b" \t")
         for name, value in parameters
         if name.lower() in _DESCRIPTIONS and not (is_version_2 and name == "Expires")
     }
-    missing = [(name, value) for name, value in found.items() if name not in headers]
+    missing = [(name, value) for name, value in in_query.items() if name not in headers]
     return _with_more(headers, missing) if missing else headers
 
 
-def _with_more(headers: Headers, found: Sequence[tuple[bytes, bytes]]) -> Headers:
-    if not all(_VALUE.fullmatch(value) for _, value in found):
+def _with_more(headers: Headers, added: Sequence[tuple[bytes, bytes]]) -> Headers:
+    if not all(_VALUE.fullmatch(value) for _, value in added):
         raise S3Error(
             "InvalidArgument",
             "A header in the query has characters that are not allowed in headers.",
         )
-    return Headers((*headers.items, *found))
+    return Headers((*headers.items, *added))

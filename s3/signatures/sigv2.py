@@ -88,7 +88,8 @@ def parse_v2(head: RequestHead) -> SignedV2 | None:
     if not in_header and not in_query:
         return None
     by_version_4 = any(name == "X-Amz-Signature" for name, _ in pairs)
-    if len(head.headers.all(b"authorization")) + in_query + by_version_4 > 1:
+    signature_count = len(head.headers.all(b"authorization")) + int(in_query) + int(by_version_4)
+    if signature_count > 1:
         raise S3Error("InvalidArgument", "Only one auth mechanism allowed.")
     return _parse_query(pairs) if in_query else _parse_header(head)
 
@@ -106,9 +107,9 @@ def _parse_header(head: RequestHead) -> SignedV2:
 
 
 def _parse_query(pairs: Sequence[tuple[str, str]]) -> SignedV2:
-    found = [(name, value) for name, value in pairs if name in _IN_QUERY]
-    values = dict(found)
-    if len(found) != len(_IN_QUERY) or len(values) != len(_IN_QUERY):
+    given = [(name, value) for name, value in pairs if name in _IN_QUERY]
+    values = dict(given)
+    if len(given) != len(_IN_QUERY) or len(values) != len(_IN_QUERY):
         raise S3Error(
             "AccessDenied",
             "Query-string authentication requires the Signature, Expires and AWSAccessKeyId parameters.",
@@ -144,10 +145,10 @@ def verify_v2(
         )
     to_sign = _string_to_sign(head, signed.date, host_bucket)
     expected = sign(DUMMY_SECRET if secret is None else secret, to_sign)
-    equal = hmac.compare_digest(expected, signed.signature.encode("utf-8", "surrogateescape"))
+    is_valid = hmac.compare_digest(expected, signed.signature.encode("utf-8", "surrogateescape"))
     if secret is None:
         raise unknown_access_key(signed.access_key)
-    if not equal:
+    if not is_valid:
         raise S3Error(
             "SignatureDoesNotMatch",
             AWSAccessKeyId=signed.access_key,
@@ -175,9 +176,8 @@ def _check_time(head: RequestHead, signed: SignedV2, now: float) -> None:
 def _seconds(text: str) -> float:
     """Converts an HTTP or email date in any time zone to seconds since 1970. Raises S3Error."""
     try:
-        return datetime.strptime(
-            _GREENWICH.sub("+0000", text), "%a, %d %b %Y %H:%M:%S %z"
-        ).timestamp()
+        with_offset = _GREENWICH.sub("+0000", text)
+        return datetime.strptime(with_offset, "%a, %d %b %Y %H:%M:%S %z").timestamp()
     except ValueError:
         raise S3Error(
             "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header."

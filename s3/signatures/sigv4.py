@@ -123,10 +123,10 @@ def _parse_header(head: RequestHead, authorization: str, body_digest: str | None
         raise S3Error(
             "InvalidRequest", "Signature Version 4A is not supported: use AWS4-HMAC-SHA256."
         )
-    found = _AUTHORIZATION.fullmatch(authorization)
-    if found is None:
+    match = _AUTHORIZATION.fullmatch(authorization)
+    if match is None:
         raise S3Error("AuthorizationHeaderMalformed")
-    credential, signed_headers, signature = found.groups()
+    credential, signed_headers, signature = match.groups()
     amz_date = _date_of(head)
     if not _DATE.fullmatch(amz_date):
         raise S3Error(
@@ -204,14 +204,13 @@ def _parse_query(head: RequestHead) -> Signed:
     )
     is_sse_c = _CUSTOMER_ALGORITHM in names
     _check_signed_headers(head, names, _OF_CUSTOMER_KEY if is_sse_c else frozenset())
+    payload = head.headers.get(b"x-amz-content-sha256") or values.get("X-Amz-Content-Sha256")
     return Signed(
         scope=parse_scope(values["X-Amz-Credential"], "AuthorizationQueryParametersError"),
         amz_date=values["X-Amz-Date"],
         signed_headers=names,
         signature=values["X-Amz-Signature"],
-        payload=head.headers.get(b"x-amz-content-sha256")
-        or values.get("X-Amz-Content-Sha256")
-        or UNSIGNED_PAYLOAD,
+        payload=payload or UNSIGNED_PAYLOAD,
         presigned=True,
         expires=int(expires),
     )
@@ -221,18 +220,20 @@ def parse_scope(credential: str, code: str) -> Scope:
     """Parses the access key and the scope of a Credential. Raises S3Error with this code."""
     # An access key may contain slashes, but the last four components cannot.
     parts = credential.rsplit("/", 4)
-    if (
-        len(parts) != 5
-        or not parts[0]
-        or parts[4] != "aws4_request"
-        or not _DAY.fullmatch(parts[1])
-        or not _REGION.fullmatch(parts[2])
-    ):
+    is_well_formed = (
+        len(parts) == 5
+        and parts[0]
+        and _DAY.fullmatch(parts[1])
+        and _REGION.fullmatch(parts[2])
+        and parts[4] == "aws4_request"
+    )
+    if not is_well_formed:
         raise S3Error(
             code,
             'The Credential is mal-formed; expecting "<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request".',
         )
-    return Scope(access_key=parts[0], date=parts[1], region=parts[2], service=parts[3])
+    access_key, date, region, service, _ = parts
+    return Scope(access_key=access_key, date=date, region=region, service=service)
 
 
 def _parse_signed_headers(text: str, code: str) -> tuple[str, ...]:
@@ -286,13 +287,13 @@ def verify(
         signed.scope.region,
         service,
     )
-    equal = any(
+    is_valid = any(
         _has_signed(_string_to_sign(canonical, signed), key, signed)
         for canonical in canonical_variants(head, signed)
     )
     if secret is None:
         raise unknown_access_key(signed.scope.access_key)
-    if not equal:
+    if not is_valid:
         canonical = canonical_request(without_foreign_values(head), signed)
         to_sign = _string_to_sign(canonical, signed)
         raise S3Error(
@@ -444,9 +445,9 @@ def sign_request(
 ) -> list[tuple[bytes, bytes]]:
     """Returns the headers that sign a request."""
     extra = [(b"x-amz-date", amz_date.encode()), (b"x-amz-content-sha256", payload.encode())]
-    items: Mapping[bytes, bytes] = dict(head.headers.items) | dict(extra)
+    headers: Mapping[bytes, bytes] = dict(head.headers.items) | dict(extra)
     names = tuple(
-        sorted(name.decode() for name in items if name == b"host" or name.startswith(b"x-amz-"))
+        sorted(name.decode() for name in headers if name == b"host" or name.startswith(b"x-amz-"))
     )
     signed = Signed(
         scope=Scope(access_key=access_key, date=amz_date[:8], region=region, service="s3"),
@@ -456,7 +457,7 @@ def sign_request(
         payload=payload,
         presigned=False,
     )
-    whole = replace(head, headers=type(head.headers)(items.items()))
+    whole = replace(head, headers=Headers(headers.items()))
     key = signing_key(secret, amz_date[:8], region)
     to_sign = _string_to_sign(canonical_request(whole, signed), signed)
     signature = hmac.digest(key, to_sign.encode(), "sha256").hex()
