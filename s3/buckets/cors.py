@@ -32,13 +32,18 @@ class CorsRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     def allows(self, origin: str, method: str, headers: Sequence[str]) -> bool:
         """Returns whether a page from this origin may send a request with this method and these headers."""
-        if method not in self.methods or not any(_matches(p, origin) for p in self.origins):
+        if method not in self.methods:
+            return False
+        if not any(_matches(pattern, origin) for pattern in self.origins):
             return False
         if not headers or "*" in self.headers:
             return True
         allowed = {name.lower() for name in self.headers}
         patterns = [name for name in allowed if "*" in name]
-        return all(h in allowed or any(_matches(p, h) for p in patterns) for h in headers)
+        return all(
+            name in allowed or any(_matches(pattern, name) for pattern in patterns)
+            for name in headers
+        )
 
 
 def _matches(pattern: str, text: str) -> bool:
@@ -50,12 +55,12 @@ def _matches(pattern: str, text: str) -> bool:
 
 def parse_cors(body: bytes) -> tuple[CorsRule, ...]:
     """Parses the rules of a bucket. Raises S3Error."""
-    rules = tuple(
-        _parse_rule(node) for node in parse_document(body, "CORSConfiguration").all("CORSRule")
-    )
+    root = parse_document(body, "CORSConfiguration")
+    rules = tuple(_parse_rule(node) for node in root.all("CORSRule"))
     if not 1 <= len(rules) <= _MAX_RULES:
         raise S3Error("MalformedXML")
-    if sum("*" in h and h != "*" for rule in rules for h in rule.headers) > _MAX_HEADER_PATTERNS:
+    patterns = [name for rule in rules for name in rule.headers if "*" in name and name != "*"]
+    if len(patterns) > _MAX_HEADER_PATTERNS:
         raise S3Error(
             "InvalidRequest",
             f"At most {_MAX_HEADER_PATTERNS} AllowedHeader values can combine text with a wildcard.",
@@ -124,16 +129,16 @@ def cors_headers(
     if rule is None:
         return []
     everybody = "*" in rule.origins
-    made = [
+    fields = [
         (b"Access-Control-Allow-Origin", b"*" if everybody else origin.encode()),
         (b"Access-Control-Allow-Methods", ", ".join(rule.methods).encode()),
     ]
     if not everybody:
-        made.append((b"Access-Control-Allow-Credentials", b"true"))
+        fields.append((b"Access-Control-Allow-Credentials", b"true"))
     if headers:
-        made.append((b"Access-Control-Allow-Headers", ", ".join(headers).encode()))
+        fields.append((b"Access-Control-Allow-Headers", ", ".join(headers).encode()))
     if rule.exposed:
-        made.append((b"Access-Control-Expose-Headers", ", ".join(rule.exposed).encode()))
+        fields.append((b"Access-Control-Expose-Headers", ", ".join(rule.exposed).encode()))
     if rule.max_age is not None:
-        made.append((b"Access-Control-Max-Age", b"%d" % rule.max_age))
-    return made
+        fields.append((b"Access-Control-Max-Age", b"%d" % rule.max_age))
+    return fields

@@ -36,10 +36,14 @@ class BucketEncryption(msgspec.Struct, frozen=True, array_like=True):
         if not asked.algorithm:
             master = kms_key_name(self.key_id) if self.algorithm == KMS else ""
             chosen = Encryption(algorithm=self.algorithm, master=master)
-        wanted = parse_boolean(headers.get(BUCKET_KEY), BUCKET_KEY.decode(), "InvalidArgument")
-        if wanted and chosen.algorithm not in {AES256, KMS}:
+        wants_bucket_key = parse_boolean(
+            headers.get(BUCKET_KEY), BUCKET_KEY.decode(), "InvalidArgument"
+        )
+        if wants_bucket_key and chosen.algorithm not in {AES256, KMS}:
             raise S3Error("InvalidArgument", "A bucket key needs encryption by AES256 or aws:kms.")
-        if wanted or (wanted is None and self.bucket_key and chosen.algorithm == KMS):
+        if wants_bucket_key is None:
+            wants_bucket_key = self.bucket_key and chosen.algorithm == KMS
+        if wants_bucket_key:
             return msgspec.structs.replace(chosen, bucket_key=True)
         return chosen
 
@@ -73,33 +77,32 @@ def parse_bucket_encryption(body: bytes) -> BucketEncryption:
     rule = parse_document(body, "ServerSideEncryptionConfiguration").child("Rule")
     default = rule.child("ApplyServerSideEncryptionByDefault")
     types = rule.child("BlockedEncryptionTypes").children
-    found = BucketEncryption(
+    parsed = BucketEncryption(
         algorithm=default.get("SSEAlgorithm") or "",
         key_id=default.get("KMSMasterKeyID") or "",
         bucket_key=bool(parse_boolean(rule.get("BucketKeyEnabled"), "BucketKeyEnabled")),
         blocked=tuple(node.text.strip() for node in types),
     )
-    if not (found.algorithm or found.blocked) or not _BLOCKABLE.issuperset(found.blocked):
+    if not (parsed.algorithm or parsed.blocked) or not _BLOCKABLE.issuperset(parsed.blocked):
         raise S3Error("MalformedXML")
-    if len(set(found.blocked)) > 1:
+    if len(set(parsed.blocked)) > 1:
         raise S3Error("InvalidArgument", "NONE cannot be combined with another encryption type.")
-    if found.algorithm:
-        _check_algorithm(found.algorithm)
-    if found.key_id and found.algorithm != KMS:
+    if parsed.algorithm:
+        _check_algorithm(parsed.algorithm)
+    if parsed.key_id and parsed.algorithm != KMS:
         raise S3Error(
             "InvalidArgument",
             "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms",
         )
-    return found
+    return parsed
 
 
 def bucket_encryption_xml(rule: BucketEncryption) -> str:
     """Formats the content of the document that `parse_bucket_encryption` reads."""
     xml = ""
     if rule.algorithm:
-        default = element("SSEAlgorithm", rule.algorithm) + element(
-            "KMSMasterKeyID", rule.key_id or None
-        )
+        default = element("SSEAlgorithm", rule.algorithm)
+        default += element("KMSMasterKeyID", rule.key_id or None)
         xml += f"<ApplyServerSideEncryptionByDefault>{default}</ApplyServerSideEncryptionByDefault>"
     xml += element("BucketKeyEnabled", rule.bucket_key)
     if rule.blocked:

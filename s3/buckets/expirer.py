@@ -10,6 +10,7 @@ conditional on the exact version that was examined.
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from random import Random
+from typing import NamedTuple
 
 import attrs
 import msgspec
@@ -73,6 +74,14 @@ class ExpiryFailed(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
 
 
+class _Expired(NamedTuple):
+    """A version that a rule wants to remove."""
+
+    key: bytes
+    version: Version
+    is_current: bool
+
+
 class _ClockDoubtError(Exception):
     """The wall clock cannot be trusted to decide what has expired."""
 
@@ -116,15 +125,15 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             ahead_ms = self.clock_verdict().ahead_ms
             try:
                 if not await self.run_once():
-                    ahead_ms = None
-                left = day - self.now() % day
+                    ahead_ms = None  # any trust in the clock is then a reason to scan again
+                until_next_scan = day - self.now() % day
             except ClusterError as error:  # no quorum now
                 self.emit(ExpiryFailed(bucket="", reason=str(error)))
-                left = 0.0
+                until_next_scan = 0.0
             if ahead_ms == 0:
-                await trio.sleep(left)
+                await trio.sleep(until_next_scan)
             else:
-                with trio.move_on_after(left):  # quotas are still reviewed every day
+                with trio.move_on_after(until_next_scan):  # quotas are still reviewed every day
                     await self._wait_for_less_doubt(ahead_ms)
             await trio.sleep(day / 100 * self.rng.random())
 
@@ -189,16 +198,16 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         An imported version is older than its ballot. Its sender has chosen its date, so its predecessor is noncurrent
         only from its arrival. The exception is a migrated predecessor, whose history is taken over as it was.
         """
-        found = []
+        stored = []
         successor_arrived = 0.0
         for version in versions:
             arrived = self._date_of(version.mtime_ms, version.version_ballot.hlc)
             modified = version.mtime_ms / 1000 if version.is_imported else arrived
             is_migrated = version.is_imported and not version.is_replica
             kept_from = 0 if is_migrated else successor_arrived
-            found.append(replace(facts_of(version), modified=modified, kept_from=kept_from))
+            stored.append(replace(facts_of(version), modified=modified, kept_from=kept_from))
             successor_arrived = arrived
-        return found
+        return stored
 
     async def _read_again(self, bucket: Bucket) -> Bucket:
         """Returns the present record of a bucket. Raises NotFoundError if it was deleted.
@@ -223,9 +232,14 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             bucket = await self._read_again(bucket)
             rules = settings_of(bucket).lifecycle
             now = self._trusted_now()
-            whole = {key: its for key, its in keys if self._has_expired(rules, key, its, now)}
-            keys = [(key, versions) for key, versions in keys if key not in whole]
-            expired = await self._without_waiting(bucket, self._find_expired(rules, keys, now))
+            # Some rules remove a key with all its versions. The versions of all other keys expire one by one.
+            whole = {
+                key: versions
+                for key, versions in keys
+                if self._has_expired(rules, key, versions, now)
+            }
+            others = [(key, versions) for key, versions in keys if key not in whole]
+            expired = await self._without_waiting(bucket, self._find_expired(rules, others, now))
             removed += await self._remove_all(bucket, expired)
             removed += await self._remove_keys(bucket, whole)
             await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
@@ -238,30 +252,32 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         if not any(rule.all_versions or rule.marker_days for rule in rules):
             return False
         (current,) = self._facts_of(versions[:1])
-        return has_key_expired(
-            rules, key.decode(), current, now, self.settings.day_seconds
-        ) and all(
-            may_remove(decode(one.attributes).lock, now, may_bypass=False) for one in versions
-        )
+        if not has_key_expired(rules, key.decode(), current, now, self.settings.day_seconds):
+            return False
+        return all(_is_unlocked(version, now) for version in versions)
 
     async def _remove_keys(self, bucket: Bucket, keys: Mapping[bytes, Sequence[Version]]) -> int:
         """Removes all versions of these keys, and returns their number.
 
         The oldest go first, and a version that stays keeps the newer ones, so none ever becomes current again.
         """
-        listed = [(key, one, False) for key, versions in keys.items() for one in versions]
-        ready = {
-            (key, one.version_ballot) for key, one, _ in await self._without_waiting(bucket, listed)
-        }
+        listed = [
+            _Expired(key, version, is_current=False)
+            for key, versions in keys.items()
+            for version in versions
+        ]
+        replicated = await self._without_waiting(bucket, listed)
+        ready = {(expired.key, expired.version.version_ballot) for expired in replicated}
         removed = 0
 
         async def remove(key: bytes) -> None:
             nonlocal removed
             unchanged = HeadIs(version_ballot=keys[key][0].version_ballot)
             for version in reversed(keys[key]):
-                if (key, version.version_ballot) not in ready or not await self._delete(
-                    bucket, key, version, unchanged, version.version_id or NULL_VERSION
-                ):
+                if (key, version.version_ballot) not in ready:
+                    return
+                version_id = version.version_id or NULL_VERSION
+                if not await self._delete(bucket, key, version, unchanged, version_id):
                     return
                 removed += 1
 
@@ -273,26 +289,20 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         rules: Sequence[LifecycleRule],
         keys: Sequence[tuple[bytes, list[Version]]],
         now: float,
-    ) -> list[tuple[bytes, Version, bool]]:
-        """Returns (key, version, whether it is current) for each expired version of these keys."""
-        found = []
+    ) -> list[_Expired]:
+        """Returns the expired versions of these keys, except for those that Object Lock protects."""
+        expired = []
+        day_seconds = self.settings.day_seconds
         for key, versions in keys:
             stored = self._facts_of(versions)
-            positions = expired_versions(
-                rules, key.decode(), stored, now, self.settings.day_seconds
-            )
-            found += [
-                (key, versions[position], position == 0)
-                for position in positions
+            for index in expired_versions(rules, key.decode(), stored, now, day_seconds):
+                is_current = index == 0
                 # A lock does not protect the current version from expiring, since it only becomes noncurrent.
-                if not position
-                or may_remove(decode(versions[position].attributes).lock, now, may_bypass=False)
-            ]
-        return found
+                if is_current or _is_unlocked(versions[index], now):
+                    expired.append(_Expired(key, versions[index], is_current))
+        return expired
 
-    async def _without_waiting(
-        self, bucket: Bucket, expired: Sequence[tuple[bytes, Version, bool]]
-    ) -> list[tuple[bytes, Version, bool]]:
+    async def _without_waiting(self, bucket: Bucket, expired: Sequence[_Expired]) -> list[_Expired]:
         """Leaves out the versions that have yet to be replicated. All share one measurement of the queues."""
         measured: FeedBacklog | None = None
 
@@ -304,26 +314,27 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
                 )
             return measured
 
-        return [
-            (key, version, is_current)
-            for key, version, is_current in expired
-            if not awaits_replication(bucket, key, version)
-            and not await may_wait_from_earlier_rules(bucket, key, version, backlog)
-        ]
+        ready = []
+        for candidate in expired:
+            if awaits_replication(bucket, candidate.key, candidate.version):
+                continue
+            if await may_wait_from_earlier_rules(bucket, candidate.key, candidate.version, backlog):
+                continue
+            ready.append(candidate)
+        return ready
 
-    async def _remove_all(
-        self, bucket: Bucket, expired: Sequence[tuple[bytes, Version, bool]]
-    ) -> int:
+    async def _remove_all(self, bucket: Bucket, expired: Sequence[_Expired]) -> int:
         removed = 0
         waiting = iter(expired)
 
         async def work() -> None:
             nonlocal removed
             for key, version, is_current in waiting:
-                is_gone = await self._remove(bucket, key, version, is_current=is_current)
-                removed += is_gone  # separate from the await, since other tasks count too
+                if await self._remove(bucket, key, version, is_current=is_current):
+                    removed += 1
 
-        await run_together(*[work] * min(_CONCURRENCY, len(expired)))
+        workers = min(_CONCURRENCY, len(expired))
+        await run_together(*[work] * workers)
         return removed
 
     async def _remove(
@@ -334,7 +345,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         The version stays if it has changed since it was listed.
         """
         version_id: bytes | None = version.version_id or NULL_VERSION
-        head = (HeadIs if is_current else HeadIsNot)(version_ballot=version.version_ballot)
+        condition = HeadIs if is_current else HeadIsNot
+        head = condition(version_ballot=version.version_ballot)
         if is_current and not version.delete_marker:
             version_id = None  # in a versioned bucket, it becomes a noncurrent version
         return await self._delete(bucket, key, version, head, version_id)
@@ -381,9 +393,8 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
                 key = info.key.decode()
                 now = self._trusted_now()
                 begun = self._date_of(info.upload.mtime_ms, info.upload.created.hlc)
-                days = self.settings.day_seconds
-                default = self.settings.upload_days
-                if expired_upload(rules, key, begun, now, days, default):
+                day_seconds = self.settings.day_seconds
+                if expired_upload(rules, key, begun, now, day_seconds, self.settings.upload_days):
                     # It may have been completed or aborted meanwhile.
                     with self._passing_over(bucket, info.key), suppress(NotFoundError):
                         await self.objects.abort_upload(bucket, info.key, info.upload.upload_id)
@@ -392,3 +403,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
                 start = uploads[-1].key + b"\0"
             await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
         return removed
+
+
+def _is_unlocked(version: Version, now: float) -> bool:
+    return may_remove(decode(version.attributes).lock, now, may_bypass=False)

@@ -47,7 +47,9 @@ class ExtensionSetting(Generic[_T]):
         own = {} if value is None else {self._name: msgspec.msgpack.encode(value)}
 
         def change(settings: BucketSettings) -> BucketSettings:
-            others = {name: one for name, one in settings.extensions.items() if name != self._name}
+            others = {
+                name: stored for name, stored in settings.extensions.items() if name != self._name
+            }
             return msgspec.structs.replace(settings, extensions=others | own)
 
         return change

@@ -65,7 +65,9 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     @property
     def storage_classes(self) -> list[str]:
         """The tiers to which the rule moves versions."""
-        return [one.storage_class for one in (*self.transitions, *self.old_transitions)]
+        return [
+            transition.storage_class for transition in (*self.transitions, *self.old_transitions)
+        ]
 
     @property
     def expires_versions(self) -> bool:
@@ -116,14 +118,14 @@ def expiry(
     day_seconds: float = DAY_SECONDS,
 ) -> tuple[float, str] | None:
     """Returns when the current version of a key expires and the id of the rule, or None if it never does."""
-    found = []
+    deadlines = []
     for rule in rules:
         if rule.enabled and rule.is_about(key, version.size, version.tags):
             if rule.days is not None:
-                found.append((due_at(version.modified, rule.days, day_seconds), rule.rule_id))
+                deadlines.append((due_at(version.modified, rule.days, day_seconds), rule.rule_id))
             if rule.date is not None:
-                found.append((float(rule.date), rule.rule_id))
-    return min(found, default=None)
+                deadlines.append((float(rule.date), rule.rule_id))
+    return min(deadlines, default=None)
 
 
 def expired_versions(
@@ -134,29 +136,26 @@ def expired_versions(
     day_seconds: float,
 ) -> list[int]:
     """Returns the indexes of the expired versions of a key. `versions` is ordered newest first."""
-    found = []
     current = versions[0]
     if current.is_marker:
-        if len(versions) == 1 and any(
-            _drops_marker(r, key, current, now, day_seconds) for r in rules
-        ):
-            found.append(0)
+        # Removing a delete marker that hides other versions would make one of them current again.
+        has_expired = len(versions) == 1 and any(
+            _drops_marker(rule, key, current, now, day_seconds) for rule in rules
+        )
     else:
         due = expiry(rules, key, current, day_seconds)
-        if due is not None and due[0] <= now:
-            found.append(0)
+        has_expired = due is not None and due[0] <= now
+    expired = [0] if has_expired else []
     for index, version in enumerate(versions[1:], 1):
-        replaced = max(versions[index - 1].modified, version.kept_from)
-        if any(
-            rule.enabled
-            and rule.old_days is not None
-            and index > rule.old_kept
-            and rule.is_about(key, version.size, version.tags)
-            and due_at(replaced, rule.old_days, day_seconds) <= now
-            for rule in rules
-        ):
-            found.append(index)
-    return found
+        noncurrent_since = max(versions[index - 1].modified, version.kept_from)
+        for rule in rules:
+            if not rule.enabled or rule.old_days is None or index <= rule.old_kept:
+                continue
+            applies = rule.is_about(key, version.size, version.tags)
+            if applies and due_at(noncurrent_since, rule.old_days, day_seconds) <= now:
+                expired.append(index)
+                break
+    return expired
 
 
 def has_key_expired(
@@ -164,7 +163,10 @@ def has_key_expired(
 ) -> bool:
     """Returns whether all versions of a key are to be removed, which depends only on the current one."""
     for rule in rules:
-        days = rule.marker_days if current.is_marker else rule.all_versions and rule.days
+        if current.is_marker:
+            days = rule.marker_days
+        else:
+            days = rule.days if rule.all_versions else None
         is_due = days and due_at(current.modified, days, day_seconds) <= now
         if is_due and rule.enabled and rule.is_about(key, current.size, current.tags):
             return True
@@ -201,12 +203,12 @@ def upload_expiry(
     rules: Iterable[LifecycleRule], key: str, begun: float, day_seconds: float = DAY_SECONDS
 ) -> tuple[float, str] | None:
     """Returns when a rule aborts an incomplete upload and the id of that rule, or None if none does."""
-    found = [
+    deadlines = [
         (due_at(begun, rule.upload_days, day_seconds), rule.rule_id)
         for rule in rules
         if rule.enabled and rule.upload_days is not None and key.startswith(rule.prefix)
     ]
-    return min(found, default=None)
+    return min(deadlines, default=None)
 
 
 # -- XML
@@ -222,7 +224,8 @@ def parse_lifecycle(
     nodes = parse_document(body, "LifecycleConfiguration", schema).all("Rule")
     if not 1 <= len(nodes) <= _MAX_RULES:
         raise S3Error("MalformedXML")
-    rules = tuple((parse or parse_rule)(node, number) for number, node in enumerate(nodes, 1))
+    parse = parse or parse_rule
+    rules = tuple(parse(node, number) for number, node in enumerate(nodes, 1))
     for rule in rules:
         _refuse_ineffective(rule)
         _check_order(rule.transitions, rule.days, rule.date)
@@ -239,7 +242,9 @@ def parse_rule(node: Element, number: int) -> LifecycleRule:
     status = node.get("Status")
     rule_id = node.get("ID") or f"rule-{number}"
     actions = [child for child in node.children if child.name not in _NOT_ACTIONS]
-    if status not in {"Enabled", "Disabled"} or not actions or not all(a.children for a in actions):
+    if status not in {"Enabled", "Disabled"}:
+        raise S3Error("MalformedXML")
+    if not actions or not all(action.children for action in actions):
         raise S3Error("MalformedXML")
     if len(rule_id) > _MAX_ID:
         raise S3Error("InvalidArgument", "ID length should not exceed allowed limit of 255")
@@ -262,9 +267,9 @@ def parse_rule(node: Element, number: int) -> LifecycleRule:
         upload_days=parse_days(uploads, "DaysAfterInitiation"),
         wrappers=wrappers,
         has_prefix=bool(filters.all("Prefix")),
-        transitions=tuple(_parse_transition(one, "Days") for one in node.all(_TRANSITIONS[0])),
+        transitions=tuple(_parse_transition(child, "Days") for child in node.all(_TRANSITIONS[0])),
         old_transitions=tuple(
-            _parse_transition(one, "NoncurrentDays") for one in node.all(_TRANSITIONS[1])
+            _parse_transition(child, "NoncurrentDays") for child in node.all(_TRANSITIONS[1])
         ),
     )
 
@@ -287,13 +292,14 @@ def _check_order(transitions: Sequence[Transition], days: int | None, date: int 
     """Raises S3Error, as S3 does, unless a rule's transitions have an order, and precede its expiration."""
     if not transitions:
         return
-    by_days = {one.days for one in transitions if one.days is not None}
-    by_date = {one.date for one in transitions if one.date is not None}
+    by_days = {transition.days for transition in transitions if transition.days is not None}
+    by_date = {transition.date for transition in transitions if transition.date is not None}
     if (by_days or days is not None) and (by_date or date is not None):
         raise S3Error("InvalidRequest", "The actions of a rule cannot mix Date and Days.")
     times = by_days | by_date
     end = date if days is None else days
-    if min(len(times), len({one.storage_class for one in transitions})) < len(transitions):
+    storage_classes = {transition.storage_class for transition in transitions}
+    if len(times) < len(transitions) or len(storage_classes) < len(transitions):
         raise S3Error(
             "InvalidRequest", "The transitions of a rule must differ in time and storage class."
         )
@@ -308,7 +314,9 @@ def find_filter(rule: Element) -> tuple[tuple[str, ...], Element]:
     outer = rule.child("Filter")
     if rule.all("Prefix") or len(outer.children) > 1:
         raise S3Error("MalformedXML")
-    return (("Filter", "And"), outer.child("And")) if outer.all("And") else (("Filter",), outer)
+    if outer.all("And"):
+        return ("Filter", "And"), outer.child("And")
+    return ("Filter",), outer
 
 
 def _refuse_ineffective(rule: LifecycleRule) -> None:
@@ -371,13 +379,12 @@ def lifecycle_xml(rules: Iterable[LifecycleRule]) -> str:
 
 
 def _rule_xml(rule: LifecycleRule) -> str:
-    about = element("Prefix", rule.prefix if rule.prefix or rule.has_prefix else None)
-    about += tags_xml(rule.tags.items())
-    about += element("ObjectSizeGreaterThan", rule.above) + element(
-        "ObjectSizeLessThan", rule.below
-    )
+    filter_xml = element("Prefix", rule.prefix if rule.prefix or rule.has_prefix else None)
+    filter_xml += tags_xml(rule.tags.items())
+    filter_xml += element("ObjectSizeGreaterThan", rule.above)
+    filter_xml += element("ObjectSizeLessThan", rule.below)
     for name in reversed(rule.wrappers):
-        about = f"<{name}>{about}</{name}>"
+        filter_xml = f"<{name}>{filter_xml}</{name}>"
     marker = element("ExpiredObjectDeleteMarker", rule.marker)
     whole = element("ExpiredObjectAllVersions", rule.all_versions)
     actions = {
@@ -391,15 +398,15 @@ def _rule_xml(rule: LifecycleRule) -> str:
     rows += _transitions_xml(_TRANSITIONS[0], "Days", rule.transitions)
     rows += _transitions_xml(_TRANSITIONS[1], "NoncurrentDays", rule.old_transitions)
     status = element("Status", "Enabled" if rule.enabled else "Disabled")
-    return element("ID", rule.rule_id) + about + status + rows
+    return element("ID", rule.rule_id) + filter_xml + status + rows
 
 
 def _transitions_xml(name: str, days_name: str, transitions: Iterable[Transition]) -> str:
     return "".join(
-        f"<{name}>{element(days_name, one.days)}{_date_xml(one.date)}"
-        f"{element('NewerNoncurrentVersions', one.old_kept or None)}"
-        f"{element('StorageClass', one.storage_class)}</{name}>"
-        for one in transitions
+        f"<{name}>{element(days_name, transition.days)}{_date_xml(transition.date)}"
+        f"{element('NewerNoncurrentVersions', transition.old_kept or None)}"
+        f"{element('StorageClass', transition.storage_class)}</{name}>"
+        for transition in transitions
     )
 
 

@@ -54,7 +54,9 @@ def ownership_of(bucket: Bucket, meta: ObjectMeta | None = None) -> Ownership:
     if meta is not None:
         owner_id = meta.owner_id or owner_id
         acl = meta.acl
-    return Ownership(owner_id, without_public(acl) if acl and settings.block.ignore_acls else acl)
+    if acl and settings.block.ignore_acls:
+        acl = without_public(acl)
+    return Ownership(owner_id, acl)
 
 
 def owner_xml(bucket: Bucket, meta: ObjectMeta) -> str:
@@ -79,19 +81,19 @@ async def with_owner(
         S3Error: The bucket refuses the ACL, or it names an account that does not exist.
     """
     settings = settings_of(bucket)
-    of_bucket = bucket_owner_id(bucket)
-    owner_id = writer.owner_id or of_bucket
+    bucket_owner = bucket_owner_id(bucket)
+    owner_id = writer.owner_id or bucket_owner
     acl = None
-    if meta.acl is None and owner_id == of_bucket:
+    if meta.acl is None and owner_id == bucket_owner:
         return meta
     if meta.acl == BUCKET_OWNER_FULL_CONTROL and settings.ownership in {ENFORCED, PREFERRED}:
-        owner_id = of_bucket
+        owner_id = bucket_owner
     elif meta.acl is not None:
-        acl = bind(meta.acl, await find_grantees(context, meta.acl), owner_id, of_bucket)
-        check_acl(settings, acl, of_bucket)
+        acl = bind(meta.acl, await find_grantees(context, meta.acl), owner_id, bucket_owner)
+        check_acl(settings, acl, bucket_owner)
     if settings.ownership == ENFORCED or acl == private_acl(owner_id):
         acl = None
-    is_foreign = owner_id != of_bucket and settings.ownership != ENFORCED
+    is_foreign = owner_id != bucket_owner and settings.ownership != ENFORCED
     return replace(meta, owner_id=owner_id if is_foreign else "", acl=acl)
 
 
@@ -104,10 +106,10 @@ async def find_grantees(context: Context, acl: Acl) -> dict[str, str]:
     """Returns the ids of the accounts that a requested ACL names. Raises S3Error if one does not exist."""
     ids = {}
     for name in granted_accounts(acl):
-        found = await context.find_id(name, "")
-        if found is None:
+        account_id = await context.find_id(name, "")
+        if account_id is None:
             raise unknown_account(name)
-        ids[name] = found
+        ids[name] = account_id
     return ids
 
 

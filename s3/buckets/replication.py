@@ -61,9 +61,9 @@ class ReplicationRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
     def covers(self, version: Version) -> bool:
         """Returns whether a version was written while the rule was in force, or the rule includes existing ones."""
-        return bool(self.existing) or (
-            self.since is not None and version.version_ballot.hlc > self.since
-        )
+        if self.existing:
+            return True
+        return self.since is not None and version.version_ballot.hlc > self.since
 
 
 class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -104,11 +104,14 @@ class Replication(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         self, destination: str, key: str, version: Version, meta: ObjectMeta
     ) -> ReplicationRule | None:
         """Returns the matching rule with the highest priority, or None if there is none or it excludes the version."""
-        matching = (one for one in self.rules_about(destination, key) if _has_tags(meta, one.tags))
-        rule = max(matching, key=lambda one: one.priority or 0, default=None)
+        candidates = self.rules_about(destination, key)
+        matching = (rule for rule in candidates if _has_tags(meta, rule.tags))
+        rule = max(matching, key=lambda rule: rule.priority or 0, default=None)
         if rule is None or (version.delete_marker and not rule.sends_markers):
             return None
-        return None if meta.encryption.algorithm == KMS and rule.kms_objects is False else rule
+        if meta.encryption.algorithm == KMS and rule.kms_objects is False:
+            return None
+        return rule
 
     def is_pending(
         self, rule: ReplicationRule, key: str, version: Version, meta: ObjectMeta
@@ -139,7 +142,7 @@ def scan_queue(queue: str) -> str:
 
 def replica_state(meta: ObjectMeta, destination_id: bytes) -> ReplicaState | None:
     """Returns what has been recorded about a version's replica in one destination bucket."""
-    return next((one for one in meta.replicas if one.destination == destination_id), None)
+    return next((state for state in meta.replicas if state.destination == destination_id), None)
 
 
 def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
@@ -150,7 +153,7 @@ def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
     if replication is None:
         return ""
     meta = decode(version.attributes)
-    found = set()
+    statuses = set()
     for destination in replication.destinations:
         rule = replication.rule_for(destination, key.decode(), version, meta)
         state = replica_state(meta, replication.destination_id(destination))
@@ -158,8 +161,10 @@ def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
             continue
         if meta.encryption.algorithm == CUSTOMER or (state is not None and state.has_failed):
             return FAILED
-        found.add(COMPLETED if state is not None and state.is_current(meta) else PENDING)
-    return next((status for status in (PENDING, COMPLETED) if status in found), "")
+        statuses.add(COMPLETED if state is not None and state.is_current(meta) else PENDING)
+    if PENDING in statuses:
+        return PENDING
+    return COMPLETED if statuses else ""
 
 
 def awaits_replication(bucket: Bucket, key: bytes, version: Version) -> bool:
@@ -192,9 +197,9 @@ async def may_wait_from_earlier_rules(
         queue = write_queue(bucket, replication, destination)
         measured = await backlog()
         for oldest_ms in measured.of(queue).oldest_ms, measured.of(scan_queue(queue)).oldest_ms:
-            if oldest_ms is not None and (
-                rule.since is None or oldest_ms <= rule.since + MAX_SKEW_MS
-            ):
+            if oldest_ms is None:
+                continue
+            if rule.since is None or oldest_ms <= rule.since + MAX_SKEW_MS:
                 return meta.encryption.algorithm != CUSTOMER
     return False
 
@@ -209,7 +214,9 @@ async def read_replication_backlog(
     """
     first = await backlog(prefix)
     second = await backlog(prefix)
-    scans = {name: one for name, one in second.subscribers.items() if name.endswith(SCAN_SUFFIX)}
+    scans = {
+        name: queue for name, queue in second.subscribers.items() if name.endswith(SCAN_SUFFIX)
+    }
     for name, later in scans.items():
         earlier = first.of(name)
         if earlier.oldest_ms is not None and earlier.oldest_ms < (later.oldest_ms or 0):

@@ -71,7 +71,9 @@ def bucket_statements(bucket: str, attributes: bytes) -> Statements:
     except PolicyError:  # it was written by a later release, and may deny anything
         raise S3Error("AccessDenied", "The policy of the bucket cannot be read.") from None
     if settings.block.restrict and is_public(statements):
-        return Statements(attrs.evolve(s, own_account_only=s.allow) for s in statements)
+        return Statements(
+            attrs.evolve(statement, own_account_only=statement.allow) for statement in statements
+        )
     return Statements(statements)
 
 

@@ -58,7 +58,7 @@ class TransitionRules(msgspec.Struct, frozen=True):
         due = [
             (when, _coldness(tier), tier)
             for when, tier in self._list_transitions(key, versions, index)
-            if when <= now and not 0 < _coldness(tier) < _coldness(present)
+            if when <= now and not _is_warmer(tier, present)
         ]
         tier = max(due)[-1] if due else present
         return None if tier == present else tier
@@ -74,15 +74,24 @@ class TransitionRules(msgspec.Struct, frozen=True):
         for rule in self.rules:
             filters_size = rule.above is not None or rule.below is not None
             applies = rule.enabled and rule.is_about(key, version.size, version.tags)
-            if applies and (filters_size or not is_small):
-                for step in rule.old_transitions if index else rule.transitions:
-                    if not index or index > step.old_kept:
-                        yield self._due_at(step, since), step.storage_class
+            if not applies or (is_small and not filters_size):
+                continue
+            if index == 0:
+                steps = rule.transitions
+            else:
+                steps = tuple(step for step in rule.old_transitions if index > step.old_kept)
+            for step in steps:
+                yield self._due_at(step, since), step.storage_class
 
     def _due_at(self, step: Transition, since: float) -> float:
         if step.date is not None:
             return step.date
         return due_at(since, step.days, self.day_seconds) if step.days else since
+
+
+def _is_warmer(tier: str, other: str) -> bool:
+    """Returns False unless both are names of AWS, because other tiers have no order."""
+    return 0 < _coldness(tier) < _coldness(other)
 
 
 def _coldness(tier: str) -> int:

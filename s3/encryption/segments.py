@@ -80,8 +80,8 @@ def encrypt(key: bytes, first: int, plaintext: memoryview) -> bytes:
     """Encrypts consecutive segments, starting with segment number `first`. Only the last may be incomplete."""
     cipher = AESGCM(key)
     return b"".join(
-        cipher.encrypt(nonce(first + at // SEGMENT), plaintext[at : at + SEGMENT], None)
-        for at in range(0, len(plaintext), SEGMENT)
+        cipher.encrypt(nonce(first + offset // SEGMENT), plaintext[offset : offset + SEGMENT], None)
+        for offset in range(0, len(plaintext), SEGMENT)
     )
 
 
@@ -101,19 +101,24 @@ def find_segments(
 
     The segments are made on demand, because a terabyte has 15 million of them.
     """
-    plain = stored = first = last = 0
-    found: list[Iterator[Segment]] = []
+    # Where the current region begins in the plaintext and in the ciphertext.
+    plain_offset = 0
+    stored_offset = 0
+    stored_start = 0
+    stored_stop = 0
+    segments: list[Iterator[Segment]] = []
     for region in regions:
-        low = max(start - plain, 0)
-        high = min(stop - plain, region.size)
+        low = max(start - plain_offset, 0)
+        high = min(stop - plain_offset, region.size)
         if low < high:
-            if not found:
-                first = stored + low // SEGMENT * _STORED
-            last = stored + min(-(-high // SEGMENT) * _STORED, stored_size(region.size))
-            found.append(list_segments(region, low, high))
-        plain += region.size
-        stored += stored_size(region.size)
-    return range(first, last), chain.from_iterable(found)
+            if not segments:
+                stored_start = stored_offset + low // SEGMENT * _STORED
+            end_segment = -(-high // SEGMENT)  # rounded up
+            stored_stop = stored_offset + min(end_segment * _STORED, stored_size(region.size))
+            segments.append(list_segments(region, low, high))
+        plain_offset += region.size
+        stored_offset += stored_size(region.size)
+    return range(stored_start, stored_stop), chain.from_iterable(segments)
 
 
 def list_segments(region: Region, low: int, high: int) -> Iterator[Segment]:

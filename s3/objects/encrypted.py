@@ -174,7 +174,7 @@ async def store_object(
     key: bytes,
     put: PutRequest,
     secret: bytes,
-    how: Encryption,
+    encryption: Encryption,
     imported_etag: str = "",
 ) -> Version:
     """Stores an object, encrypted with the `secret` of `with_key` if there is one. Raises as Objects.put does.
@@ -184,13 +184,13 @@ async def store_object(
     """
     if not secret:
         return await context.objects.put(bucket, key, put)
-    codec = await codec_to_write(context, bucket, how, imported_etag)
+    codec = await codec_to_write(context, bucket, encryption, imported_etag)
 
     def finish(summary: BodySummary, size: int) -> BodySummary:
         meta = decode(summary.attributes)
         checksum = DigestCipher([secret]).encrypt(meta.checksum_value)
-        meta = replace(meta, encryption=replace(how, size=size), checksum_value=checksum)
-        etag = codec.for_store(key, imported_etag or _etag(how, secret, summary.etag))
+        meta = replace(meta, encryption=replace(encryption, size=size), checksum_value=checksum)
+        etag = codec.for_store(key, imported_etag or _etag(encryption, secret, summary.etag))
         return replace(summary, etag=etag, attributes=encode(meta))
 
     version = await context.objects.put(bucket, key, _encrypted(context, put, secret, finish))
@@ -220,7 +220,8 @@ async def encrypted_part(
 
     def finish(summary: BodySummary, size: int) -> BodySummary:
         part = decode_part(summary.attributes)
-        value, default = (cipher.encrypt(text, salt) for text in (part.value, part.default_value))
+        value = cipher.encrypt(part.value, salt)
+        default = cipher.encrypt(part.default_value, salt)
         part = replace(part, value=value, default_value=default, salt=salt, size=size)
         etag = _etag(encryption, key, summary.etag)
         return BodySummary(
@@ -294,6 +295,7 @@ class _EncryptingSource:
     def _grow_buffer(self) -> None:
         """Replaces the full buffer, so that memory is held for bytes that have arrived (ADR 103)."""
         size = min(_BUFFER_GROWTH * self._filled, _BATCH_BYTES)
+        # A bytearray cannot grow in place while a memoryview of it exists.
         self._buffer = self._buffer + bytes(size - self._filled)
 
     def _hash_and_encrypt(self, plaintext: memoryview) -> memoryview:
@@ -309,7 +311,7 @@ async def decrypted(
     context: Context,
     bucket: Bucket,
     key: bytes,
-    found: Object,
+    stored: Object,
     headers: Headers,
     *,
     of_source: bool = False,
@@ -322,16 +324,16 @@ async def decrypted(
         raise S3Error(
             "InvalidArgument", f"{ENCRYPTION.decode()} is not supported for this operation."
         )
-    encryption = decode(found.version.attributes).encryption
+    encryption = decode(stored.version.attributes).encryption
     sent = _sent_key(encryption, headers, of_source=of_source)
     if not encryption.algorithm:
-        return found
+        return stored
     find_key = partial(_key_of, context, encryption, sent)
     if sent is not None:
         await find_key()  # rejects a wrong key before any data is read
-    codec = await codec_to_read(context, bucket, [found.version.etag])
-    version = replace(codec.shown(key, found.version), size=encryption.size)
-    return _DecryptedObject(context, found, version, find_key)
+    codec = await codec_to_read(context, bucket, [stored.version.etag])
+    version = replace(codec.shown(key, stored.version), size=encryption.size)
+    return _DecryptedObject(context, stored, version, find_key)
 
 
 class _DecryptedObject:
@@ -340,33 +342,36 @@ class _DecryptedObject:
     def __init__(
         self,
         context: Context,
-        found: Object,
+        stored: Object,
         version: Version,
         find_key: Callable[[], Awaitable[bytes]],
     ) -> None:
         self.version = version
         self._context = context
-        self._found = found
+        self._stored = stored
         self._find_key = find_key
 
     async def parts(self) -> PartIndex[PartOutline]:
         """See Object."""
-        return self._index_plaintext(await self._found.parts())
+        return self._index_plaintext(await self._stored.parts())
 
     async def open(self, start: int, stop: int) -> Reader:
         """See Object."""
         key = await self._find_key()
-        parts, plain, stored = None, 0, 0  # the parts in the range, and the bytes before them
+        # Only the parts in the range are decoded. The offsets are those of the first of them.
+        parts = None
+        plain_offset = 0
+        stored_offset = 0
         if self.version.upload_id is not None:
-            ciphertext = await self._found.parts()
+            ciphertext = await self._stored.parts()
             plaintext = self._index_plaintext(ciphertext)
             touched = plaintext.find_touched(start, stop)
-            plain = plaintext.offsets[touched.start]
-            stored = ciphertext.offsets[touched.start]
+            plain_offset = plaintext.offsets[touched.start]
+            stored_offset = ciphertext.offsets[touched.start]
             parts = [ciphertext[index] for index in touched]
         regions = find_regions(key, self.version.size, parts)
-        span, segments = find_segments(regions, start - plain, stop - plain)
-        reader = await self._found.open(stored + span.start, stored + span.stop)
+        span, segments = find_segments(regions, start - plain_offset, stop - plain_offset)
+        reader = await self._stored.open(stored_offset + span.start, stored_offset + span.stop)
         return _DecryptingReader(reader, segments)
 
     def _index_plaintext(self, stored: PartIndex[PartOutline]) -> PartIndex[PartOutline]:
@@ -389,7 +394,9 @@ def find_regions(key: bytes, size: int, parts: Sequence[PartOutline] | None) -> 
     """Splits an object into the regions that have their own key. `parts` is None unless it is a multipart object."""
     if parts is None:
         return [Region(key, size)]
-    return [Region(part_key(key, decode_part(p.attributes).salt), part_size(p)) for p in parts]
+    return [
+        Region(part_key(key, decode_part(part.attributes).salt), part_size(part)) for part in parts
+    ]
 
 
 def part_size(part: PartOutline) -> int:
@@ -426,7 +433,8 @@ class _DecryptingReader:
             plaintext = decrypt(self._next, b"".join(self._pieces))
         except DamagedError as error:
             raise CorruptError(str(error)) from error
-        self._pieces, self._next = [], next(self._segments, None)
+        self._pieces = []
+        self._next = next(self._segments, None)
         self._missing = self._next.stored if self._next is not None else 0
         return [plaintext]
 
@@ -436,7 +444,10 @@ class _DecryptingReader:
             piece = buffers[0][: self._missing]
             self._pieces.append(bytes(piece))
             self._missing -= len(piece)
-            buffers[:1] = [buffers[0][len(piece) :]] if len(piece) < len(buffers[0]) else []
+            if len(piece) < len(buffers[0]):
+                buffers[0] = buffers[0][len(piece) :]
+            else:
+                del buffers[0]
         self._stored.give_back(buffers)
 
     def give_back(self, unsent: list[memoryview]) -> None:

@@ -55,7 +55,8 @@ class ETagCodec:
     def stored_forms(self, key: bytes, etags: Iterable[str]) -> tuple[str, ...]:
         """Returns every text that the store may hold for one of these ETags."""
         forms = list(etags)
-        for etag in [etag for etag in forms if ETAG_FORMAT.fullmatch(etag)]:
+        well_formed = [etag for etag in forms if ETAG_FORMAT.fullmatch(etag)]
+        for etag in well_formed:
             forms += self._cipher.ciphertexts(etag, self._bucket.encode(), key)
         return tuple(forms)
 

@@ -69,7 +69,8 @@ def takes_ids(headers: Mapping[str, str]) -> bool:
 
 def identity_headers(version: Version, changed: ChangeTimes) -> dict[str, str]:
     """Returns the headers that name a version in PutReplicaAttributes, and that date its tags and its lock."""
-    headers = {IMPORTED_VERSION: ("" if version.version_id else "null:") + version.order.hex()}
+    prefix = "" if version.version_id else "null:"
+    headers = {IMPORTED_VERSION: prefix + version.order.hex()}
     if changed != ChangeTimes():
         headers[CHANGED] = f"{changed.tags_ms},{changed.retention_ms},{changed.hold_ms}"
     return headers
@@ -92,16 +93,19 @@ def replica_headers(
     if version.foreign_id and with_id:
         headers[IMPORTED_VERSION] = f"{version_text(version.version_id)}:{version.order.hex()}"
     headers |= {IMPORTED_TIME: date_text(version.mtime_ms), REPLICA: "resync" if revives else "new"}
-    return headers | {IMPORTED_ETAG: etag} if etag else headers
+    if etag:
+        headers[IMPORTED_ETAG] = etag
+    return headers
 
 
 def origin_of_headers(headers: Headers) -> Origin | None:
     """Parses the headers of an import, or returns None for an ordinary write. Raises S3Error."""
-    date, etag, version, replica, changed = (
-        headers.get(name.encode())
-        for name in (IMPORTED_TIME, IMPORTED_ETAG, IMPORTED_VERSION, REPLICA, CHANGED)
-    )
-    if date is etag is version is replica is changed is None:
+    date = headers.get(IMPORTED_TIME.encode())
+    etag = headers.get(IMPORTED_ETAG.encode())
+    version = headers.get(IMPORTED_VERSION.encode())
+    replica = headers.get(REPLICA.encode())
+    changed = headers.get(CHANGED.encode())
+    if {date, etag, version, replica, changed} == {None}:
         return None
     try:
         seconds = parse_date(date or "")
@@ -119,7 +123,8 @@ def origin_of_headers(headers: Headers) -> Origin | None:
         raise invalid_argument(REPLICA, replica, 'The value must be "new" or "resync".')
     order = b""
     name = version or ""
-    if replica is not None or (version is not None and not _APPENDED_FORMAT.fullmatch(version)):
+    has_order = version is not None and not _APPENDED_FORMAT.fullmatch(version)
+    if has_order or replica is not None:
         order, name = order_of_headers(headers)
     imported = Imported(
         round(seconds * 1000),
@@ -136,18 +141,18 @@ def origin_of_headers(headers: Headers) -> Origin | None:
 def order_of_headers(headers: Headers) -> tuple[bytes, str]:
     """Parses the order key of a version in another cluster, and its id if that differs. Raises S3Error."""
     text = headers.get(IMPORTED_VERSION.encode())
-    found = _PLACED_FORMAT.fullmatch(text or "")
-    if found is None or not bytes(16) < bytes.fromhex(found[2]) <= MAX_FOREIGN_ORDER:
+    match = _PLACED_FORMAT.fullmatch(text or "")
+    if match is None or not bytes(16) < bytes.fromhex(match[2]) <= MAX_FOREIGN_ORDER:
         raise invalid_argument(
             IMPORTED_VERSION, text, "The value must identify a version of a storectl cluster."
         )
-    return bytes.fromhex(found[2]), found[1] or ""
+    return bytes.fromhex(match[2]), match[1] or ""
 
 
 def change_times_of_headers(headers: Headers) -> ChangeTimes:
     """Parses when the attributes of an imported version were changed. Raises S3Error."""
     text = headers.get(CHANGED.encode())
-    found = _CHANGED_FORMAT.fullmatch("0,0,0" if text is None else text)
-    if found is None:
+    match = _CHANGED_FORMAT.fullmatch("0,0,0" if text is None else text)
+    if match is None:
         raise invalid_argument(CHANGED, text, "The value must be three times in milliseconds.")
-    return ChangeTimes(*map(int, found.groups()))
+    return ChangeTimes(*map(int, match.groups()))

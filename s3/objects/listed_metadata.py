@@ -40,7 +40,7 @@ def listed_metadata_xml(access: Access, version: Need, attributes: bytes) -> str
 
 def _metadata_xml(meta: ObjectMeta, key: bytes) -> str:
     """Spells the names as MinIO does: standard headers in lower case, and user metadata with capitals."""
-    items = {"content-type": meta.content_type} | meta.headers
+    fields = {"content-type": meta.content_type} | meta.headers
     for name, value in meta.user.items():
         if not _ELEMENT_SUFFIX.fullmatch(name):
             raise S3Error(
@@ -48,5 +48,6 @@ def _metadata_xml(meta: ObjectMeta, key: bytes) -> str:
                 f"A listing cannot show the metadata named {name}. List without metadata=true, and use HeadObject.",
                 Key=key.decode("utf-8", "replace"),
             )
-        items["X-Amz-Meta-" + _WORD_START.sub(lambda c: c[0].upper(), name)] = decode_header(value)
-    return "".join(element(name, value) for name, value in items.items())
+        capitalized = _WORD_START.sub(lambda letter: letter[0].upper(), name)
+        fields[f"X-Amz-Meta-{capitalized}"] = decode_header(value)
+    return "".join(element(name, value) for name, value in fields.items())

@@ -88,7 +88,8 @@ def lock_of_headers(headers: Headers, now: float) -> Lock:
             "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must both be supplied",
         )
     hold = _parse_hold(headers.get(_HOLD) or "OFF", "InvalidArgument")
-    return Lock(*_parse_retention(mode, until, now, "InvalidArgument"), hold)
+    mode, until_ms = _parse_retention(mode, until, now, "InvalidArgument")
+    return Lock(mode, until_ms, hold)
 
 
 def _parse_retention(mode: str | None, until: str | None, now: float, code: str) -> tuple[str, int]:
@@ -118,12 +119,13 @@ def _parse_hold(text: str, code: str) -> bool:
 
 def lock_headers(lock: Lock) -> list[tuple[bytes, bytes]]:
     """Returns the response headers that report the lock of an object."""
-    made = (
-        [(_MODE, lock.mode.encode()), (_UNTIL, date_text(lock.until_ms).encode())]
-        if lock.mode
-        else []
-    )
-    return [*made, (_HOLD, b"ON")] if lock.hold else made
+    headers = []
+    if lock.mode:
+        headers.append((_MODE, lock.mode.encode()))
+        headers.append((_UNTIL, date_text(lock.until_ms).encode()))
+    if lock.hold:
+        headers.append((_HOLD, b"ON"))
+    return headers
 
 
 def date_text(ms: int) -> str:
@@ -158,17 +160,19 @@ def parse_defaults(body: bytes) -> LockDefaults:
     retention = rules[0].all("DefaultRetention")
     if len(rules) != 1 or len(retention) != 1:
         raise S3Error("MalformedXML")
-    mode, days, years = (retention[0].get(name) for name in ("Mode", "Days", "Years"))
+    mode = retention[0].get("Mode")
+    days = retention[0].get("Days")
+    years = retention[0].get("Years")
     if mode not in {GOVERNANCE, COMPLIANCE} or (days is None) is (years is None):
         raise S3Error("MalformedXML")
-    found = LockDefaults(
+    defaults = LockDefaults(
         True, mode, parse_count(days or "0", "Days"), parse_count(years or "0", "Years")
     )
-    if not 1 <= found.days + found.years * 365 <= 36_500:
+    if not 1 <= defaults.days + defaults.years * 365 <= 36_500:
         raise S3Error(
             "InvalidArgument", "Default retention period must be a positive integer value"
         )
-    return found
+    return defaults
 
 
 def defaults_xml(defaults: LockDefaults) -> str:

@@ -154,9 +154,7 @@ def from_headers(headers: Headers) -> ObjectMeta:
     for name in _STORED:
         value = headers.get(name)
         if value is not None and name == b"content-encoding":
-            value = ", ".join(
-                c for c in (c.strip() for c in value.split(",")) if c and c.lower() != "aws-chunked"
-            )
+            value = _without_aws_chunked(value)
         if value:
             kept[name.decode()] = value
     if location := headers.get(WEBSITE_REDIRECT.encode()):
@@ -175,6 +173,12 @@ def from_headers(headers: Headers) -> ObjectMeta:
     )
 
 
+def _without_aws_chunked(content_encoding: str) -> str:
+    """Removes the coding that only describes how the body was transferred, and that is gone once it is stored."""
+    codings = map(str.strip, content_encoding.split(","))
+    return ", ".join(coding for coding in codings if coding and coding.lower() != "aws-chunked")
+
+
 def _checked_redirect(location: str) -> str:
     if not location.startswith(("/", "http://", "https://")):
         raise S3Error("InvalidRedirectLocation")
@@ -185,9 +189,10 @@ def _checked_redirect(location: str) -> str:
 
 def copied_headers(source: ObjectMeta, requested: ObjectMeta) -> dict[str, str]:
     """Returns the stored headers of a copy that keeps its source's metadata. As in S3, a redirect is not inherited."""
-    inherited = {name: text for name, text in source.headers.items() if name != WEBSITE_REDIRECT}
-    location = requested.headers.get(WEBSITE_REDIRECT)
-    return inherited | ({WEBSITE_REDIRECT: location} if location else {})
+    headers = {name: text for name, text in source.headers.items() if name != WEBSITE_REDIRECT}
+    if location := requested.headers.get(WEBSITE_REDIRECT):
+        headers[WEBSITE_REDIRECT] = location
+    return headers
 
 
 def check_repeated(upload: ObjectMeta, headers: Headers) -> None:
@@ -198,13 +203,14 @@ def check_repeated(upload: ObjectMeta, headers: Headers) -> None:
     if headers.are_plain:
         return
     sent = from_headers(headers)
-    if not (
+    is_repetition = (
         sent.user.items() <= upload.user.items()
         and sent.tags.items() <= upload.tags.items()
         and sent.storage_class in {"", upload.storage_class}
         and sent.headers.get(WEBSITE_REDIRECT) in {None, upload.headers.get(WEBSITE_REDIRECT)}
         and headers.get(ENCRYPTION) in {None, upload.encryption.algorithm}
-    ):
+    )
+    if not is_repetition:
         raise S3Error(
             "InvalidArgument",
             "Metadata, tags, storage class and encryption must be specified when the upload is created.",
@@ -329,9 +335,7 @@ def with_checksum(meta: ObjectMeta, checksum: tuple[Algorithm, bytes] | None) ->
     """Adds the verified checksum of a single PUT."""
     if checksum is None:
         return meta
+    algorithm, value = checksum
     return msgspec.structs.replace(
-        meta,
-        checksum=checksum[0].name,
-        checksum_type=FULL_OBJECT,
-        checksum_value=encode_value(checksum[1]),
+        meta, checksum=algorithm.name, checksum_type=FULL_OBJECT, checksum_value=encode_value(value)
     )

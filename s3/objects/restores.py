@@ -47,9 +47,13 @@ async def read_restore_statuses(
     async def read(entry: Entry) -> None:
         version_id = entry.versions[0].version_id or NULL_VERSION
         with suppress(NotFoundError):  # it was deleted meanwhile
-            found = await context.objects.get(bucket, entry.key, version_id)
-            statuses[entry.key] = restore_status_xml(found.version.tiered)
+            stored = await context.objects.get(bucket, entry.key, version_id)
+            statuses[entry.key] = restore_status_xml(stored.version.tiered)
 
-    classed = [e for e in entries if e.versions and decode(e.versions[0].attributes).storage_class]
-    await run_for_each(classed, read, _LOOKUPS_AT_ONCE)
+    with_storage_class = [
+        entry
+        for entry in entries
+        if entry.versions and decode(entry.versions[0].attributes).storage_class
+    ]
+    await run_for_each(with_storage_class, read, _LOOKUPS_AT_ONCE)
     return statuses

@@ -10,7 +10,8 @@ from s3.protocol.xml import Element, element
 
 MAX_OBJECT_TAGS = 10
 MAX_BUCKET_TAGS = 50
-_MAX_KEY, _MAX_VALUE = 128, 256  # characters
+_MAX_KEY = 128  # characters
+_MAX_VALUE = 256  # characters
 _PUNCTUATION = frozenset("_.:/=+-@")
 
 
@@ -37,9 +38,9 @@ def parse_tag_set(parent: Element, limit: int) -> dict[str, str]:
 def parse_tagging_header(text: str, *, is_imported: bool = False) -> dict[str, str]:
     """Parses x-amz-tagging, which encodes an object's tags like a query string. Raises S3Error."""
     pairs = []
-    for item in text.split("&"):
-        if item:
-            key, _, value = item.partition("=")
+    for field in text.split("&"):
+        if field:
+            key, _, value = field.partition("=")
             pairs.append((_decode(key), _decode(value)))
     return check_tags(pairs, MAX_OBJECT_TAGS, is_imported=is_imported)
 
@@ -96,4 +97,6 @@ def tagging_xml(tags: Mapping[str, str]) -> str:
 
 def tags_xml(tags: Iterable[tuple[str, str]]) -> str:
     """Formats a Tag element for each key and value."""
-    return "".join(f"<Tag>{element('Key', k)}{element('Value', v)}</Tag>" for k, v in tags)
+    return "".join(
+        f"<Tag>{element('Key', key)}{element('Value', value)}</Tag>" for key, value in tags
+    )
