@@ -44,9 +44,8 @@ _MAX_OWNERSHIP_BYTES = 4096
 async def get_bucket_acl(context: Context, request: S3Request) -> Response:
     """GetBucketAcl."""
     bucket = await find_bucket(request)
-    return xml_response(
-        "AccessControlPolicy", await _acl_xml(context, bucket, ownership_of(bucket))
-    )
+    xml = await _acl_xml(context, bucket, ownership_of(bucket))
+    return xml_response("AccessControlPolicy", xml)
 
 
 async def get_object_acl(context: Context, request: S3Request) -> Response:
@@ -114,15 +113,19 @@ async def put_object_acl(context: Context, request: S3Request, parsed: PutAcl) -
 
 
 def _accepted(
-    parsed: PutAcl, ids: Mapping[str, str], settings: BucketSettings, owner_id: str, of_bucket: str
+    parsed: PutAcl,
+    ids: Mapping[str, str],
+    settings: BucketSettings,
+    owner_id: str,
+    bucket_owner: str,
 ) -> Acl | None:
     """Returns the ACL in its stored form. Raises S3Error if the bucket refuses it, or if it names another owner."""
     if settings.ownership == ENFORCED:
         raise S3Error("AccessControlListNotSupported")
     if parsed.owner not in {None, owner_id, principal_name(owner_id)}:
         raise S3Error("AccessDenied")
-    acl = bind(parsed.acl, ids, owner_id, of_bucket)
-    check_acl(settings, acl, of_bucket)
+    acl = bind(parsed.acl, ids, owner_id, bucket_owner)
+    check_acl(settings, acl, bucket_owner)
     return None if acl == private_acl(owner_id) else acl
 
 
@@ -148,9 +151,8 @@ async def parse_put_ownership(_context: Context, request: S3Request) -> PutOwner
     ownership = rules[0].get("ObjectOwnership") if len(rules) == 1 else None
     if ownership not in OWNERSHIPS:
         raise S3Error("MalformedXML")
-    return PutOwnership(
-        ownership, needs=[request.target.given({"s3:x-amz-object-ownership": ownership})]
-    )
+    need = request.target.given({"s3:x-amz-object-ownership": ownership})
+    return PutOwnership(ownership, needs=[need])
 
 
 async def put_ownership_controls(

@@ -71,10 +71,10 @@ async def write_bucket_policy(context: Context, request: S3Request, text: str) -
         raise S3Error("MalformedPolicy", str(error)) from None
     ids = []
     for name in named_principals(text):
-        found = await context.find_id(*name)
-        if found is None:
+        principal_id = await context.find_id(*name)
+        if principal_id is None:
             raise S3Error("MalformedPolicy", f"Invalid principal in policy: there is no {name}")
-        ids.append((name, found))
+        ids.append((name, principal_id))
     public = is_public(statements)
 
     def change(settings: BucketSettings) -> BucketSettings:
@@ -104,9 +104,8 @@ async def get_public_access_block(_context: Context, request: S3Request) -> Resp
 
 async def put_public_access_block(context: Context, request: S3Request) -> Response:
     """PutPublicAccessBlock."""
-    root = parse_document(
-        await request.body().read_all(_MAX_BLOCK_BYTES), "PublicAccessBlockConfiguration"
-    )
+    body = await request.body().read_all(_MAX_BLOCK_BYTES)
+    root = parse_document(body, "PublicAccessBlockConfiguration")
     block = PublicBlock(
         **{field: bool(parse_boolean(root.get(name), name)) for name, field in _BLOCKS.items()}
     )

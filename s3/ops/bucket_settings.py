@@ -97,12 +97,14 @@ async def put_bucket_cors(context: Context, request: S3Request) -> Response:
     """PutBucketCors."""
     body = await request.body().read_all(_MAX_CORS_BYTES)
     rules = await parse_fairly(context, parse_cors, body)
-    return await write_settings(context, request, lambda s: replace(s, cors=rules), 200)
+    return await write_settings(
+        context, request, lambda settings: replace(settings, cors=rules), 200
+    )
 
 
 async def delete_bucket_cors(context: Context, request: S3Request) -> Response:
     """DeleteBucketCors."""
-    return await write_settings(context, request, lambda s: replace(s, cors=()), 204)
+    return await write_settings(context, request, lambda settings: replace(settings, cors=()), 204)
 
 
 async def get_bucket_encryption(_context: Context, request: S3Request) -> Response:
@@ -117,13 +119,15 @@ async def get_bucket_encryption(_context: Context, request: S3Request) -> Respon
 async def put_bucket_encryption(context: Context, request: S3Request) -> Response:
     """PutBucketEncryption."""
     rule = parse_bucket_encryption(await request.body().read_all(_MAX_ENCRYPTION_BYTES))
-    return await write_settings(context, request, lambda s: replace(s, encryption=rule), 200)
+    return await write_settings(
+        context, request, lambda settings: replace(settings, encryption=rule), 200
+    )
 
 
 async def delete_bucket_encryption(context: Context, request: S3Request) -> Response:
     """DeleteBucketEncryption."""
     return await write_settings(
-        context, request, lambda s: replace(s, encryption=BucketEncryption()), 204
+        context, request, lambda settings: replace(settings, encryption=BucketEncryption()), 204
     )
 
 
@@ -150,7 +154,8 @@ async def write_lifecycle(
     minimum = request.headers.get(_MINIMUM_SIZE) or DEFAULT_MINIMUM
     if minimum not in MINIMUMS:
         raise invalid_argument(_MINIMUM_SIZE.decode(), minimum)
-    for name in {name for rule in rules for name in rule.storage_classes}:
+    storage_classes = {name for rule in rules for name in rule.storage_classes}
+    for name in storage_classes:
         if name not in await context.find_registered(TIER_KIND, _Tier):
             raise S3Error(
                 "InvalidStorageClass",
@@ -159,7 +164,10 @@ async def write_lifecycle(
                 StorageClassRequested=name,
             )
     response = await write_settings(
-        context, request, lambda s: replace(s, lifecycle=rules, transition_minimum=minimum), 200
+        context,
+        request,
+        lambda settings: replace(settings, lifecycle=rules, transition_minimum=minimum),
+        200,
     )
     response.headers.append((_MINIMUM_SIZE, minimum.encode()))
     return response
@@ -168,5 +176,8 @@ async def write_lifecycle(
 async def delete_bucket_lifecycle(context: Context, request: S3Request) -> Response:
     """DeleteBucketLifecycle."""
     return await write_settings(
-        context, request, lambda s: replace(s, lifecycle=(), transition_minimum=""), 204
+        context,
+        request,
+        lambda settings: replace(settings, lifecycle=(), transition_minimum=""),
+        204,
     )

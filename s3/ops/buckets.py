@@ -65,10 +65,10 @@ NOT_CONFIGURED = {
 
 async def list_buckets(context: Context, request: S3Request) -> Response:
     """ListBuckets. Buckets are sorted by name, and the continuation token is the last name returned."""
-    found = await find_own_buckets(
+    buckets = await find_own_buckets(
         context, request, lambda name: request.access.allows(Need(request.target.action, name))
     )
-    return bucket_list_response(context, request, found)
+    return bucket_list_response(context, request, buckets)
 
 
 async def find_own_buckets(
@@ -81,13 +81,13 @@ async def find_own_buckets(
     prefix = query.get("prefix")
     after = query.get("continuation-token") or ""
     region = partial(_region_of, context, request)
-    found: list[Bucket] = []
-    wanted = min(max(limit + 1, _LEAST_READ), _MOST_READ)
-    while len(found) <= limit:
+    buckets: list[Bucket] = []
+    page_size = min(max(limit + 1, _LEAST_READ), _MOST_READ)
+    while len(buckets) <= limit:
         page = await context.objects.list_buckets(
-            prefix=(prefix or "")[:_BEYOND_NAMES], after=after[:_BEYOND_NAMES], limit=wanted
+            prefix=(prefix or "")[:_BEYOND_NAMES], after=after[:_BEYOND_NAMES], limit=page_size
         )
-        found += [
+        buckets += [
             bucket
             for bucket in page
             if bucket.owner == owner
@@ -95,13 +95,15 @@ async def find_own_buckets(
             and query.get("bucket-region") in {None, "", region(bucket)}
             and is_shown(bucket.name)
         ]
-        if len(page) < wanted:
+        if len(page) < page_size:
             break
         after = page[-1].name
-    return found
+    return buckets
 
 
-def bucket_list_response(context: Context, request: S3Request, found: Sequence[Bucket]) -> Response:
+def bucket_list_response(
+    context: Context, request: S3Request, buckets: Sequence[Bucket]
+) -> Response:
     """Formats the result of `find_own_buckets`."""
     owner = request.identity.owner
     limit = _bucket_limit(request)
@@ -109,11 +111,11 @@ def bucket_list_response(context: Context, request: S3Request, found: Sequence[B
     rows = [
         f"<Bucket>{element('Name', bucket.name)}{element('CreationDate', timestamp(bucket.created_ms))}"
         f"{element('BucketRegion', region(bucket))}</Bucket>"
-        for bucket in found[:limit]
+        for bucket in buckets[:limit]
     ]
     xml = f"<Owner>{account_xml(owner)}</Owner><Buckets>{''.join(rows)}</Buckets>"
-    if len(found) > limit:
-        xml += element("ContinuationToken", found[limit - 1].name)
+    if len(buckets) > limit:
+        xml += element("ContinuationToken", buckets[limit - 1].name)
     xml += element("Prefix", request.query.get("prefix"))
     return xml_response("ListAllMyBucketsResult", xml)
 
@@ -169,8 +171,8 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
     }
     needs = [
         Need(action, request.bucket, arguments=arguments)
-        for action in is_needed
-        if is_needed[action]
+        for action, applies in is_needed.items()
+        if applies
     ]
     return CreateBucket(settings, needs=needs)
 
@@ -190,11 +192,11 @@ async def create_bucket(
         acl = bind(settings.acl, ids, owner_id, owner_id)
         settings = replace(settings, acl=None if acl == private_acl(owner_id) else acl)
     if not await _create(context, request, settings):
-        known = await context.objects.get_bucket(request.bucket)
-        if bucket_owner_id(known) != owner_id:
+        existing = await context.objects.get_bucket(request.bucket)
+        if bucket_owner_id(existing) != owner_id:
             raise S3Error("BucketAlreadyExists", BucketName=request.bucket)
         is_repeatable = may_repeat and request.region(context) == DEFAULT_S3_REGION
-        if not (is_repeatable and _has_settings(known, settings)):
+        if not (is_repeatable and _has_settings(existing, settings)):
             raise S3Error("BucketAlreadyOwnedByYou", BucketName=request.bucket)
     return Response(status=200, headers=[(b"Location", f"/{request.bucket}".encode())])
 
@@ -221,7 +223,8 @@ def _with_configuration(settings: BucketSettings, body: bytes, region: str) -> B
         return settings
     root = parse_document(body, "CreateBucketConfiguration")
     location = root.get("LocationConstraint") or ""
-    if not _REGION.fullmatch(location) or (location and region and location != region):
+    is_other_region = location and region and location != region
+    if is_other_region or not _REGION.fullmatch(location):
         raise S3Error("InvalidLocationConstraint", LocationConstraint=location)
     tags = parse_tag_set(root.child("Tags"), MAX_BUCKET_TAGS)
     return replace(settings, tags=tags, location=location)

@@ -3,6 +3,7 @@
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
 import attrs
@@ -15,6 +16,7 @@ from cluster.base.path_sizes import MEDIUM_WORK
 from cluster.objects.model import (
     BodySummary,
     Bucket,
+    Cause,
     Object,
     Precondition,
     PutRequest,
@@ -119,7 +121,7 @@ async def _find_source(context: Context, request: S3Request) -> tuple[CopySource
     try:
         await request.access.require([source.need])
         bucket = await find_bucket(request, source.bucket, expected_owner=EXPECTED_SOURCE_OWNER)
-        found = await request.access.find_version(source.need)
+        original = await request.access.find_version(source.need)
     except DeleteMarkerError as error:
         if not error.asked:
             raise S3Error("NoSuchKey", Key=source.key.decode()) from None
@@ -134,10 +136,12 @@ async def _find_source(context: Context, request: S3Request) -> tuple[CopySource
             raise S3Error("NoSuchKey", Key=source.key.decode()) from None
         version_id = version_text(source.version_id)
         raise S3Error("NoSuchVersion", Key=source.key.decode(), VersionId=version_id) from None
-    found = await decrypted(context, bucket, source.key, found, request.headers, of_source=True)
-    version = found.version
+    original = await decrypted(
+        context, bucket, source.key, original, request.headers, of_source=True
+    )
+    version = original.version
     check_read(request.headers, version, context.now(), prefix=b"x-amz-copy-source-")
-    return source, bucket, found
+    return source, bucket, original
 
 
 @attrs.define
@@ -145,32 +149,34 @@ class _Bytes:
     """A Source over bytes in memory."""
 
     data: bytes
-    at: int = 0
+    offset: int = 0
 
     @property
     def size_hint(self) -> int | None:
         return len(self.data)
 
     async def readinto(self, buffer: memoryview) -> int:
-        piece = self.data[self.at : self.at + len(buffer)]
+        piece = self.data[self.offset : self.offset + len(buffer)]
         buffer[: len(piece)] = piece
-        self.at += len(piece)
+        self.offset += len(piece)
         return len(piece)
 
 
 @asynccontextmanager
-async def _reading(context: Context, found: Object, start: int, stop: int) -> AsyncIterator[Source]:
+async def _reading(
+    context: Context, original: Object, start: int, stop: int
+) -> AsyncIterator[Source]:
     """Opens the bytes start..stop-1 as a Source, once the limits on copies allow it."""
     is_small = stop - start <= MEDIUM_WORK
-    version = found.version
+    version = original.version
     slots = context.shares.small_copies if is_small else context.shares.large_copies
     if version.tiered is not None and version.is_cold:
         slots = context.shares.tier_copies[version.tiered.tier]
     async with holding(slots):
         if is_small:
-            yield _Bytes(await read_body(await found.open(start, stop), stop - start))
+            yield _Bytes(await read_body(await original.open(start, stop), stop - start))
             return
-        source = await object_source(found, start, stop)
+        source = await object_source(original, start, stop)
         try:
             yield source
         finally:
@@ -219,8 +225,8 @@ async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
     expect = write_conditions(request.headers)
     metadata = _directive(request, "metadata")
     tagging = _directive(request, "tagging")
-    source, source_bucket, found = await _find_source(context, request)
-    old = decode(found.version.attributes)
+    source, source_bucket, original = await _find_source(context, request)
+    old = decode(original.version.attributes)
     meta = new.meta
     if metadata != "REPLACE":
         headers = copied_headers(old, meta)
@@ -228,69 +234,142 @@ async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
     if tagging != "REPLACE":
         meta = replace(meta, tags=old.tags)
         if old.tags:
-            request.access.check_version(source.need.reading("Tagging"), found.version.attributes)
+            request.access.check_version(
+                source.need.reading("Tagging"), original.version.attributes
+            )
     # Copying an older version onto its key restores it.
     is_same = (source.bucket, source.key, source.version_id) == (request.bucket, request.key, None)
     if is_same and metadata != "REPLACE":
         _refuse_pointless_copy(request.headers, source_bucket, old, meta)
-    arguments = source.arguments | ({"s3:x-amz-metadata-directive": metadata} if metadata else {})
+    arguments = source.arguments
+    if metadata:
+        arguments["s3:x-amz-metadata-directive"] = metadata
     needs = replace(new, meta=meta).needs_to_commit(request.target, expect, arguments)
-    return CopyObject(source_bucket, found, meta, expect, is_same, needs=needs)
+    return CopyObject(source_bucket, original, meta, expect, is_same, needs=needs)
+
+
+class _Copied(NamedTuple):
+    """The version that a copy has stored, and the attributes from which its checksum can be read."""
+
+    version: Version
+    meta: ObjectMeta
+
+
+@attrs.frozen(kw_only=True)
+class _Copy:
+    """An authorized CopyObject, with the three ways to carry it out. The two cheap ones return None if they cannot.
+
+    Attributes:
+        bucket: The destination bucket.
+        meta: The attributes of the copy, without a checksum.
+        secret: The key with which the copy is encrypted, or empty.
+        algorithm: The checksum that the client asks for. By default the copy has the algorithm of its source.
+    """
+
+    context: Context
+    request: S3Request
+    bucket: Bucket
+    original: Object
+    meta: ObjectMeta
+    secret: bytes = attrs.field(repr=False)
+    algorithm: Algorithm | None
+    expect: tuple[Precondition, ...]
+    cause: Cause
+
+    async def replace_attributes(self) -> _Copied | None:
+        """Copies an object onto itself, and leaves its data where it is."""
+        version = self.original.version
+        attributes = _keep_data(self.bucket, version, self.meta, self.algorithm)
+        if attributes is None:
+            return None
+        old = decode(version.attributes)
+        cipher = await digest_cipher(self.context, old.encryption, self.request.headers)
+        mtime_ms = await self.context.objects.overwrite_attributes(
+            self.bucket, self.request.key, version, attributes, self.expect, cause=self.cause
+        )
+        if mtime_ms is None:
+            return None
+        stored = replace(version, attributes=attributes, mtime_ms=mtime_ms)
+        return _Copied(stored, decrypt_checksum(old, cipher))
+
+    async def share_data(self) -> _Copied | None:
+        """Stores a version that refers to the data of the source."""
+        version = await share_object(
+            self.context,
+            self.bucket,
+            self.request.key,
+            self.original,
+            self.meta,
+            algorithm=self.algorithm,
+            expect=self.expect,
+            cause=self.cause,
+        )
+        if version is None:
+            return None
+        return _Copied(version, decode(self.original.version.attributes))
+
+    async def rewrite_data(self) -> _Copied:
+        """Reads the source, and stores its bytes again."""
+        source = self.original.version
+        inherited = ALGORITHMS.get(decode(source.attributes).checksum, DEFAULT_ALGORITHM)
+        hashers = _CopyDigests(self.algorithm or inherited)
+
+        def summarize(_size: int) -> BodySummary:
+            attributes = encode(with_checksum(self.meta, hashers.checksum))
+            return BodySummary(etag=hashers.etag, attributes=attributes)
+
+        async with _reading(self.context, self.original, 0, source.size) as body:
+            put = PutRequest(
+                source=body,
+                digests=hashers.digests,
+                summarize=summarize,
+                expect=self.expect,
+                cause=self.cause,
+            )
+            version = await store_object(
+                self.context, self.bucket, self.request.key, put, self.secret, self.meta.encryption
+            )
+        return _Copied(version, with_checksum(self.meta, hashers.checksum))
 
 
 async def copy_object(context: Context, request: S3Request, parsed: CopyObject) -> Response:
-    """CopyObject."""
-    source_bucket = parsed.source_bucket
-    found = parsed.source
-    meta = parsed.meta
-    size = found.version.size
-    if size > MAX_PUT_BYTES:
+    """CopyObject. It reads the data of the source only if it can neither keep nor share it."""
+    if parsed.source.version.size > MAX_PUT_BYTES:
         raise S3Error(
             "InvalidRequest",
             f"The specified copy source is larger than the maximum allowable size for a copy source: {MAX_PUT_BYTES}",
         )
-    old = decode(found.version.attributes)
-    inherited = ALGORITHMS.get(old.checksum, DEFAULT_ALGORITHM)
-    copied = _CopyDigests(named_algorithm(request.headers) or inherited)
-
-    def summarize(_size: int) -> BodySummary:
-        return BodySummary(
-            etag=copied.etag, attributes=encode(with_checksum(meta, copied.checksum))
-        )
-
+    algorithm = named_algorithm(request.headers)
     bucket = await find_bucket(request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
-    meta = await in_bucket(context, request, meta, bucket)
+    meta = await in_bucket(context, request, parsed.meta, bucket)
     meta = protected_by(meta, bucket, context.latest_now)
-    meta, key = await with_key(context, meta, request.headers)
-    known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta, is_new=True)]
-    await request.keep_client_waiting(known, makes_version=bucket.names_versions)
-    algorithm = named_algorithm(request.headers)
-    cause = caused_by(CauseName.COPY, request)
-    kept = _keep_data(bucket, found.version, meta, algorithm) if parsed.is_onto_itself else None
-    version = None
-    if kept is not None:
-        cipher = await digest_cipher(context, old.encryption, request.headers)
-        mtime_ms = await context.objects.overwrite_attributes(
-            bucket, request.key, found.version, kept, expect, cause=cause
-        )
-        if mtime_ms is not None:
-            version = replace(found.version, attributes=kept, mtime_ms=mtime_ms)
-            old = decrypt_checksum(old, cipher)
-    version = version or await share_object(
-        context, bucket, request.key, found, meta, algorithm=algorithm, expect=expect, cause=cause
+    meta, secret = await with_key(context, meta, request.headers)
+    known_headers = _source_headers(parsed.source_bucket, parsed.source.version)
+    known_headers += encryption_headers(meta, is_new=True)
+    await request.keep_client_waiting(known_headers, makes_version=bucket.names_versions)
+    copy = _Copy(
+        context=context,
+        request=request,
+        bucket=bucket,
+        original=parsed.source,
+        meta=meta,
+        secret=secret,
+        algorithm=algorithm,
+        expect=expect,
+        cause=caused_by(CauseName.COPY, request),
     )
-    if version is not None:
-        checksum = checksum_xml(old)
-    else:
-        async with _reading(context, found, 0, size) as body:
-            put = PutRequest(
-                source=body, digests=copied.digests, summarize=summarize, expect=expect, cause=cause
-            )
-            version = await store_object(context, bucket, request.key, put, key, meta.encryption)
-        checksum = checksum_xml(with_checksum(meta, copied.checksum))
+    copied = None
+    if parsed.is_onto_itself:
+        copied = await copy.replace_attributes()
+    if copied is None:
+        copied = await copy.share_data()
+    if copied is None:
+        copied = await copy.rewrite_data()
+    version = copied.version
+    checksum = checksum_xml(copied.meta)
     response = _copy_result("CopyObjectResult", version.etag, version.mtime_ms, checksum)
-    response.headers += known + new_version_headers(bucket, version)
+    response.headers += known_headers + new_version_headers(bucket, version)
     response.headers += expiry_headers(bucket, request.key, version)
     return response
 
@@ -331,16 +410,18 @@ def _refuse_pointless_copy(
     headers: Headers, bucket: Bucket, old: ObjectMeta, new: ObjectMeta
 ) -> None:
     """Refuses a copy onto itself unless it sets something, or drops something that copies do not inherit."""
-    if not (
-        any(
-            one.encryption.algorithm or one.storage_class or WEBSITE_REDIRECT in one.headers
-            for one in (old, new)
-        )
+    has_uninherited_attribute = any(
+        meta.encryption.algorithm or meta.storage_class or WEBSITE_REDIRECT in meta.headers
+        for meta in (old, new)
+    )
+    has_effect = (
+        has_uninherited_attribute
         or settings_of(bucket).encryption.algorithm
         or b"x-amz-storage-class" in headers
         or headers.get(b"x-amz-tagging-directive") == "REPLACE"
         or named_algorithm(headers)
-    ):
+    )
+    if not has_effect:
         raise S3Error(
             "InvalidRequest",
             "This copy request is illegal because it is trying to copy an object to itself without changing the "
@@ -358,10 +439,10 @@ class CopyPart(Parsed, frozen=True):
 
 async def parse_copy_part(context: Context, request: S3Request) -> CopyPart:
     """Parses UploadPartCopy, and finds its upload and its source. Raises S3Error, NotFoundError."""
-    source, source_bucket, found = await _find_source(context, request)
+    source, source_bucket, original = await _find_source(context, request)
     part = await parse_upload_part(context, request)
     need = request.target.given(part.opened.arguments | PREPARES | source.arguments)
-    return CopyPart(part, source_bucket, found, needs=[need])
+    return CopyPart(part, source_bucket, original, needs=[need])
 
 
 async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPart) -> Response:
@@ -369,38 +450,39 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
     upload = parsed.part.upload
     number = parsed.part.number
     opened = parsed.part.opened
-    source_bucket = parsed.source_bucket
-    found = parsed.source
+    original = parsed.source
     bucket = await find_bucket(request)
     span = request.headers.get(b"x-amz-copy-source-range")
-    size = found.version.size
+    size = original.version.size
     start, stop = (0, size) if span is None else parse_copy_range(span, size)
     if stop - start > MAX_PUT_BYTES:
         raise S3Error("EntityTooLarge", ProposedSize=stop - start, MaxSizeAllowed=MAX_PUT_BYTES)
-    copied = _CopyDigests(ALGORITHMS.get(opened.checksum))
+    hashers = _CopyDigests(ALGORITHMS.get(opened.checksum))
     default = default_hasher(opened)
-    digests = copied.digests if default is None else [*copied.digests, default]
+    digests = hashers.digests if default is None else [*hashers.digests, default]
 
     def summarize(_size: int) -> BodySummary:
-        attributes = encode(part_with_checksums(copied.checksum, default))
-        return BodySummary(etag=copied.etag, attributes=attributes)
+        attributes = encode(part_with_checksums(hashers.checksum, default))
+        return BodySummary(etag=hashers.etag, attributes=attributes)
 
-    known = [*_source_headers(source_bucket, found.version), *encryption_headers(opened)]
-    await request.keep_client_waiting(known)
+    known_headers = _source_headers(parsed.source_bucket, original.version)
+    known_headers += encryption_headers(opened)
+    await request.keep_client_waiting(known_headers)
 
     def result(etag: str, meta: PartMeta) -> Response:
         now_ms = int(context.now() * 1000)
         response = _copy_result("CopyPartResult", etag, now_ms, part_checksum_xml(meta))
-        response.headers += known
+        response.headers += known_headers
         return response
 
-    if (put := await whole_part_request(bucket, found, start, stop, opened)) is not None:
+    put = await whole_part_request(bucket, original, start, stop, opened)
+    if put is not None:
         put, _ = await encrypted_part(context, opened.encryption, number, put, request.headers)
         with suppress(NotShareableError):
             part = await context.objects.put_part(bucket, request.key, upload, number, put)
             return result(part.etag, decode_part(part.attributes))
-    async with _reading(context, found, start, stop) as body:
+    async with _reading(context, original, start, stop) as body:
         put = PutRequest(source=body, digests=digests, summarize=summarize)
         put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
         part = await context.objects.put_part(bucket, request.key, upload, number, put)
-    return result(part_etag(cipher, part), part_with_checksums(copied.checksum, None))
+    return result(part_etag(cipher, part), part_with_checksums(hashers.checksum, None))

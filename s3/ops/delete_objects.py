@@ -88,9 +88,8 @@ async def parse_delete_objects(context: Context, request: S3Request) -> DeleteOb
             "InvalidRequest",
             "Missing required header for this request: Content-MD5 OR x-amz-checksum-*",
         )
-    entries, quiet = await parse_large_body(
-        context, parse_delete, await body.read_all(_MAX_BODY_BYTES)
-    )
+    document = await body.read_all(_MAX_BODY_BYTES)
+    entries, quiet = await parse_large_body(context, parse_delete, document)
     deletions = []
     slice_ends = 0.0
     for entry in entries:
@@ -99,7 +98,7 @@ async def parse_delete_objects(context: Context, request: S3Request) -> DeleteOb
             slice_ends = trio.current_time() + _SLICE_SECONDS
         deletions.append(await _authorize(context, request, entry))
     # One allowed key makes the request count for the bucket's rate limit.
-    allowed = [one.target for one in deletions if isinstance(one, _Deletion)]
+    allowed = [deletion.target for deletion in deletions if isinstance(deletion, _Deletion)]
     return DeleteObjects(entries, deletions, quiet, needs=allowed[:1])
 
 
@@ -111,11 +110,13 @@ async def _authorize(context: Context, request: S3Request, entry: _Entry) -> _De
         expect = tuple(_CONDITIONS[name](text, name) for name, text in entry.conditions.items())
     except S3Error as error:
         return error
-    if context.dialect is not None:  # It must also see a delegated deletion before its effect.
+    if context.dialect is not None:
+        # The dialect must also see a delegated deletion before it takes effect, although its key is not translated.
         meant = await context.dialect.find_key(
             request.bucket, key, context.objects, request.access.bucket
         )
-        key = key if request.is_delegated else meant
+        if not request.is_delegated:
+            key = meant
     action = "s3:DeleteObject" if version_id is None else "s3:DeleteObjectVersion"
     needs = deletion_needs(Need(action, request.bucket, key, version_id), expect)
     for need in needs:
@@ -127,10 +128,9 @@ async def _authorize(context: Context, request: S3Request, entry: _Entry) -> _De
 async def delete_objects(context: Context, request: S3Request, parsed: DeleteObjects) -> Response:
     """DeleteObjects."""
     entries = parsed.entries
-    quiet = parsed.quiet
     keys = [
-        one.key.decode() if isinstance(one, _Deletion) else entry.key
-        for entry, one in zip(entries, parsed.deletions, strict=True)
+        deletion.key.decode() if isinstance(deletion, _Deletion) else entry.key
+        for entry, deletion in zip(entries, parsed.deletions, strict=True)
     ]
     outcomes = await _delete_all(context, request, parsed.deletions)
     xml = ""
@@ -138,7 +138,7 @@ async def delete_objects(context: Context, request: S3Request, parsed: DeleteObj
         names = element("Key", key) + element("VersionId", entry.version_id)
         if isinstance(outcome, S3Error):
             xml += f"<Error>{names}{element('Code', outcome.code)}{element('Message', outcome.message)}</Error>"
-        elif not quiet:
+        elif not parsed.quiet:
             xml += f"<Deleted>{names}{_marker(outcome)}</Deleted>"
     response = xml_response("DeleteResult", xml)
     response.deleted = [
@@ -152,10 +152,14 @@ async def delete_objects(context: Context, request: S3Request, parsed: DeleteObj
 async def _delete_all(
     context: Context, request: S3Request, deletions: Sequence[_Deletion | S3Error]
 ) -> list[S3Error | Version | None]:
-    outcomes: list[S3Error | Version | None] = [
-        one if isinstance(one, S3Error) else None for one in deletions
-    ]
-    allowed = [(index, one) for index, one in enumerate(deletions) if isinstance(one, _Deletion)]
+    """Returns the error or the result of each deletion, in their order. Raises OverloadedError or NotFoundError."""
+    outcomes: list[S3Error | Version | None] = [None] * len(deletions)
+    allowed = []
+    for index, deletion in enumerate(deletions):
+        if isinstance(deletion, S3Error):
+            outcomes[index] = deletion
+        else:
+            allowed.append((index, deletion))
     if not allowed:
         return outcomes
     bucket = await find_bucket(request)
@@ -175,11 +179,11 @@ async def _delete_all(
     return outcomes
 
 
-def _marker(done: Version | None) -> str:
+def _marker(deleted: Version | None) -> str:
     """Formats the delete marker that a deletion created or removed, if any."""
-    if done is None or not done.delete_marker:
+    if deleted is None or not deleted.delete_marker:
         return ""
-    version_id = element("DeleteMarkerVersionId", version_text(done.version_id))
+    version_id = element("DeleteMarkerVersionId", version_text(deleted.version_id))
     return f"<DeleteMarker>true</DeleteMarker>{version_id}"
 
 

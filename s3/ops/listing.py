@@ -2,7 +2,7 @@
 
 import base64
 import binascii
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import quote
 
 import msgspec
@@ -151,7 +151,10 @@ async def _with_client_etags(
         return entries
     codec = await cluster_codec(context, bucket)
     return [
-        Entry(key=entry.key, versions=tuple(codec.shown(entry.key, v) for v in entry.versions[:1]))
+        Entry(
+            key=entry.key,
+            versions=tuple(codec.shown(entry.key, version) for version in entry.versions[:1]),
+        )
         for entry in entries
     ]
 
@@ -194,11 +197,9 @@ async def _entries(
     context: Context, request: S3Request, listing: Listing, params: ListParams, *, with_owner: bool
 ) -> str:
     bucket = await find_bucket(request)
-    restores = (
-        await read_restore_statuses(context, bucket, listing.entries)
-        if params.shows_restores
-        else {}
-    )
+    restores: Mapping[bytes, str] = {}
+    if params.shows_restores:
+        restores = await read_restore_statuses(context, bucket, listing.entries)
     contents = []
     for number, entry in enumerate(listing.entries, 1):
         if number % _ENTRIES_PER_TURN == 0:
@@ -243,9 +244,8 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
     bucket = await find_bucket(request)
     listing = await _page(context, bucket, params, start)
     xml = element("Name", request.bucket) + params.element("Prefix", params.prefix)
-    xml += element("MaxKeys", params.max_keys) + params.element(
-        "Delimiter", params.delimiter or None
-    )
+    xml += element("MaxKeys", params.max_keys)
+    xml += params.element("Delimiter", params.delimiter or None)
     xml += element("EncodingType", params.encoding_type) + element("KeyCount", len(listing.entries))
     xml += element("ContinuationToken", token)
     if start_after is not None:

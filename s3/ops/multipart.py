@@ -94,9 +94,11 @@ def _abort_headers(bucket: Bucket, key: bytes, begun: float) -> list[tuple[bytes
     due = upload_expiry(settings_of(bucket).lifecycle, key.decode(), begun)
     if due is None:
         return []
-    when = http_date(int(due[0]))
-    rule = quote(due[1]).encode()
-    return [(b"x-amz-abort-date", when), (b"x-amz-abort-rule-id", rule)]
+    seconds, rule_id = due
+    return [
+        (b"x-amz-abort-date", http_date(int(seconds))),
+        (b"x-amz-abort-rule-id", quote(rule_id).encode()),
+    ]
 
 
 class CreateMultipartUpload(Parsed, frozen=True):
@@ -172,9 +174,8 @@ async def parse_upload_part(context: Context, request: S3Request) -> UploadPart:
     bucket = await find_bucket(request)
     opened = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
     check_repeated(opened, request.headers)
-    return UploadPart(
-        upload, number, opened, needs=[request.target.given(opened.arguments | PREPARES)]
-    )
+    need = request.target.given(opened.arguments | PREPARES)
+    return UploadPart(upload, number, opened, needs=[need])
 
 
 async def upload_part(context: Context, request: S3Request, parsed: UploadPart) -> Response:
@@ -220,8 +221,8 @@ async def list_parts(context: Context, request: S3Request) -> Response:
     limit = min(parse_count(limit_text, "max-parts") if limit_text else _PAGE, _PAGE)
     after = parse_count(marker_text, "part-number-marker") if marker_text else 0
     bucket = await find_bucket(request)
-    found = await context.objects.get_upload(bucket, request.key, upload)
-    meta = upload_meta(found)
+    opened = await context.objects.get_upload(bucket, request.key, upload)
+    meta = upload_meta(opened)
     cipher = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
     parts, more = await context.objects.list_parts(
         bucket, request.key, upload, after=after, limit=max(limit, 1)
@@ -229,9 +230,8 @@ async def list_parts(context: Context, request: S3Request) -> Response:
     shown = parts[:limit]
     xml = _upload_xml(request, upload)
     xml += initiator_xml(bucket, meta)
-    xml += element("StorageClass", meta.storage_class or STANDARD) + element(
-        "PartNumberMarker", after
-    )
+    xml += element("StorageClass", meta.storage_class or STANDARD)
+    xml += element("PartNumberMarker", after)
     xml += checksum_kind_xml(meta)
     if shown:
         xml += element("NextPartNumberMarker", shown[-1].part.number)
@@ -242,7 +242,7 @@ async def list_parts(context: Context, request: S3Request) -> Response:
             f"<Part>{element('PartNumber', info.part.number)}{element('LastModified', timestamp(info.mtime_ms))}"
             f'<ETag>"{part_etag(cipher, info.part)}"</ETag>{element("Size", part_size(info.part))}{checksum}</Part>'
         )
-    headers = _abort_headers(bucket, request.key, found.mtime_ms / 1000)
+    headers = _abort_headers(bucket, request.key, opened.mtime_ms / 1000)
     return xml_response("ListPartsResult", xml, *headers)
 
 
@@ -253,20 +253,16 @@ async def list_multipart_uploads(context: Context, request: S3Request) -> Respon
     id_marker = request.query.get("upload-id-marker") or ""
     bucket = await find_bucket(request)
     shown, more = await _collect_uploads(context, bucket, params, key_marker, id_marker)
-    xml = (
-        element("Bucket", request.bucket)
-        + params.element("KeyMarker", key_marker)
-        + element("UploadIdMarker", id_marker)
-    )
+    xml = element("Bucket", request.bucket)
+    xml += params.element("KeyMarker", key_marker)
+    xml += element("UploadIdMarker", id_marker)
     if more and shown:
         last_key, last_upload = shown[-1]
+        last_id = "" if last_upload is None else last_upload.upload_id.hex()
         xml += params.element("NextKeyMarker", last_key)
-        xml += element(
-            "NextUploadIdMarker", last_upload.upload_id.hex() if last_upload is not None else ""
-        )
-    xml += params.element("Prefix", params.prefix) + params.element(
-        "Delimiter", params.delimiter or None
-    )
+        xml += element("NextUploadIdMarker", last_id)
+    xml += params.element("Prefix", params.prefix)
+    xml += params.element("Delimiter", params.delimiter or None)
     xml += element("EncodingType", params.encoding_type) + element("MaxUploads", params.max_keys)
     xml += element("IsTruncated", more)
     for key, upload in shown:
@@ -321,14 +317,17 @@ async def _collect_uploads(
         if not uploads:
             break
         start = uploads[-1].key + b"\0"
-        for info in uploads[_index_after_marker(uploads, key_marker, id_marker) :]:
+        first = _index_after_marker(uploads, key_marker, id_marker)
+        for info in uploads[first:]:
             cut = info.key.find(params.delimiter, len(params.prefix)) if params.delimiter else -1
             if cut < 0:
                 rows.append((info.key, info.upload))
                 continue
             prefix = info.key[: cut + len(params.delimiter)]
             start = max(start, prefix + b"\xff")  # UTF-8 never contains 0xff
-            if (not rows or rows[-1][0] != prefix) and prefix != key_marker:
+            is_listed = prefix == key_marker or (rows and rows[-1][0] == prefix)
+            if not is_listed:
                 rows.append((prefix, None))
-        batch = 2 * (len(rows) - listed) or 1
-    return rows[: params.max_keys], len(rows) > params.max_keys > 0
+        batch = max(1, 2 * (len(rows) - listed))
+    is_truncated = 0 < params.max_keys < len(rows)
+    return rows[: params.max_keys], is_truncated

@@ -22,7 +22,8 @@ from s3.errors import S3Error, invalid_argument
 from s3.objects.imports import MAY_IMPORT, Origin, change_times_of_headers, origin_of_headers
 from s3.objects.lock import lock_of_headers, require_future
 from s3.objects.metadata import STANDARD, WEBSITE_REDIRECT, ObjectMeta, from_headers
-from s3.policies.acl import acl_of_headers, names_grantees, without_owner
+from s3.policies.acl import Acl, acl_of_headers, names_grantees, without_owner
+from s3.protocol.messages import Headers
 from s3.request import Context, Need, S3Request
 from s3.signatures.presigned import with_descriptions_of_query
 
@@ -64,6 +65,7 @@ class NewObject(msgspec.Struct, frozen=True):
         return self.needs(target, arguments) + condition_needs(target, expect)
 
 
+_LEGAL_HOLD = b"x-amz-object-lock-legal-hold"
 _MAY_REMOVE_DEFAULT = "s3:PutBucketObjectLockConfiguration"
 CREATES = {"s3:objectcreationoperation": "true"}
 PREPARES = {"s3:objectcreationoperation": "false"}
@@ -90,28 +92,42 @@ async def parse_new_object(context: Context, request: S3Request) -> NewObject:
     if lock.mode and origin is None:
         require_future(lock.until_ms, context.latest_now())
     encryption = wanted_encryption(headers)
-    arguments = encryption_arguments(encryption) | retention_arguments(lock.mode, lock.until_ms)
-    actions = ["s3:PutObjectRetention"] if lock.mode else []
-    if headers.get(b"x-amz-object-lock-legal-hold"):
-        arguments |= hold_arguments(is_on=lock.hold)
+    meta = replace(meta, acl=acl, lock=lock, encryption=encryption)
+    actions = []
+    if lock.mode:
+        actions.append("s3:PutObjectRetention")
+    if headers.get(_LEGAL_HOLD):
         actions.append("s3:PutObjectLegalHold")
-    if acl is not None:
-        arguments |= acl_arguments(acl, headers.get(b"x-amz-acl"), request.identity.owner)
-    if acl is not None and names_grantees(acl):
-        # A grant to the bucket's owner gives no more than bucket-owner-full-control, which needs no permission.
-        bucket = await request.access.bucket(request.bucket)
-        if names_grantees(without_owner(acl, bucket.owner)):
-            actions.append("s3:PutObjectAcl")
+    if acl is not None and await _grants_to_others(request, acl):
+        actions.append("s3:PutObjectAcl")
     if origin is not None:
         actions.append(MAY_IMPORT)
         meta = replace(meta, changed=change_times_of_headers(headers))
+    return NewObject(meta, _arguments_of(meta, headers, request.identity.owner), actions, origin)
+
+
+async def _grants_to_others(request: S3Request, acl: Acl) -> bool:
+    """Returns whether an ACL names a group, or an account other than the bucket's. Raises NotFoundError("bucket")."""
+    if not names_grantees(acl):
+        return False
+    # A grant to the bucket's owner gives no more than bucket-owner-full-control, which needs no permission.
+    bucket = await request.access.bucket(request.bucket)
+    return names_grantees(without_owner(acl, bucket.owner))
+
+
+def _arguments_of(meta: ObjectMeta, headers: Headers, account: str) -> dict[str, str]:
+    """Returns the condition keys for the attributes, other than tags, that a caller in `account` has sent."""
+    arguments = encryption_arguments(meta.encryption)
+    arguments |= retention_arguments(meta.lock.mode, meta.lock.until_ms)
+    if headers.get(_LEGAL_HOLD):
+        arguments |= hold_arguments(is_on=meta.lock.hold)
+    if meta.acl is not None:
+        arguments |= acl_arguments(meta.acl, headers.get(b"x-amz-acl"), account)
     if b"x-amz-storage-class" in headers:
         arguments["s3:x-amz-storage-class"] = meta.storage_class or STANDARD
     if location := meta.headers.get(WEBSITE_REDIRECT):
         arguments[f"s3:{WEBSITE_REDIRECT}"] = location
-    return NewObject(
-        replace(meta, acl=acl, lock=lock, encryption=encryption), arguments, actions, origin
-    )
+    return arguments
 
 
 async def in_bucket(
@@ -129,9 +145,9 @@ async def in_bucket(
 
 def check_importable(origin: Origin | None, bucket: Bucket) -> None:
     """Raises S3Error if a version that keeps its id cannot be stored in the bucket."""
-    if origin is None or not (imported := origin.imported).is_inserted:
+    if origin is None or not origin.imported.is_inserted:
         return
-    is_migrated = bucket.versioning is Versioning.SUSPENDED and not imported.is_replica
+    is_migrated = bucket.versioning is Versioning.SUSPENDED and not origin.imported.is_replica
     if not (bucket.names_versions or is_migrated):
         raise S3Error(
             "InvalidRequest", "A version keeps its id only in a bucket with versioning enabled."

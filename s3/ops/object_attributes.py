@@ -55,10 +55,10 @@ async def get_object_attributes(
 ) -> Response:
     """GetObjectAttributes."""
     wanted = parsed.wanted
-    bucket, found = await find_to_read(context, request)
-    request.access.check_version(request.target.reading(), found.version.attributes)
-    version = found.version
-    meta = decode(found.version.attributes)
+    bucket, stored = await find_to_read(context, request)
+    request.access.check_version(request.target.reading(), stored.version.attributes)
+    version = stored.version
+    meta = decode(version.attributes)
     xml = ""
     if "ETag" in wanted:
         xml += element("ETag", version.etag)
@@ -68,7 +68,7 @@ async def get_object_attributes(
     if "Checksum" in wanted and meta.checksum_value:
         xml += f"<Checksum>{checksum_xml(decrypt_checksum(meta, cipher))}</Checksum>"
     if "ObjectParts" in wanted and version.upload_id is not None:
-        xml += _object_parts(request, await found.parts(), cipher)
+        xml += _object_parts(request, await stored.parts(), cipher)
     if "StorageClass" in wanted:
         xml += element("StorageClass", meta.storage_class or STANDARD)
     if "ObjectSize" in wanted:
@@ -81,7 +81,8 @@ async def get_object_attributes(
 def _object_parts(request: S3Request, parts: PartIndex[PartOutline], cipher: DigestCipher) -> str:
     limit = min(_count_header(request, b"x-amz-max-parts", 1000), 1000)
     marker = _count_header(request, b"x-amz-part-number-marker", 0)
-    rest = range(bisect_right(parts, marker, key=lambda part: part.number), len(parts))
+    first = bisect_right(parts, marker, key=lambda part: part.number)
+    rest = range(first, len(parts))
     shown = [parts[index] for index in rest[:limit]]
     xml = element("PartsCount", len(parts)) + element("PartNumberMarker", marker)
     xml += element("MaxParts", limit) + element("IsTruncated", len(rest) > limit)

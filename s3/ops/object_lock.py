@@ -38,10 +38,9 @@ _MAX_TRIES = 8
 
 def _may_bypass(request: S3Request, key: bytes, arguments: Mapping[str, str]) -> bool:
     """Returns whether the caller has asked to bypass GOVERNANCE retention, and is permitted to."""
-    wants = (request.headers.get(BYPASS) or "").lower() == "true"
-    return wants and request.access.allows(
-        Need(MAY_BYPASS, request.bucket, key, arguments=arguments)
-    )
+    if (request.headers.get(BYPASS) or "").lower() != "true":
+        return False
+    return request.access.allows(Need(MAY_BYPASS, request.bucket, key, arguments=arguments))
 
 
 async def remove(
@@ -62,25 +61,27 @@ async def remove(
         return await context.objects.delete(bucket, key, expect, version_id=version_id, cause=cause)
     for _ in range(_MAX_TRIES):
         try:
-            found = (await context.objects.get(bucket, key, version_id)).version
+            version = (await context.objects.get(bucket, key, version_id)).version
         except NotFoundError:  # also for a delete marker, which is never locked
             return await context.objects.delete(
                 bucket, key, expect, version_id=version_id, cause=cause
             )
-        lock = decode(found.attributes).lock
+        lock = decode(version.attributes).lock
         bypass = _may_bypass(request, key, {})
         if not may_remove(lock, context.now(), may_bypass=bypass):
             raise protected()
         if not may_remove(lock, context.earliest_now(), may_bypass=bypass):
             raise _protected_by_doubt(context)
-        unchanged = AttributesAre(version_ballot=found.version_ballot, attributes=found.attributes)
+        unchanged = AttributesAre(
+            version_ballot=version.version_ballot, attributes=version.attributes
+        )
         try:
             return await context.objects.delete(
                 bucket, key, (*expect, unchanged), version_id=version_id, cause=cause
             )
         except PreconditionError:
             if expect:
-                # raises if one of the client's own preconditions failed
+                # This raises if one of the client's own preconditions has failed. Otherwise the lock may have changed.
                 await context.objects.check(bucket, key, expect)
     raise S3Error("OperationAborted")
 
@@ -140,8 +141,8 @@ def _answer_read(root: str, xml: str, bucket: Bucket, version: Version) -> Respo
 
 async def _locked(context: Context, request: S3Request) -> tuple[Bucket, Version]:
     bucket = await _bucket_with_lock(request)
-    found = await context.objects.get(bucket, request.key, request.target.version_id)
-    return bucket, found.version
+    stored = await context.objects.get(bucket, request.key, request.target.version_id)
+    return bucket, stored.version
 
 
 async def _bucket_with_lock(request: S3Request) -> Bucket:
@@ -163,9 +164,8 @@ async def parse_put_retention(context: Context, request: S3Request) -> PutRetent
     mode, until_ms = parse_retention(await request.body().read_all(_MAX_BODY_BYTES), context.now())
     if mode:
         require_future(until_ms, context.latest_now())
-    return PutRetention(
-        mode, until_ms, needs=[request.target.given(retention_arguments(mode, until_ms))]
-    )
+    need = request.target.given(retention_arguments(mode, until_ms))
+    return PutRetention(mode, until_ms, needs=[need])
 
 
 async def put_retention(context: Context, request: S3Request, parsed: PutRetention) -> Response:

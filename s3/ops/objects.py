@@ -96,9 +96,8 @@ async def parse_put_object(context: Context, request: S3Request) -> PutObject:
     """Parses PutObject. Raises S3Error."""
     new = await parse_new_object(context, request)
     expect = write_conditions(request.headers)
-    return PutObject(
-        new.meta, expect, new.origin, needs=new.needs_to_commit(request.target, expect)
-    )
+    needs = new.needs_to_commit(request.target, expect)
+    return PutObject(new.meta, expect, new.origin, needs=needs)
 
 
 async def put_object(context: Context, request: S3Request, parsed: PutObject) -> Response:
@@ -106,7 +105,8 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
     meta = parsed.meta
     expect = parsed.expect
     origin = parsed.origin
-    imported, etag = (None, "") if origin is None else (origin.imported, origin.etag)
+    imported = None if origin is None else origin.imported
+    imported_etag = "" if origin is None else origin.etag
     body = request.body()
     body.ensure_checksum()
     stored = meta
@@ -116,7 +116,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         verified = body.verify(size)
         stored = with_checksum(meta, verified.checksum)
         return BodySummary(
-            etag=etag or verified.md5.hex(),
+            etag=imported_etag or verified.md5.hex(),
             attributes=encode(stored),
             imported=imported,
             fill_gap=gap_filler(request, origin),
@@ -130,18 +130,19 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         expect = await stored_conditions(context, bucket, request.key, expect)
         # Fail early to spare the client the upload. The commit checks the preconditions again.
         await context.objects.check(bucket, request.key, expect)
-    meta, key = await with_key(context, meta, request.headers)
+    meta, secret = await with_key(context, meta, request.headers)
+    cause = CauseName.POST if request.head.method == "POST" else CauseName.PUT
     put = PutRequest(
         source=body,
         digests=body.digests,
         summarize=summarize,
         expect=expect,
         is_repeatable=is_replayable(request.raw_body),
-        cause=caused_by_write(
-            CauseName.POST if request.head.method == "POST" else CauseName.PUT, request, origin
-        ),
+        cause=caused_by_write(cause, request, origin),
     )
-    version = await store_object(context, bucket, request.key, put, key, meta.encryption, etag)
+    version = await store_object(
+        context, bucket, request.key, put, secret, meta.encryption, imported_etag
+    )
     headers = [
         (b"ETag", quoted(version.etag)),
         *checksum_headers(stored),
@@ -160,11 +161,11 @@ async def get_object(context: Context, request: S3Request) -> Response:
 
 
 async def _get_object(context: Context, request: S3Request) -> Response:
-    bucket, found = await find_to_read(context, request)
-    start, stop, headers, status = await _selection(context, request, bucket, found)
+    bucket, stored = await find_to_read(context, request)
+    start, stop, headers, status = await _selection(context, request, bucket, stored)
     size = stop - start
-    read = describe_read(found.version)
-    reader = await found.open(start, stop)
+    read = describe_read(stored.version)
+    reader = await stored.open(start, stop)
     if size <= SMALL_WORK:
         body = await read_body(reader, size)
         return Response(status=status, headers=headers, body=body, read=read)
@@ -175,7 +176,10 @@ async def read_body(reader: Reader, size: int) -> bytes:
     """Reads a small body completely, and closes the reader."""
     try:
         data = b""
-        while len(data) < size and (buffers := await reader.next()) is not None:
+        while len(data) < size:
+            buffers = await reader.next()
+            if buffers is None:
+                break
             data = b"".join((data, *buffers)) if data else b"".join(buffers)
         return data
     finally:
@@ -184,9 +188,9 @@ async def read_body(reader: Reader, size: int) -> bytes:
 
 async def head_object(context: Context, request: S3Request) -> Response:
     """HeadObject."""
-    bucket, found = await find_to_read(context, request)
-    start, stop, headers, status = await _selection(context, request, bucket, found)
-    read = describe_read(found.version)
+    bucket, stored = await find_to_read(context, request)
+    start, stop, headers, status = await _selection(context, request, bucket, stored)
+    read = describe_read(stored.version)
     return Response(status=status, headers=headers, length=stop - start, read=read)
 
 
@@ -198,28 +202,27 @@ def describe_read(version: Version) -> ReadVersion:
 async def find_to_read(context: Context, request: S3Request) -> tuple[Bucket, Object]:
     """Returns the bucket and the version that a read addresses, after checking its preconditions. Raises S3Error."""
     bucket = await find_bucket(request)
-    found = await request.access.find_version(request.target)
-    found = await decrypted(context, bucket, request.key, found, request.headers)
+    stored = await request.access.find_version(request.target)
+    stored = await decrypted(context, bucket, request.key, stored, request.headers)
     try:
-        check_read(request.headers, found.version, context.now())
+        check_read(request.headers, stored.version, context.now())
     except S3Error as error:
         if error.code == "NotModified":
-            error.headers = tuple(
-                _common_headers(request, bucket, found.version, {}, context.now())
-            )
+            headers = _common_headers(request, bucket, stored.version, {}, context.now())
+            error.headers = tuple(headers)
         raise
-    return bucket, found
+    return bucket, stored
 
 
 async def _selection(
-    context: Context, request: S3Request, bucket: Bucket, found: Object
+    context: Context, request: S3Request, bucket: Bucket, stored: Object
 ) -> tuple[int, int, list[tuple[bytes, bytes]], int]:
     """Selects the bytes to send (start, stop), the response headers and the status. Raises S3Error."""
-    version = found.version
+    version = stored.version
     meta = decode(version.attributes)
     headers = _common_headers(request, bucket, version, _overrides(context, request), context.now())
-    part = request.query.get("partNumber")
-    wanted = applicable_range(request.headers, version)
+    part_number = request.query.get("partNumber")
+    range_header = applicable_range(request.headers, version)
     headers += expiry_headers(bucket, request.key, version)
     if version.tiered is not None:
         headers += restore_headers(version.tiered)
@@ -228,26 +231,27 @@ async def _selection(
     if wants_checksum and meta.encryption.algorithm:
         cipher = await digest_cipher(context, meta.encryption, request.headers)
         meta = decrypt_checksum(meta, cipher)
-    if part is not None:
-        if wanted is not None:
+    if part_number is not None:
+        if range_header is not None:
             raise S3Error(
                 "InvalidRequest", "Cannot specify both Range header and partNumber query parameter"
             )
-        start, stop, count, checksum = await _find_part(found, part, meta, cipher)
+        start, stop, count, checksum = await _find_part(stored, part_number, meta, cipher)
         if count:
             headers.append((b"x-amz-mp-parts-count", b"%d" % count))
         if wants_checksum:
             headers += checksum
         span: tuple[int, int] | None = (start, stop)
     else:
-        span = parse_range(wanted, version.size)
+        span = parse_range(range_header, version.size)
     if span is None:
         if wants_checksum:
             headers += checksum_headers(meta)
         return 0, version.size, headers, 200
+    start, stop = span
     if version.size:
-        headers.append((b"Content-Range", b"bytes %d-%d/%d" % (span[0], span[1] - 1, version.size)))
-    return *span, headers, 206
+        headers.append((b"Content-Range", b"bytes %d-%d/%d" % (start, stop - 1, version.size)))
+    return start, stop, headers, 206
 
 
 def _overrides(context: Context, request: S3Request) -> dict[str, str]:
@@ -260,10 +264,8 @@ def _overrides(context: Context, request: S3Request) -> dict[str, str]:
         value = request.query.get(name)
         if value is None:
             continue
-        if not (
-            request.identity.access_key
-            or (dialect and dialect.allows_unsigned_override(header, value))
-        ):
+        is_unsigned = not request.identity.access_key
+        if is_unsigned and not (dialect and dialect.allows_unsigned_override(header, value)):
             raise S3Error(
                 "InvalidRequest",
                 "Request specific response headers cannot be used for anonymous GET requests.",
@@ -275,7 +277,7 @@ def _overrides(context: Context, request: S3Request) -> dict[str, str]:
 
 
 async def _find_part(
-    found: Object, text: str, meta: ObjectMeta, cipher: DigestCipher
+    stored: Object, text: str, meta: ObjectMeta, cipher: DigestCipher
 ) -> tuple[int, int, int, list[tuple[bytes, bytes]]]:
     """Returns the start and stop of a part, the number of parts, and the part's checksum headers. Raises S3Error.
 
@@ -283,12 +285,12 @@ async def _find_part(
     consecutively from 1, whatever numbers they were uploaded with, because clients request 1 to x-amz-mp-parts-count.
     """
     number = check_part_number(text)
-    version = found.version
+    version = stored.version
     if version.upload_id is None:
         if number != 1:
             raise S3Error("InvalidPartNumber", ActualPartCount=1, PartNumberRequested=number)
         return 0, version.size, 0, checksum_headers(meta)
-    parts = await found.parts()
+    parts = await stored.parts()
     if number > len(parts):
         raise S3Error("InvalidPartNumber", ActualPartCount=len(parts), PartNumberRequested=number)
     start = parts.offsets[number - 1]
@@ -310,34 +312,33 @@ def _common_headers(
     request: S3Request, bucket: Bucket, version: Version, overrides: dict[str, str], now: float
 ) -> list[tuple[bytes, bytes]]:
     status = replication_status(bucket, request.key, version)
-    return [
+    headers = [
         (b"ETag", quoted(version.etag)),
         (b"Last-Modified", last_modified(version, now)),
         *_headers_of(version.attributes, tuple(overrides.items())),
         *_restricted_headers(request, version.attributes),
         *version_headers(bucket, version),
-        *(((b"x-amz-replication-status", status.encode()),) if status else ()),
     ]
+    if status:
+        headers.append((b"x-amz-replication-status", status.encode()))
+    return headers
 
 
 def _restricted_headers(request: S3Request, attributes: bytes) -> list[tuple[bytes, bytes]]:
     """Returns the headers about tags, retention and legal hold. As in AWS, each needs its own permission."""
     meta = decode(attributes)
-    headers = []
     if not (meta.tags or meta.lock.mode or meta.lock.hold):
         return []
     target = request.target
-    for need, group in (
+    read_retention = Need("s3:GetObjectRetention", target.bucket, target.key)
+    read_hold = Need("s3:GetObjectLegalHold", target.bucket, target.key)
+    groups = (
         (target.reading("Tagging"), tag_headers(meta, request.headers)),
-        (
-            Need("s3:GetObjectRetention", target.bucket, target.key),
-            lock_headers(replace(meta.lock, hold=False)),
-        ),
-        (
-            Need("s3:GetObjectLegalHold", target.bucket, target.key),
-            lock_headers(replace(meta.lock, mode="")),
-        ),
-    ):
+        (read_retention, lock_headers(replace(meta.lock, hold=False))),
+        (read_hold, lock_headers(replace(meta.lock, mode=""))),
+    )
+    headers = []
+    for need, group in groups:
         if group and request.access.allows(need, attributes):
             headers += group
     return headers
@@ -363,8 +364,9 @@ def expiry_headers(bucket: Bucket, key: bytes, version: Version) -> list[tuple[b
     due = expiry(rules, key.decode(), facts_of(version)) if rules else None
     if due is None:
         return []
-    when = http_date(int(due[0])).decode()
-    rule = quote(due[1])
+    seconds, rule_id = due
+    when = http_date(int(seconds)).decode()
+    rule = quote(rule_id)
     return [(b"x-amz-expiration", f'expiry-date="{when}", rule-id="{rule}"'.encode())]
 
 
@@ -399,27 +401,25 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
     version_id = request.target.version_id
     bucket = await find_bucket(request)
     if parsed.origin is None:
-        done = await remove(context, request, bucket, request.key, parsed.expect, version_id)
-    elif (
-        version_id is None
-        and (bucket.names_versions or parsed.origin.imported.is_inserted)
-        and not parsed.expect
-    ):
+        deleted = await remove(context, request, bucket, request.key, parsed.expect, version_id)
+    else:
+        keeps_marker = bucket.names_versions or parsed.origin.imported.is_inserted
+        if version_id is not None or parsed.expect or not keeps_marker:
+            raise S3Error(
+                "InvalidRequest",
+                "A delete marker is imported without a version id or conditions, into a bucket with versioning "
+                "enabled.",
+            )
         check_importable(parsed.origin, bucket)
-        done = await context.objects.delete(
+        deleted = await context.objects.delete(
             bucket,
             request.key,
             imported=parsed.origin.imported,
             cause=caused_by_write(CauseName.DELETE, request, parsed.origin),
         )
-    else:
-        raise S3Error(
-            "InvalidRequest",
-            "A delete marker is imported without a version id or conditions, into a bucket with versioning enabled.",
-        )
     headers = []
-    if done is not None and done.delete_marker:  # a marker was inserted, or removed by its id
-        headers += [DELETE_MARKER, (VERSION_ID, version_text(done.version_id).encode())]
+    if deleted is not None and deleted.delete_marker:  # a marker was inserted, or removed by its id
+        headers += [DELETE_MARKER, (VERSION_ID, version_text(deleted.version_id).encode())]
     elif version_id is not None:
         headers.append((VERSION_ID, version_text(version_id).encode()))
     return Response(status=204, headers=headers)

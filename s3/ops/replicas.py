@@ -50,7 +50,8 @@ async def parse_replica_attributes(_context: Context, request: S3Request) -> Put
         lock=lock_of_headers(headers, _EARLIEST),
         changed=change_times_of_headers(headers),
     )
-    return PutReplicaAttributes(order_of_headers(headers)[0], sent, needs=[request.target])
+    order, _ = order_of_headers(headers)
+    return PutReplicaAttributes(order, sent, needs=[request.target])
 
 
 async def put_replica_attributes(

@@ -104,19 +104,21 @@ async def whole_part_request(
     bucket: Bucket, source: Object, start: int, stop: int, upload: ObjectMeta
 ) -> PutRequest | None:
     """Returns the request that adds the bytes start..stop-1 of an object to an upload, if they are one whole part."""
-    part = await _find_part(source, start, stop) if _may_share(bucket, source, upload) else None
+    if not _may_share(bucket, source, upload):
+        return None
+    part = await _find_part(source, start, stop)
     if not (isinstance(part, Part) and can_share(bucket, part) and _MD5.fullmatch(part.etag)):
         return None
     if source.version.upload_id is None:
         old = decode(source.version.attributes)
-        known = {old.checksum: old.checksum_value}
+        checksums = {old.checksum: old.checksum_value}
     else:
         stored = decode_part(part.attributes)
-        known = {DEFAULT_ALGORITHM.name: stored.default_value, stored.checksum: stored.value}
+        checksums = {DEFAULT_ALGORITHM.name: stored.default_value, stored.checksum: stored.value}
     if not upload.checksum:
-        meta = PartMeta(default_value=known.get(DEFAULT_ALGORITHM.name, ""))
-    elif known.get(upload.checksum):
-        meta = PartMeta(checksum=upload.checksum, value=known[upload.checksum])
+        meta = PartMeta(default_value=checksums.get(DEFAULT_ALGORITHM.name, ""))
+    elif checksums.get(upload.checksum):
+        meta = PartMeta(checksum=upload.checksum, value=checksums[upload.checksum])
     else:
         return None
     return _same_as(part, BodySummary(etag=part.etag, attributes=encode(meta)))

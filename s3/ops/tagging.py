@@ -22,9 +22,9 @@ _MAX_BODY_BYTES = 256 * 1024
 async def get_object_tagging(_context: Context, request: S3Request) -> Response:
     """GetObjectTagging."""
     bucket = await find_bucket(request)
-    found = await request.access.find_version(request.target)
-    tags = decode(found.version.attributes).tags
-    return xml_response("Tagging", tagging_xml(tags), *version_headers(bucket, found.version))
+    stored = await request.access.find_version(request.target)
+    tags = decode(stored.version.attributes).tags
+    return xml_response("Tagging", tagging_xml(tags), *version_headers(bucket, stored.version))
 
 
 class PutTags(Parsed, frozen=True):
@@ -75,12 +75,14 @@ async def get_bucket_tagging(_context: Context, request: S3Request) -> Response:
 async def put_bucket_tagging(context: Context, request: S3Request) -> Response:
     """PutBucketTagging."""
     tags = await _read_tags(context, request, MAX_BUCKET_TAGS)
-    return await write_settings(context, request, lambda s: replace(s, tags=tags), 204)
+    return await write_settings(
+        context, request, lambda settings: replace(settings, tags=tags), 204
+    )
 
 
 async def delete_bucket_tagging(context: Context, request: S3Request) -> Response:
     """DeleteBucketTagging."""
-    return await write_settings(context, request, lambda s: replace(s, tags={}), 204)
+    return await write_settings(context, request, lambda settings: replace(settings, tags={}), 204)
 
 
 async def _read_tags(context: Context, request: S3Request, limit: int) -> dict[str, str]:
