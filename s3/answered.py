@@ -13,7 +13,7 @@ import trio
 
 from cluster.base.meters import GaugeMeter
 from s3.protocol.messages import ReadVersion, RequestHead, Response
-from s3.protocol.router import NOWHERE, Route
+from s3.protocol.router import NOWHERE, QueryString, Route
 from s3.protocol.version_ids import VERSION_ID
 from s3.request import ANONYMOUS, Identity
 from s3.shares import DocumentMemory
@@ -23,6 +23,7 @@ REQUESTS_IN_FLIGHT = GaugeMeter(
     "s3_requests_in_flight", "S3 requests that are being received or answered."
 )
 
+_SIGNATURE_VERSIONS = {"AWS": 2, "AWS4-HMAC-SHA256": 4}  # by the scheme of the header Authorization
 # Any other parameter that has a value may be a signature or a token.
 _HARMLESS_PARAMETERS = frozenset(
     {
@@ -131,8 +132,11 @@ class RequestTrace:
         for name, value in response.headers:
             if name == VERSION_ID:
                 self._version_id = value.decode()
-        self._response_headers, self._length = response.headers, response.length
-        response.on_end, self._deleted, self._read = self._publish, response.deleted, response.read
+        self._response_headers = response.headers
+        self._length = response.length
+        self._deleted = response.deleted
+        self._read = response.read
+        response.on_end = self._publish
 
     def abandon(self, received: int) -> None:
         """Publishes the event for a request that was cancelled before it had a response."""
@@ -146,6 +150,8 @@ class RequestTrace:
         REQUESTS_IN_FLIGHT.add(-1)
         self.memory.release()
         first_byte_seconds = self._first_byte_seconds
+        if first_byte_seconds is None:
+            first_byte_seconds = seconds
         self._emit(
             Answered(
                 request_id=self.request_id,
@@ -160,7 +166,7 @@ class RequestTrace:
                 seconds=seconds,
                 reason=self.reason or None,
                 started=self._started,
-                first_byte_seconds=seconds if first_byte_seconds is None else first_byte_seconds,
+                first_byte_seconds=first_byte_seconds,
                 received_bytes=received,
                 sent_bytes=sent,
                 is_complete=is_complete,
@@ -184,7 +190,7 @@ class RequestTrace:
         query = self.route.query
         shown = (_shown_parameter(name, value) for name, value in query.pairs)
         path = quote(head.path, safe=string.punctuation)
-        in_query = 4 if "X-Amz-Signature" in query else 2 if "Signature" in query else None
+        version_in_query = _signature_version_in(query)
         scheme = (head.headers.get(b"authorization") or "").partition(" ")[0]
         return RequestDetails(
             target=f"{path}?{'&'.join(shown)}" if query.pairs else path,
@@ -192,8 +198,8 @@ class RequestTrace:
             tls=head.tls,
             referer=(head.headers.get(b"referer") or "").partition("?")[0],
             caller_arn=identity.arn if identity.access_key else "",
-            signature_version=in_query or {"AWS": 2, "AWS4-HMAC-SHA256": 4}.get(scheme),
-            is_presigned=in_query is not None,
+            signature_version=version_in_query or _SIGNATURE_VERSIONS.get(scheme),
+            is_presigned=version_in_query is not None,
             total_size=self._total_size() if self._status < 300 else None,
         )
 
@@ -204,7 +210,15 @@ class RequestTrace:
             text = headers.raw(b"x-amz-decoded-content-length") or headers.raw(b"content-length")
         else:
             text = dict(self._response_headers).get(b"Content-Range", b"").rpartition(b"/")[2]
-        return int(text) if text and text.isdigit() and len(text) < 20 else self._length
+        if text and text.isdigit() and len(text) < 20:
+            return int(text)
+        return self._length
+
+
+def _signature_version_in(query: QueryString) -> int | None:
+    if "X-Amz-Signature" in query:
+        return 4
+    return 2 if "Signature" in query else None
 
 
 def _shown_parameter(name: str, value: str) -> str:

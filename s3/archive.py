@@ -42,7 +42,8 @@ class MemberNames:
         wanted = path.casefold()
         parts = PurePosixPath(path)
         while name.casefold() in self._copies or self._is_directory(name.casefold()):
-            number = self._copies[wanted] = self._copies.get(wanted, 1) + 1
+            number = self._copies.get(wanted, 1) + 1
+            self._copies[wanted] = number
             name = str(parts.with_name(f"{parts.stem} ({number}){parts.suffix}"))
         self._copies[name.casefold()] = 1
         return name
@@ -110,7 +111,8 @@ class Archive:
             page = read_document(await self.s3.run(call, self.caller))
             for entry in page.iterfind("{*}Contents"):
                 key = unquote(entry.findtext("{*}Key", ""))
-                if not (key.endswith("/") and entry.findtext("{*}Size") == "0"):  # a directory
+                is_directory = key.endswith("/") and entry.findtext("{*}Size") == "0"
+                if not is_directory:
                     self._add_key(key)
             query["continuation-token"] = page.findtext("{*}NextContinuationToken", "")
             if not query["continuation-token"]:
@@ -124,7 +126,8 @@ class Archive:
                 f"An archive holds at most {MAX_MEMBERS:,} objects, with {_MAX_NAME_BYTES >> 20} MiB of keys. "
                 "Choose a longer prefix, or copy the objects with an S3 client.",
             )
-        self._paths[key] = safe_path(key[self.prefix.rfind("/") + 1 :])
+        directory_length = self.prefix.rfind("/") + 1
+        self._paths[key] = safe_path(key[directory_length:])
 
     async def write(self, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Sends the archive. Objects that are gone, or that the caller may not read, are listed in a last member.
@@ -141,7 +144,7 @@ class Archive:
             response = await self.s3.run(call, self.caller)
             try:
                 if response.status != 200:
-                    read_document(response)
+                    read_document(response)  # raises the error
             except S3Error as error:
                 if error.status >= 500 or error.code == "InvalidAccessKeyId":
                     raise

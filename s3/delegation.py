@@ -29,6 +29,7 @@ from s3.service import S3Service
 ACT_AS_ACCOUNT = "admin:ActAsAccount"  # the IAM action that the parameter `account` needs
 BUCKET_OWNER = "*"  # as `account`, the account that owns the bucket
 _ADDRESS = ("bucket", "key", "account")
+_OWN_PARAMETERS = frozenset({*_ADDRESS, "preview"})  # all others belong to the S3 operation
 # These headers belong to the admin interface. Without Origin, a bucket's CORS rules cannot open that interface.
 _NOT_PASSED_ON = frozenset(
     {
@@ -119,12 +120,18 @@ class DelegatedS3:
         A browser never treats the response as active content, whatever the object and its metadata are.
         """
         named = dict(head.parameters)
+        query = tuple(
+            (name, value) for name, value in head.parameters if name not in _OWN_PARAMETERS
+        )
+        headers = Headers(
+            (name, value) for name, value in head.headers.items if name not in _NOT_PASSED_ON
+        )
         call = S3Call(
             head.method,
             named.get("bucket"),
             named.get("key"),
-            query=tuple(pair for pair in head.parameters if pair[0] not in {*_ADDRESS, "preview"}),
-            headers=Headers(item for item in head.headers.items if item[0] not in _NOT_PASSED_ON),
+            query=query,
+            headers=headers,
             account=named.get("account", ""),
         )
 
@@ -188,8 +195,10 @@ class DelegatedS3:
 def _keep_restrictions(own: Grants) -> Grants:
     """Returns the grants of a root user, less what the caller's policies deny, and what its key or session excludes."""
     denials = own.statements.denials()
-    but_denied = Statements((*parse_policy(allow_everywhere("s3:*", USE_REMOTE)), *denials))
-    return Grants(everything=True, limits=(*own.limits, but_denied) if denials else own.limits)
+    if not denials:
+        return Grants(everything=True, limits=own.limits)
+    all_but_denied = Statements((*parse_policy(allow_everywhere("s3:*", USE_REMOTE)), *denials))
+    return Grants(everything=True, limits=(*own.limits, all_but_denied))
 
 
 def local_caller(name: str) -> S3Caller:

@@ -57,7 +57,8 @@ async def require_reachable_key(
     if await dialect.find_key(name, key, objects, get_bucket) == key:
         return
     is_versioned = (await get_bucket(name)).versioning is not Versioning.UNVERSIONED
-    if not is_deletion or (is_versioned and "versionId" not in route.query):
+    adds_version = not is_deletion or (is_versioned and "versionId" not in route.query)
+    if adds_version:
         raise S3Error(
             "InvalidRequest",
             "This bucket drops leading slashes, so its clients could not reach this key. To store such keys, run "

@@ -103,9 +103,8 @@ class S3Operation(Generic[_ParsedT]):
         """Returns the main permission that a request needs. Raises S3Error for a malformed version id."""
         version_id = requested_version(route.query) if self.version_action else None
         action = self.action if version_id is None else self.version_action
-        return Need(
-            action, route.bucket or "", route.key, version_id, self.action in ON_STORED_VERSIONS
-        )
+        existing = self.action in ON_STORED_VERSIONS
+        return Need(action, route.bucket or "", route.key, version_id, existing)
 
     async def authorize(
         self, context: Context, request: S3Request, access: RequestAccess
@@ -113,9 +112,8 @@ class S3Operation(Generic[_ParsedT]):
         """Parses and authorizes a request, and returns its bound handler. Raises S3Error or ClusterError."""
         target = request.target
         if self.admits:
-            await access.require_possible(
-                [Need(one, target.bucket) for one in self.admits], anywhere=True
-            )
+            needs = [Need(action, target.bucket) for action in self.admits]
+            await access.require_possible(needs, anywhere=True)
         elif self.parse is None:
             await access.require([target])
         else:
@@ -757,7 +755,7 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
 
 def all_actions(operations: Sequence[S3Operation[Any]] = S3_OPERATIONS) -> Sequence[str]:
     """Lists all IAM actions that the operations check."""
-    actions = {
-        action for one in operations for action in (one.action, one.version_action) if action
-    }
+    actions = {operation.action for operation in operations}
+    actions |= {operation.version_action for operation in operations}
+    actions.discard("")
     return sorted(actions | {MAY_BYPASS, MAY_IMPORT_MARKER, MAY_IMPORT_TAGS, "s3:TagResource"})

@@ -37,19 +37,18 @@ class QueryError(Exception):
 
 def signed_service(head: RequestHead) -> str:
     """Returns the service for which a request claims to be signed in a header, such as "iam", or an empty string."""
-    found = _SIGNED_SERVICE.search(head.headers.get(b"authorization") or "")
-    return found[1] if found else ""
+    match = _SIGNED_SERVICE.search(head.headers.get(b"authorization") or "")
+    return match[1] if match else ""
 
 
 def parse_query_form(head: RequestHead, form: bytes, max_fields: int) -> dict[str, str]:
     """Returns the parameters from the query and the body. Raises QueryError."""
     try:
-        pairs = [
-            *head.parameters,
-            *parse_qsl(
-                form.decode(), keep_blank_values=True, errors="strict", max_num_fields=max_fields
-            ),
-        ]
+        in_body = parse_qsl(
+            form.decode(), keep_blank_values=True, errors="strict", max_num_fields=max_fields
+        )
+        pairs = [*head.parameters, *in_body]
+        # Encoding fails for the surrogates that stand for invalid UTF-8 in the query.
         fields = {name: value.encode().decode() for name, value in pairs}
     except ValueError:
         problem = f"the parameters are not a form in UTF-8 with at most {max_fields} fields"
@@ -78,11 +77,11 @@ class QueryService:
             )
         if signed.payload != digest:
             raise S3Error("SignatureDoesNotMatch", "The signature must cover the body.")
-        known = await credentials.find(signed.access_key, session_token_of(head))
-        secret = None if known is None else known.secret
+        credential = await credentials.find(signed.access_key, session_token_of(head))
+        secret = None if credential is None else credential.secret
         sigv4.verify(head, signed, secret=secret, region="", now=now, service=self.name)
-        assert known is not None  # verify has refused an unknown key
-        return known
+        assert credential is not None  # verify has refused an unknown key
+        return credential
 
     def respond(self, action: str, result: str, trace: RequestTrace) -> Response:
         """Returns the response to an action. `result` is a sequence of elements."""
@@ -98,12 +97,15 @@ class QueryService:
         except QueryError as error:
             failure = error
         except S3Error as error:
-            code = _CODES_OF_S3.get(error.code)
-            failure = QueryError(code or error.code, error.message, 403 if code else error.status)
+            if error.code in _CODES_OF_S3:
+                failure = QueryError(_CODES_OF_S3[error.code], error.message, 403)
+            else:
+                failure = QueryError(error.code, error.message, error.status)
         except UnavailableError as error:
             trace.reason = str(error)
             failure = QueryError("ServiceUnavailable", "the store is unavailable: try again", 503)
-        trace.code, trace.reason = failure.code, trace.reason or str(failure)
+        trace.code = failure.code
+        trace.reason = trace.reason or str(failure)
         fields = element("Type", "Receiver" if failure.status >= 500 else "Sender")
         fields += element("Code", failure.code) + element("Message", failure)
         content = f"<Error>{fields}</Error>{element('RequestId', trace.request_id)}"

@@ -153,6 +153,7 @@ class RemoteS3:
             async with self.open(request) as response:
                 return response.headers, await self._read(response.body)
         except RemoteError:
+            # The request is sent again only if the error has corrected the region.
             if region == self.region or not isinstance(request.body, bytes):
                 raise
         async with self.open(request) as response:
@@ -160,19 +161,20 @@ class RemoteS3:
 
     async def document(self, request: RemoteRequest, root: str | None = None) -> Element:
         """Returns the XML document with which a request is answered. Raises RemoteError."""
-        return self.parse((await self.call(request))[1], root)
+        _, body = await self.call(request)
+        return self.parse(body, root)
 
     def parse(self, body: bytes, root: str | None = None) -> Element:
         """Parses the body of a successful response. Raises RemoteError, also if the document is an error."""
         try:
-            found = parse_xml(body.lstrip(), None)
+            parsed = parse_xml(body.lstrip(), None)
         except S3Error:
-            found = None
-        if found is not None and found.name == "Error":  # a slow operation fails after its status
+            parsed = None
+        if parsed is not None and parsed.name == "Error":  # a slow operation fails after its status
             raise self._error(500, body.lstrip())
-        if found is None or root not in {None, found.name}:
+        if parsed is None or root not in {None, parsed.name}:
             raise RemoteError(self.url, 200, "MalformedXML", "this is not a response of S3")
-        return found
+        return parsed
 
     async def _send(self, request: httpcore2.Request) -> tuple[_Connection, httpcore2.Response]:
         while True:
@@ -203,21 +205,21 @@ class RemoteS3:
 
     def _encode(self, request: RemoteRequest) -> httpcore2.Request:
         url = urlsplit(self.url)
-        items = request.encode_headers()
+        headers = request.encode_headers()
         payload = UNSIGNED_PAYLOAD
         if isinstance(request.body, bytes):
             payload = hashlib.sha256(request.body).hexdigest()
-        items += (b"host", url.netloc.encode()), (b"user-agent", self.user_agent)
+        headers += (b"host", url.netloc.encode()), (b"user-agent", self.user_agent)
         path = self._path(request)
         query = "&".join(f"{name}={quote(text, safe='')}" for name, text in request.query.items())
         head = RequestHead(
             method=request.method,
             path=path.encode(),
             query=query.encode(),
-            headers=Headers(items),
+            headers=Headers(headers),
             remote="",
         )
-        items += sign_request(
+        headers += sign_request(
             head,
             access_key=self.access_key,
             secret=self.secret_key,
@@ -229,7 +231,7 @@ class RemoteS3:
         return httpcore2.Request(
             request.method,
             httpcore2.URL(scheme=url.scheme, host=url.hostname or "", port=url.port, target=target),
-            headers=items,
+            headers=headers,
             content=request.body,
             extensions={"timeout": _TIMEOUTS},
         )
@@ -260,8 +262,8 @@ class RemoteS3:
             error = parse_xml(body, "Error")
         except S3Error:
             with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
-                found = msgspec.json.decode(body, type=_AdminError)
-                return RemoteError(self.url, status, found.code, found.message)
+                admin_error = msgspec.json.decode(body, type=_AdminError)
+                return RemoteError(self.url, status, admin_error.code, admin_error.message)
             error = Element("Error")
         code = error.get("Code") or f"HTTP {status}"
         if code == "AuthorizationHeaderMalformed":
@@ -271,7 +273,10 @@ class RemoteS3:
 
 def completion_document(parts: Iterable[tuple[int, str]]) -> bytes:
     """Returns the body of a CompleteMultipartUpload, given the number and the ETag of each part."""
-    listed = (f"<Part>{element('PartNumber', n)}{element('ETag', tag)}</Part>" for n, tag in parts)
+    listed = (
+        f"<Part>{element('PartNumber', number)}{element('ETag', etag)}</Part>"
+        for number, etag in parts
+    )
     return document("CompleteMultipartUpload", "".join(listed))
 
 

@@ -55,7 +55,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         """The ARN of the user, of the role, or of the account's root user."""
         if self.role:
             return role_arn(self.owner, self.role)
-        return f"arn:aws:iam::{self.owner}:{f'user/{self.user}' if self.user else 'root'}"
+        name = f"user/{self.user}" if self.user else "root"
+        return f"arn:aws:iam::{self.owner}:{name}"
 
 
 ANONYMOUS = Identity(access_key="", owner="", grants=NO_GRANTS)
@@ -204,7 +205,9 @@ class Context:
 
     def contributed(self, kind: type[_T]) -> list[_T]:
         """Returns the contributions that are of this class."""
-        return [one for one in self.contributions if isinstance(one, kind)]
+        return [
+            contribution for contribution in self.contributions if isinstance(contribution, kind)
+        ]
 
 
 class Need(msgspec.Struct, frozen=True):
@@ -232,8 +235,8 @@ class Need(msgspec.Struct, frozen=True):
 
     def reading(self, what: str = "") -> "Need":
         """Returns the permission to read the same version, or a sub-resource of it such as "Tagging"."""
-        action = f"s3:GetObject{'' if self.version_id is None else 'Version'}{what}"
-        return Need(action, self.bucket, self.key, self.version_id, existing=True)
+        action = "s3:GetObject" if self.version_id is None else "s3:GetObjectVersion"
+        return Need(action + what, self.bucket, self.key, self.version_id, existing=True)
 
 
 class Access(Protocol):
@@ -308,9 +311,8 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
         late for a header. So with `makes_version` the response starts only just before clients would give up.
         """
         if self.start_early is not None:
-            await self.start_early(
-                _SILENCE_FOR_VERSION_ID if makes_version else _SILENCE_SECONDS, headers
-            )
+            after_seconds = _SILENCE_FOR_VERSION_ID if makes_version else _SILENCE_SECONDS
+            await self.start_early(after_seconds, headers)
 
     @property
     def is_delegated(self) -> bool:
@@ -349,11 +351,8 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
         Without `with_checksum`, the x-amz-checksum-* headers are ignored. CompleteMultipartUpload needs that, because
         its checksum headers describe the object and not the request body.
         """
-        if (
-            self.raw_body.length == 0
-            and b"content-length" not in self.headers
-            and self.head.method == "PUT"
-        ):
+        lacks_length = self.raw_body.length == 0 and b"content-length" not in self.headers
+        if lacks_length and self.head.method == "PUT":
             raise S3Error("MissingContentLength")
         return SignedBody(
             self.head, self.raw_body, self.verified, with_checksum=with_checksum, memory=self.memory

@@ -67,6 +67,7 @@ from s3.request import (
     Credential,
     Credentials,
     Identity,
+    Need,
     S3Request,
 )
 from s3.shares import COSTLY_OPERATIONS, DocumentMemory, holding
@@ -102,6 +103,22 @@ class S3ServiceSettings:
     signature_v2: bool = True
     base_domains: tuple[str, ...] = ()  # their subdomains are buckets (virtual-hosted style)
     limits: RateLimits = attrs.field(factory=RateLimits)
+
+
+class _AuthenticatedRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """What all attempts to authorize and run a request share. A stale bucket record causes a second attempt."""
+
+    head: RequestHead
+    route: Route
+    verified: Verified
+    identity: Identity
+    identify: Identify
+    operation: S3Operation[Any]
+    target: Need
+    received: float  # seconds since 1970
+    limits: RateLimits
+    start_early: Callable[[float, list[tuple[bytes, bytes]]], Awaitable[None]]
+    trace: RequestTrace
 
 
 class S3Service:
@@ -141,9 +158,12 @@ class S3Service:
         self._health = health
         self._rng = rng
         self._emit = emit
-        self._operations = {one.name: one for one in (*S3_OPERATIONS, *operations)}
-        # A replaced operation may answer without a round for its key.
-        self._use_cached_bucket = CACHED_BUCKET_OPERATIONS - {one.name for one in operations}
+        self._operations = {
+            operation.name: operation for operation in (*S3_OPERATIONS, *operations)
+        }
+        # Only the quorum round for a key validates a cached bucket, and a replaced operation may answer without one.
+        replaced = {operation.name for operation in operations}
+        self._use_cached_bucket = CACHED_BUCKET_OPERATIONS - replaced
         self._router = S3Router(self._operations.values())
         self._not_in_version_2 = self._router.subresources - sigv2.SIGNED_PARAMETERS
 
@@ -174,11 +194,13 @@ class S3Service:
                 response = await self._answer_delegated(head, body, identify, trace)
         except S3Error as error:
             trace.reason = error.reason or (error.message if error.status >= 500 else "")
-            trace.code, response = error.code, _error_response(head, error, request_id)
+            trace.code = error.code
+            response = _error_response(head, error, request_id)
         except ClusterError as error:
             translated = translate(error, subject_of(trace.route, trace.headers))
             trace.reason = translated.reason
-            trace.code, response = translated.code, _error_response(head, translated, request_id)
+            trace.code = translated.code
+            response = _error_response(head, translated, request_id)
         except BodyError:
             # The connection cannot be used again. The client may still read the answer.
             trace.code = "IncompleteBody"
@@ -225,6 +247,7 @@ class S3Service:
         return f"{trace.reason} ({faults})" if faults else trace.reason
 
     async def _answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
+        """Passes a request on the S3 port to the first handler that claims it, or else to its S3 operation."""
         for claim in self._hosts:
             if (handler := claim(head.host)) is not None:
                 self._settings.limits.address.check(address_group(head.remote), trio.current_time())
@@ -248,20 +271,21 @@ class S3Service:
         sent = head
         head = with_headers_of_query(head)
         trace.headers = head.headers
-        found = self._router.route(head, domains)
-        trace.route = found
-        if found.operation == PREFLIGHT:
-            return await self._cors.answer_preflight(head, found.bucket)
-        if found.operation == POST_OBJECT:
+        route = self._router.route(head, domains)
+        trace.route = route
+        if route.operation == PREFLIGHT:
+            return await self._cors.answer_preflight(head, route.bucket)
+        if route.operation == POST_OBJECT:
             return await self._post_object(head, body, trace)
         verified, credential = await self._authenticate(sent, head)
-        return await self._run_signed(head, found, body, verified, credential, trace)
+        return await self._run_signed(head, route, body, verified, credential, trace)
 
     async def _answer_delegated(
         self, head: RequestHead, body: RequestBody, identify: Identify, trace: RequestTrace
     ) -> Response:
         self._settings.limits.address.check(address_group(head.remote), trio.current_time())
-        route = trace.route = self._router.route(head)
+        route = self._router.route(head)
+        trace.route = route
         identity = await identify()
         if route.operation in {PREFLIGHT, POST_OBJECT}:
             raise S3Error("NotImplemented", "Only the S3 port serves forms and preflight requests.")
@@ -280,7 +304,10 @@ class S3Service:
             return None
         if host_bucket(head, self._settings.base_domains) is not None:
             return None
-        return next(filter(None, (page(head) for page in self._front_pages)), None)
+        for front_page in self._front_pages:
+            if (response := front_page(head)) is not None:
+                return response
+        return None
 
     async def _run_anonymously(self, trace: RequestTrace, head: RequestHead) -> Response:
         """See RunAnonymously. The trace keeps the route of the client's own request."""
@@ -318,11 +345,13 @@ class S3Service:
         identify: Identify,
         trace: RequestTrace,
     ) -> Response:
-        """Authorizes an authenticated request, and runs its operation."""
+        """Checks an authenticated request as far as that is possible without its bucket, and then attempts it."""
         context = self._context
         limits = self._settings.limits
-        now = self._context.now()
-        trace.route, trace.headers, trace.identity = route, head.headers, identity
+        received = context.now()
+        trace.route = route
+        trace.headers = head.headers
+        trace.identity = identity
         if identity.access_key:
             limits.access_key.check(identity.parent_key or identity.access_key, trio.current_time())
         operation = self._find_operation(route, identity)
@@ -331,59 +360,84 @@ class S3Service:
         if dialect and dialect.may_differ(head, route) and verified.scope != DELEGATED_SCOPE:
             get_bucket = partial(self._bucket_lookup.get, is_signed=bool(identity.access_key))
             head, route = await dialect.translate(head, route, context.objects, get_bucket)
-            trace.route, trace.headers = route, head.headers
+            trace.route = route
+            trace.headers = head.headers
         refuse_unsupported(head, operation.accepts)
         target = operation.target_of(route)
-        start_early = partial(self._start_early, head, body, route.bucket, trace.request_id)
-
-        def new_access(cached: Bucket | None) -> RequestAccess:
-            facts = RequestFacts(
-                identity=identity,
-                verified=verified,
-                head=head,
-                region=context.region,
-                received=now,
-                now=context.now(),
-            )
-            return RequestAccess(context, self._bucket_lookup, facts, target, cached)
-
-        async def run(access: RequestAccess, body: RequestBody) -> Response:
-            if body.length != 0:
-                body = ReauthorizedBody(body, access, identify)
-            request = S3Request(
-                head=head,
-                route=route,
-                raw_body=body,
-                verified=verified,
-                identity=identity,
-                request_id=trace.request_id,
-                target=target,
-                access=access,
-                start_early=start_early,
-                memory=trace.memory,
-            )
-            try:
-                handler = await operation.authorize(context, request, access)
-                # Only authorized requests count. Otherwise anyone could exhaust the rate limit of a private bucket.
-                if route.bucket is not None and access.has_granted and not trace.is_counted:
-                    limits.bucket.check(route.bucket, trio.current_time())
-                    trace.is_counted = True
-                if dialect and route.key and route.key.startswith(b"/"):
-                    await require_reachable_key(dialect, route, context.objects, access.bucket)
-                return await self._call_handler(handler, operation.name, head, trace.memory)
-            except ClusterError as error:
-                if access.must_conceal(error, target):
-                    raise S3Error("AccessDenied") from None
-                raise
-
+        authenticated = _AuthenticatedRequest(
+            head=head,
+            route=route,
+            verified=verified,
+            identity=identity,
+            identify=identify,
+            operation=operation,
+            target=target,
+            received=received,
+            limits=limits,
+            start_early=partial(self._start_early, head, body, route.bucket, trace.request_id),
+            trace=trace,
+        )
+        new_access = partial(self._new_access, authenticated)
+        attempt = partial(self._attempt, authenticated)
         is_short = body.length is not None and body.length <= MAX_CACHED_BUCKET_BYTES
         cached = None
         if is_short and operation.name in self._use_cached_bucket and is_bucket_name(target.bucket):
             cached = context.objects.cached_bucket(target.bucket)
         with on_behalf_of(_requester_of(identity, head, route)):
             if cached is not None:
-                return await run_on_cached_bucket(cached, body, new_access, run)
-            return await run(new_access(None), body)
+                return await run_on_cached_bucket(cached, body, new_access, attempt)
+            return await attempt(new_access(None), body)
+
+    def _new_access(
+        self, authenticated: _AuthenticatedRequest, cached: Bucket | None
+    ) -> RequestAccess:
+        """Returns the authorizer for one attempt. It looks the bucket up unless it is given a cached record."""
+        context = self._context
+        facts = RequestFacts(
+            identity=authenticated.identity,
+            verified=authenticated.verified,
+            head=authenticated.head,
+            region=context.region,
+            received=authenticated.received,
+            now=context.now(),
+        )
+        return RequestAccess(context, self._bucket_lookup, facts, authenticated.target, cached)
+
+    async def _attempt(
+        self, authenticated: _AuthenticatedRequest, access: RequestAccess, body: RequestBody
+    ) -> Response:
+        """Parses, authorizes and runs a request on the bucket records of `access`. Raises S3Error or ClusterError."""
+        context = self._context
+        operation = authenticated.operation
+        route = authenticated.route
+        trace = authenticated.trace
+        if body.length != 0:
+            body = ReauthorizedBody(body, access, authenticated.identify)
+        request = S3Request(
+            head=authenticated.head,
+            route=route,
+            raw_body=body,
+            verified=authenticated.verified,
+            identity=authenticated.identity,
+            request_id=trace.request_id,
+            target=authenticated.target,
+            access=access,
+            start_early=authenticated.start_early,
+            memory=trace.memory,
+        )
+        try:
+            handler = await operation.authorize(context, request, access)
+            # Only authorized requests count. Otherwise anyone could exhaust the rate limit of a private bucket.
+            if route.bucket is not None and access.has_granted and not trace.is_counted:
+                authenticated.limits.bucket.check(route.bucket, trio.current_time())
+                trace.is_counted = True
+            if context.dialect and route.key and route.key.startswith(b"/"):
+                await require_reachable_key(context.dialect, route, context.objects, access.bucket)
+            return await self._call_handler(handler, operation.name, request.head, trace.memory)
+        except ClusterError as error:
+            if access.must_conceal(error, request.target):
+                raise S3Error("AccessDenied") from None
+            raise
 
     async def _call_handler(
         self,
@@ -419,11 +473,13 @@ class S3Service:
     ) -> None:
         """See S3Request.keep_client_waiting."""
         if isinstance(body, CanStartEarly):
-            known = [XML_TYPE, *headers, *await self._cors.headers_for(head, bucket)]
+            known_headers = [XML_TYPE, *headers, *await self._cors.headers_for(head, bucket)]
             body.allow_early_start(
                 EarlyStart(
                     after_seconds=after_seconds,
-                    headers=lambda: known + _common_headers(request_id, self._context.now()),
+                    headers=lambda: (
+                        known_headers + _common_headers(request_id, self._context.now())
+                    ),
                     prefix=DECLARATION.encode(),
                 )
             )
@@ -468,17 +524,17 @@ class S3Service:
                 "InvalidRequest",
                 "Signature Version 2 is turned off here: use AWS4-HMAC-SHA256.",
             )
-        known = await self._credentials.find(signed.access_key, session_token_of(head))
-        secret = None if known is None else known.secret
+        credential = await self._credentials.find(signed.access_key, session_token_of(head))
+        secret = None if credential is None else credential.secret
         if isinstance(signed, sigv2.SignedV2):
             if signed.presigned or head.method not in {"GET", "HEAD"}:
                 _require_version_4(head, self._not_in_version_2)
-            named = host_bucket(head, settings.base_domains)
-            verified = sigv2.verify_v2(head, signed, host_bucket=named, secret=secret, now=now)
+            bucket = host_bucket(head, settings.base_domains)
+            verified = sigv2.verify_v2(head, signed, host_bucket=bucket, secret=secret, now=now)
         else:
             verified = sigv4.verify(sent, signed, secret=secret, region=settings.region, now=now)
-        assert known is not None  # verify has refused an unknown key
-        return verified, known
+        assert credential is not None  # verify has refused an unknown key
+        return verified, credential
 
 
 def _requester_of(identity: Identity, head: RequestHead, route: Route) -> Requester:
@@ -506,14 +562,14 @@ def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:
 
 def _error_response(head: RequestHead, error: S3Error, request_id: str) -> Response:
     headers = list(error.headers)
-    said = (error.code, error.message)
+    summary = (error.code, error.message)
     if error.status == 304 or head.method == "HEAD":
-        return Response(status=error.status, headers=headers, length=0, error=said)
+        return Response(status=error.status, headers=headers, length=0, error=summary)
     fields = "".join(element(name, value) for name, value in error.fields.items())
     fields += element("Resource", head.path.decode("latin-1"))
     headers.append(XML_TYPE)
     body = _error_body(error.code, add_advice_for_path(error.message, head), fields, request_id)
-    return Response(status=error.status, headers=headers, body=body, error=said)
+    return Response(status=error.status, headers=headers, body=body, error=summary)
 
 
 def _error_body(code: str, message: str, fields: str, request_id: str) -> bytes:

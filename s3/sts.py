@@ -106,12 +106,10 @@ class TokenService:
         else:
             caller = await _STS.authenticate(self._credentials, head, form, self._now())
             trace.identity = caller.identity
-            is_identity = action == "GetCallerIdentity"
-            result = (
-                _describe_caller(caller)
-                if is_identity
-                else await self._assume_role(head, caller, fields)
-            )
+            if action == "GetCallerIdentity":
+                result = _describe_caller(caller)
+            else:
+                result = await self._assume_role(head, caller, fields)
         return _STS.respond(action, result, trace)
 
     async def _assume_role(
@@ -141,8 +139,9 @@ class TokenService:
         )
         trace.identity = session.credential.identity
         claims = dict(trace.identity.claims)
-        about = element("SubjectFromWebIdentityToken", claims["sub"][0])
-        return _describe_session(session, fields) + about + element("Provider", claims["iss"][0])
+        subject = element("SubjectFromWebIdentityToken", claims["sub"][0])
+        provider = element("Provider", claims["iss"][0])
+        return _describe_session(session, fields) + subject + provider
 
     async def _assume_ldap_identity(
         self, head: RequestHead, fields: Mapping[str, str], trace: RequestTrace
@@ -174,7 +173,8 @@ def _parse_fields(head: RequestHead, form: bytes) -> tuple[str, Mapping[str, str
         raise StsError("InvalidAction", f"the Action must be one of {', '.join(STS_ACTIONS)}")
     if fields.pop("Version", _VERSION) != _VERSION:
         raise StsError("InvalidParameterValue", f"the Version must be {_VERSION}")
-    for name in sorted(fields.keys() - STS_ACTIONS[action]):
+    if unknown := fields.keys() - STS_ACTIONS[action]:
+        name = min(unknown)
         raise StsError("InvalidParameterValue", f"the parameter {name:.64} is not supported")
     return action, fields
 
