@@ -17,7 +17,8 @@ from cluster.access.records import (
     tag_key_id,
     user_name,
 )
-from cluster.access.registers import list_records, read_record
+from cluster.access.registers import find_record, list_records
+from cluster.base.clock import Ballot
 from cluster.base.errors import (
     ConfigError,
     ExistsError,
@@ -56,7 +57,7 @@ class AccessKeys:
             ConfigError: The id or the secret cannot be used, or the expiry has passed.
             ExistsError: The id is taken.
         """
-        found, _ = await self._editor.read(user_name(user), User)
+        owner, _ = await self._editor.read(user_name(user), User)
         rng = self._editor.runtime.rng
         now = self._editor.runtime.wall_ms()
         drawn = draw_key_pair(rng)
@@ -67,14 +68,13 @@ class AccessKeys:
         check_given_key(pair.access_key, pair.secret_key)
         if expires_ms is not None and expires_ms <= now:
             raise ConfigError("the expiry of a new access key must be in the future")
-        root = await self._editor.registers.read_document(ROOT) if access_key else None
-        if root is not None and self._editor.vault.unseal(root[0]).access_key == access_key:
+        if access_key and await self._is_root(access_key):
             raise ExistsError(f"key {access_key} is the root access key")
         key = AccessKey(
             key_id=pair.access_key,
             sealed=self._editor.vault.seal(pair, rng),
-            user=found.name,
-            user_id=found.user_id,
+            user=owner.name,
+            user_id=owner.user_id,
             disabled=False,
             created_ms=now,
             expires_ms=expires_ms,
@@ -122,8 +122,7 @@ class AccessKeys:
         """Returns the access key with this id, if there is one."""
         if not is_key_id(key_id):
             return None
-        found = await read_record(self._editor.registers, key_name(key_id), AccessKey)
-        return None if found is None else found[0]
+        return await find_record(self._editor.registers, key_name(key_id), AccessKey)
 
     async def list(self) -> Sequence[AccessKey]:
         """Lists all access keys by id."""
@@ -171,15 +170,26 @@ class AccessKeys:
 
     async def check_master_key(self) -> None:
         """Raises SealedError unless this process's master key is the cluster's, which decrypts the root key pair."""
-        found = await self._editor.registers.read_document(ROOT)
-        unseal(b"" if found is None else found[0], self._editor.vault.key)
+        sealed, _ = await self._read_root()
+        unseal(sealed, self._editor.vault.key)
+
+    async def _read_root(self) -> tuple[bytes, Ballot | None]:
+        """Returns the encrypted root key pair and its version ballot, or b"" and None if there is no pair yet."""
+        stored = await self._editor.registers.read_document(ROOT)
+        if stored is None:
+            return b"", None
+        sealed, version = stored
+        return sealed, version.version_ballot
+
+    async def _is_root(self, access_key: str) -> bool:
+        sealed, ballot = await self._read_root()
+        return ballot is not None and self._editor.vault.unseal(sealed).access_key == access_key
 
     async def _change_root(self, change: Callable[[bytes], bytes]) -> None:
-        # A compare-and-set, so that a slow write with an old master key cannot undo the rewrapping.
+        # This is a compare-and-set, so that a slow write with an old master key cannot undo the rewrapping.
         editor = self._editor
         for _ in range(_MAX_TRIES):
-            found = await editor.registers.read_document(ROOT)
-            old, ballot = (b"", None) if found is None else (found[0], found[1].version_ballot)
+            old, ballot = await self._read_root()
             new = editor.vault.rewrap(change(old), editor.runtime.rng)
             if new == old:
                 return

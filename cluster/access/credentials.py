@@ -71,7 +71,7 @@ class AccessKeyLookup:
         self._answers: SizedCache[str | Session, Resolved] = SizedCache(_ANSWERS_BYTES)
         self._answers_as_of = 0
         self._reads: dict[bytes, _Read] = {}
-        self._unknown = 0  # reads in progress that count against MAX_UNKNOWN
+        self._unknown = 0  # the number of reads in progress that count against MAX_UNKNOWN
         self._listed_keys: frozenset[bytes] = frozenset()  # as of the last flood
         self._listed_at = NEVER
         # The master key and the root key pair of the state directory, for a node that has started without a quorum.
@@ -104,7 +104,9 @@ class AccessKeyLookup:
 
     def find_last_known(self, access_key: str | Session) -> Holder | None:
         """Like `find`, but from cached records of any age. See resolve_last_known."""
-        root = self.root or (self.saved_keys[1] if self.saved_keys else None)
+        root = self.root
+        if root is None and self.saved_keys is not None:
+            _, root = self.saved_keys
         return resolve_last_known(access_key, self.leases, root)
 
     async def find_providers(self) -> Sequence[Provider]:
@@ -123,9 +125,11 @@ class AccessKeyLookup:
         raise UnavailableError(f"{name.decode()} changes faster than it can be read")
 
     async def _read_all(self, names: Iterable[bytes]) -> None:
-        for name, read in [(name, self._start_read(name)) for name in names]:
+        """Reads the registers concurrently. Raises UnavailableError if a read fails and no cached entry stands in."""
+        reads = [(name, self._start_read(name)) for name in names]
+        for name, read in reads:
             await read.done.wait()
-            if read.error is not None and not self._extend(name):
+            if read.error is not None and not self._extend_lease(name):
                 raise UnavailableError(read.error)
 
     def _find_answer(self, access_key: str | Session) -> Resolved | None:
@@ -143,23 +147,30 @@ class AccessKeyLookup:
             if read is not None:
                 read.is_outdated = True
 
-    def _extend(self, name: bytes) -> bool:
+    def _extend_lease(self, name: bytes) -> bool:
         return self.leases.extend_in_outage(name, trio.current_time())
 
     def _start_read(self, name: bytes) -> _Read:
-        read = self._reads.get(name)
-        if read is None:
-            kept = self.leases.find(name)
-            is_unknown = (kept is None or kept.known is None) and self._looks_forged(name)
-            if is_unknown and self._unknown >= MAX_UNKNOWN:
-                if trio.current_time() > self._listed_at + _KEY_LIST_SECONDS:
-                    self._listed_at = math.inf
-                    self._nursery.start_soon(self._list_keys)
-                raise OverloadedError("too many unknown access keys are being looked up")
-            self._unknown += is_unknown
-            read = self._reads[name] = _Read()
-            self._nursery.start_soon(self._run_read, name, read, kept, is_unknown)
+        """Starts to read a register, or joins the read that is in progress. Raises OverloadedError."""
+        if name in self._reads:
+            return self._reads[name]
+        kept = self.leases.find(name)
+        has_record = kept is not None and kept.known is not None
+        is_unknown = not has_record and self._looks_forged(name)
+        if is_unknown:
+            self._admit_unknown_key()
+        read = self._reads[name] = _Read()
+        self._nursery.start_soon(self._run_read, name, read, kept, is_unknown)
         return read
+
+    def _admit_unknown_key(self) -> None:
+        """Counts the read of a key id that looks forged, or raises OverloadedError if there are too many."""
+        if self._unknown >= MAX_UNKNOWN:
+            if trio.current_time() > self._listed_at + _KEY_LIST_SECONDS:
+                self._listed_at = math.inf  # no other listing starts until this one has ended
+                self._nursery.start_soon(self._list_keys)
+            raise OverloadedError("too many unknown access keys are being looked up")
+        self._unknown += 1
 
     async def _list_keys(self) -> None:
         """Learns the ids of all keys, because those that an operator has chosen carry no tag."""
@@ -197,7 +208,8 @@ class AccessKeyLookup:
                 # A quorum has answered, but its answer cannot be used.
                 self.leases.invalidate([name])
         finally:
-            self._unknown -= is_unknown
+            if is_unknown:
+                self._unknown -= 1
             if self._reads.get(name) is read:
                 del self._reads[name]
             read.done.set()
@@ -205,22 +217,24 @@ class AccessKeyLookup:
     async def _read_record(
         self, name: bytes, kept: LeaseEntry | None
     ) -> tuple[KnownRecord | None, Ballot | None]:
-        if (
-            kept is not None
-            and await read_version_ballot(self._registers, name) == kept.version_ballot
-        ):
-            return kept.known, kept.version_ballot
+        """Returns the decrypted content of a register and its version ballot. Both are None if it is empty."""
+        if kept is not None:
+            version_ballot = await read_version_ballot(self._registers, name)
+            if version_ballot == kept.version_ballot:
+                return kept.known, kept.version_ballot
         if name == ROOT:
-            root = await self._registers.read_document(name)
-            return (
-                (None, None)
-                if root is None
-                else (self._vault.unseal(root[0]), root[1].version_ballot)
-            )
-        if name.startswith(KEYS):
-            key = await read_record(self._registers, name, AccessKey)
-            return (None, None) if key is None else (self._decrypt_key(key[0]), key[1])
-        return await read_record(self._registers, name, record_type(name)) or (None, None)
+            stored_root = await self._registers.read_document(name)
+            if stored_root is None:
+                return None, None
+            sealed, version = stored_root
+            return self._vault.unseal(sealed), version.version_ballot
+        stored = await read_record(self._registers, name, record_type(name))
+        if stored is None:
+            return None, None
+        record, version_ballot = stored
+        if isinstance(record, AccessKey):
+            return self._decrypt_key(record), version_ballot
+        return record, version_ballot
 
     def _decrypt_key(self, key: AccessKey) -> KnownKey:
         pair = self._vault.unseal(key.sealed)

@@ -45,7 +45,7 @@ from cluster.access.records import (
     sorted_names,
     user_name,
 )
-from cluster.access.registers import list_records, read_record
+from cluster.access.registers import find_record, list_records
 from cluster.access.roles import Roles
 from cluster.base.errors import (
     ConfigError,
@@ -113,31 +113,40 @@ class Directory:
 
         `user` may also be the result of role_principal.
         """
-        mark = ROLE_MARK if user.startswith(ROLE_MARK) else LDAP_USER
-        if not is_name(user.removeprefix(mark) if user else account):
-            return None
+        if not user:
+            return await self._find_account_id(account)
         if user.startswith(ROLE_MARK):
-            role = await read_record(self._registers, role_name(user.removeprefix(ROLE_MARK)), Role)
-            if role is None or role[0].account != account:
-                return None
-            return principal_id(user, role[0].role_id)
-        if user:
-            member = await read_record(self._registers, user_name(user), User)
-            if member is None or member[0].account != account:
-                return None
-            return principal_id(user, member[0].user_id)
-        if account == DEFAULT_ACCOUNT:
-            return account
-        found = await read_record(self._registers, account_name(account), Account)
-        return None if found is None else principal_id(account, found[0].account_id)
+            return await self._find_role_id(account, user)
+        member = await self.find_user(user)
+        if member is None or member.account != account:
+            return None
+        return principal_id(user, member.user_id)
+
+    async def _find_account_id(self, name: str) -> str | None:
+        if not is_name(name):
+            return None
+        if name == DEFAULT_ACCOUNT:
+            return name
+        account = await find_record(self._registers, account_name(name), Account)
+        return None if account is None else principal_id(name, account.account_id)
+
+    async def _find_role_id(self, account: str, principal: str) -> str | None:
+        name = principal.removeprefix(ROLE_MARK)
+        if not is_name(name):
+            return None
+        role = await find_record(self._registers, role_name(name), Role)
+        if role is None or role.account != account:
+            return None
+        return principal_id(principal, role.role_id)
 
     async def account_ids(self, names: Sequence[str]) -> tuple[str, ...]:
         """Returns the ids of accounts, to which a permission is bound. Raises NotFoundError."""
         ids = []
         for name in names:
-            if (found := await self.find_id(name, "")) is None:
+            account_id = await self.find_id(name, "")
+            if account_id is None:
                 raise NotFoundError("account", name)
-            ids.append(found)
+            ids.append(account_id)
         return tuple(ids)
 
     async def remove_account(self, name: str) -> None:
@@ -155,12 +164,14 @@ class Directory:
         users = [user.name for user in await self.users() if user.account == name]
         if users:
             raise ConfigError(f"account {name} has {_abbreviate(users)}: remove the users first")
-        if roles := [role.name for role in await self.roles.list() if role.account == name]:
+        roles = [role.name for role in await self.roles.list() if role.account == name]
+        if roles:
             raise ConfigError(f"account {name} has {_abbreviate(roles)}: remove the roles first")
         for provider in await self.providers():
             if provider.account == name:
                 raise ConfigError(f"the provider {provider.name} uses account {name}: remove it")
-        if (ldap := await self.ldap_grants()) is not None and ldap.account == name:
+        ldap = await self.ldap_grants()
+        if ldap is not None and ldap.account == name:
             raise ConfigError(f"the LDAP directory uses account {name}: remove it")
         await self.editor.remove(account_name(name), Account)
 
@@ -182,7 +193,8 @@ class Directory:
         """
         account_id = b""
         if account != DEFAULT_ACCOUNT:
-            account_id = (await self.editor.read(account_name(account), Account))[0].account_id
+            owner, _ = await self.editor.read(account_name(account), Account)
+            account_id = owner.account_id
         user = User(
             name=check_name("user", name),
             user_id=self._runtime.rng.randbytes(16),
@@ -206,8 +218,7 @@ class Directory:
         """Returns the user with this name, if there is one."""
         if not is_name(name.removeprefix(LDAP_USER)):
             return None
-        found = await read_record(self._registers, user_name(name), User)
-        return None if found is None else found[0]
+        return await find_record(self._registers, user_name(name), User)
 
     async def set_user_disabled(self, name: str, *, disabled: bool) -> None:
         """Disables or enables a user. Disabling ends its sessions for good. Raises NotFoundError("user")."""
@@ -260,12 +271,12 @@ class Directory:
                 by_name[check_name("policy", policy)] = document
             elif by_name.pop(policy, None) is None:
                 raise NotFoundError("inline policy", f"{policy} of {_NOUNS[kind]} {name}")
-            names = sorted_names(by_name, f"inline policies per {_NOUNS[kind]}", MAX_POLICIES)
+            titles = sorted_names(by_name, f"inline policies per {_NOUNS[kind]}", MAX_POLICIES)
             if sum(len(text.encode()) for text in by_name.values()) > MAX_DOCUMENT:
                 raise ConfigError(
                     f"the inline policies of a {_NOUNS[kind]} may have {MAX_DOCUMENT} bytes together"
                 )
-            return replace(old, inline_policies=tuple((one, by_name[one]) for one in names))
+            return replace(old, inline_policies=tuple((title, by_name[title]) for title in titles))
 
         await self.editor.change(register_of(kind, name), kind, changed)
 
@@ -297,7 +308,11 @@ class Directory:
         """Creates a group without members. Raises the errors of `add_user`."""
         now = self._runtime.wall_ms()
         group = UserGroup(
-            check_name("group", name), False, _policies(policies), now, details=details
+            name=check_name("group", name),
+            disabled=False,
+            policies=_policies(policies),
+            created_ms=now,
+            details=details,
         )
         for policy in group.policies:
             await self.require_policy(policy)
@@ -379,8 +394,8 @@ class Directory:
 
     async def policy(self, name: str) -> str:
         """Reads the document of a stored policy. Raises NotFoundError("policy")."""
-        found, _ = await self.editor.read(policy_name(name), Policy)
-        return found.document
+        policy, _ = await self.editor.read(policy_name(name), Policy)
+        return policy.document
 
     async def policies(self) -> Sequence[Policy]:
         """Lists the stored policies by name."""
@@ -398,6 +413,13 @@ class Directory:
         """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
+        holders = await self._list_holders(name)
+        if holders:
+            raise ConfigError(f"policy {name} is attached to {_abbreviate(holders)}: detach it")
+        await self.editor.remove(policy_name(name), Policy)
+
+    async def _list_holders(self, name: str) -> list[str]:
+        """Describes everything to which a policy is attached, for an error message."""
         holders = [user.name for user in await self.users() if name in user.policies]
         holders += [
             f"group {group.name}" for group in await self.groups() if name in group.policies
@@ -410,21 +432,21 @@ class Directory:
             for provider in await self.providers()
             if any(rule.policy == name for rule in provider.rules)
         ]
-        if (ldap := await self.ldap_grants()) is not None:
-            holders += [f"group {one.group.dn}" for one in ldap.grants if name in one.policies]
-        if holders:
-            raise ConfigError(f"policy {name} is attached to {_abbreviate(holders)}: detach it")
-        await self.editor.remove(policy_name(name), Policy)
+        ldap = await self.ldap_grants()
+        if ldap is not None:
+            holders += [
+                f"group {grant.group.dn}" for grant in ldap.grants if name in grant.policies
+            ]
+        return holders
 
     async def providers(self) -> Sequence[Provider]:
         """Lists the OpenID Connect providers by name."""
-        found = await read_record(self._registers, PROVIDERS, Providers)
-        return () if found is None else found[0].providers
+        record = await find_record(self._registers, PROVIDERS, Providers)
+        return () if record is None else record.providers
 
     async def ldap_grants(self) -> LdapGrants | None:
         """Returns the policies of the LDAP directory's groups, or None if the store has no directory."""
-        found = await read_record(self._registers, LDAP_GRANTS, LdapGrants)
-        return None if found is None else found[0]
+        return await find_record(self._registers, LDAP_GRANTS, LdapGrants)
 
     async def require_policy(self, name: str) -> None:
         """Raises NotFoundError unless a policy with this name is built in or stored."""

@@ -68,10 +68,11 @@ def rewrap_record(record: R, vault: Vault, rng: Random) -> R:
         if isinstance(value, tuple):
             return tuple(map(visit, value))
         if isinstance(value, msgspec.Struct):
-            return replace(value, **{name: visit(one) for name, one in asdict(value).items()})
+            return replace(value, **{name: visit(field) for name, field in asdict(value).items()})
         return value
 
-    return cast("R", visit(record)) if vault.is_open and vault.keys.previous else record
+    is_rotating = vault.is_open and vault.keys.previous
+    return cast("R", visit(record)) if is_rotating else record
 
 
 class AccessChanged(msgspec.Struct, frozen=True):
@@ -96,11 +97,11 @@ class RecordEditor:
 
     async def read(self, name: bytes, kind: type[R]) -> tuple[R, Ballot]:
         """Returns a record and its version ballot. Raises NotFoundError."""
-        found = await read_record(self.registers, name, kind)
-        if found is None:
-            what, _, own = name.decode().removeprefix("access/").partition("/")
-            raise NotFoundError("access key" if kind is AccessKey else what, own)
-        return found
+        stored = await read_record(self.registers, name, kind)
+        if stored is None:
+            what, _, subject = name.decode().removeprefix("access/").partition("/")
+            raise NotFoundError("access key" if kind is AccessKey else what, subject)
+        return stored
 
     async def create(self, record: Record, otherwise: str) -> None:
         """Writes a new record. Raises ExistsError with the message `otherwise` if its register is taken."""
@@ -124,7 +125,8 @@ class RecordEditor:
         for _ in range(_MAX_TRIES):
             old, version_ballot = await read_record(self.registers, name, kind) or (None, None)
             with suppress(PreconditionError):  # another request has changed the record
-                if (new := make(old)) != old:
+                new = make(old)
+                if new != old:
                     await self.write(new, version_ballot)
                 return
         raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")

@@ -34,7 +34,9 @@ KIND = "encryption key"  # for NotFoundError
 KEY_ENCRYPTION_KEYS_DOCUMENT = b"key-encryption-keys"
 _MAX_KEYS = 1000
 _MAX_ROTATED_BYTES = 3 << 20  # of the register before a rotation, which adds up to 400 KiB
-MIN_DELETION_DAYS, MAX_DELETION_DAYS = 7, 30  # the waiting period, as in AWS KMS
+# The bounds of the waiting period before a deletion are those of AWS KMS.
+MIN_DELETION_DAYS = 7
+MAX_DELETION_DAYS = 30
 _DAY_MS = 86_400_000
 _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
 
@@ -72,8 +74,9 @@ class KeyEncryptionKeys:
         self._keys: _Keys = {}
         self._decrypted: dict[bytes, bytes] = {}  # secrets by their ids
         self._unusable: set[bytes] = set()  # the ids of those that must not encrypt
-        self._master_keys: MasterKeys | None = None  # to which both apply
-        self._read_with: MasterKeys | None = None  # those held when the last read began
+        # The master keys with which those two were computed, and the ones that were held when the last read began.
+        self._master_keys: MasterKeys | None = None
+        self._read_with: MasterKeys | None = None
         self._read_at = -_FRESH_SECONDS
         self._reading = trio.Lock()
 
@@ -103,27 +106,38 @@ class KeyEncryptionKeys:
 
         There is one for each master key that the cluster has had. The first is the one that encrypts.
         """
-        newest, first = await self.current()
-        others = [one for one in reversed(self._keys[PLAIN].secrets) if one.secret_id != newest]
-        return [first, *(self._decrypted[one.secret_id] for one in others if self._decrypt(one))]
+        newest_id, newest = await self.current()
+        others = [
+            self._decrypted[secret.secret_id]
+            for secret in reversed(self._keys[PLAIN].secrets)
+            if secret.secret_id != newest_id and self._decrypt(secret)
+        ]
+        return [newest, *others]
 
     async def _newest(self, name: str) -> bytes | None:
+        """Returns the id of the key's newest secret that may encrypt, or None if it has none."""
         key = await self._find_key(name)
-        secrets = key.secrets if key is not None else ()
-        return next((s.secret_id for s in reversed(secrets) if self._may_encrypt(s)), None)
+        if key is None:
+            return None
+        for secret in reversed(key.secrets):
+            if self._may_encrypt(secret):
+                return secret.secret_id
+        return None
 
     async def find(self, secret_id: bytes, name: str = PLAIN) -> bytes:
         """Returns the secret with this id. Raises the errors of `current`."""
-        if not await self._has_secret(secret_id, name):
-            await self._read()  # another node may have just created it
-            if not await self._has_secret(secret_id, name):
-                known = self._keys[name].secrets if name in self._keys else ()
-                if name not in AUTOMATIC and all(one.secret_id != secret_id for one in known):
-                    raise NotFoundError(KIND, name)  # it was deleted, and its name was used again
-                raise SealedError(
-                    "the key-encryption key of this object was encrypted with a master key that is lost"
-                )
-        return self._decrypted[secret_id]
+        if await self._has_secret(secret_id, name):
+            return self._decrypted[secret_id]
+        await self._read()  # another node may have just created it
+        if await self._has_secret(secret_id, name):
+            return self._decrypted[secret_id]
+        secrets = self._keys[name].secrets if name in self._keys else ()
+        is_stored = any(secret.secret_id == secret_id for secret in secrets)
+        if not is_stored and name not in AUTOMATIC:
+            raise NotFoundError(KIND, name)  # it was deleted, and its name was used again
+        raise SealedError(
+            "the key-encryption key of this object was encrypted with a master key that is lost"
+        )
 
     async def _has_secret(self, secret_id: bytes, name: str) -> bool:
         key = await self._find_key(name)
@@ -153,7 +167,10 @@ class KeyEncryptionKeys:
         return key
 
     def _is_outdated(self, name: str, asked_at: float) -> bool:
-        """Judges by the time of the request, so that a slow read serves all that were waiting when it began."""
+        """Returns whether the register must be read for a request that arrived at `asked_at`.
+
+        The time of the request counts, so that one slow read serves all requests that were waiting when it began.
+        """
         if self._read_with is not self._held():
             return True
         is_known = name == PLAIN and name in self._keys  # the default key cannot be disabled
@@ -202,13 +219,18 @@ class KeyEncryptionKeys:
 
     async def rotate(self, name: str) -> None:
         """Adds a secret to a key, which new objects then use. Raises NotFoundError or UnavailableError."""
-        await self._change(lambda keys: self._with_secret(_require(keys, name), name))
+
+        def add_secret(keys: _Keys) -> _Keys:
+            _require(keys, name)
+            return self._with_secret(keys, name)
+
+        await self._change(add_secret)
 
     async def set_disabled(self, name: str, *, disabled: bool) -> None:
         """Disables or enables a key. Raises NotFoundError or UnavailableError."""
 
         def toggle(keys: _Keys) -> _Keys:
-            key = _require(keys, name)[name]
+            key = _require(keys, name)
             if key.delete_ms is not None and not disabled:
                 raise ConfigError(
                     f"encryption key {name} is pending deletion: run `storectl encryption-key cancel-deletion` first"
@@ -228,7 +250,7 @@ class KeyEncryptionKeys:
         delete_ms = self._runtime.wall_ms() + days * _DAY_MS
 
         def schedule(keys: _Keys) -> _Keys:
-            key = _require(keys, name)[name]
+            key = _require(keys, name)
             return keys | {name: replace(key, disabled=True, delete_ms=delete_ms)}
 
         await self._change(schedule)
@@ -237,7 +259,7 @@ class KeyEncryptionKeys:
     async def cancel_deletion(self, name: str) -> None:
         """Keeps a key, which stays disabled. Raises NotFoundError or UnavailableError."""
         await self._change(
-            lambda keys: keys | {name: replace(_require(keys, name)[name], delete_ms=None)}
+            lambda keys: keys | {name: replace(_require(keys, name), delete_ms=None)}
         )
 
     async def delete_due(self, now_ms: int) -> Sequence[str]:
@@ -247,7 +269,9 @@ class KeyEncryptionKeys:
         def delete(keys: _Keys) -> _Keys:
             nonlocal due
             due = [
-                k.name for k in keys.values() if k.delete_ms is not None and k.delete_ms <= now_ms
+                key.name
+                for key in keys.values()
+                if key.delete_ms is not None and key.delete_ms <= now_ms
             ]
             return {name: key for name, key in keys.items() if name not in due}
 
@@ -277,19 +301,21 @@ class KeyEncryptionKeys:
 
         def rewrap(keys: _Keys) -> _Keys:
             previous = self._vault.keys.previous
-            rng = self._runtime.rng
-            changed = {}
-            for name, key in keys.items():
-                newest = next((s for s in reversed(key.secrets) if self._decrypt(s)), None)
-                secrets = (
-                    replace(s, sealed=self._vault.rewrap(s.sealed, rng)) for s in key.secrets
-                )
-                changed[name] = replace(key, secrets=tuple(secrets))
-                if newest is not None and is_sealed_with(newest.sealed, previous):
-                    changed[name] = self._with_secret({name: changed[name]}, name)[name]
-            return changed
+            return {name: self._rewrap_key(key, previous) for name, key in keys.items()}
 
         await self._change(rewrap)
+
+    def _rewrap_key(self, key: KeyEncryptionKey, previous: bytes | None) -> KeyEncryptionKey:
+        newest = next(filter(self._decrypt, reversed(key.secrets)), None)
+        secrets = tuple(
+            replace(secret, sealed=self._vault.rewrap(secret.sealed, self._runtime.rng))
+            for secret in key.secrets
+        )
+        rewrapped = replace(key, secrets=secrets)
+        if newest is None or not is_sealed_with(newest.sealed, previous):
+            return rewrapped
+        # The holder of the previous master key may know the newest secret.
+        return self._with_secret({key.name: rewrapped}, key.name)[key.name]
 
     def _with_first_secret(self, keys: _Keys, name: str) -> _Keys:
         """Adds a secret unless another node already has, because all nodes must encrypt ETags identically."""
@@ -338,16 +364,17 @@ def _by_name(keys: Sequence[KeyEncryptionKey]) -> _Keys:
 def open_secrets(document: bytes, master_keys: Collection[bytes]) -> dict[bytes, bytes]:
     """Returns, by id, all secrets in the stored document that one of these master keys can decrypt."""
     opened = {}
-    for secret in (secret for key in _decoder.decode(document) for secret in key.secrets):
+    secrets = [secret for key in _decoder.decode(document) for secret in key.secrets]
+    for secret in secrets:
         for master_key in master_keys:
             with suppress(SealedError):
-                opened[secret.secret_id] = bytes.fromhex(
-                    unseal(secret.sealed, master_key).secret_key
-                )
+                pair = unseal(secret.sealed, master_key)
+                opened[secret.secret_id] = bytes.fromhex(pair.secret_key)
     return opened
 
 
-def _require(keys: _Keys, name: str) -> _Keys:
+def _require(keys: _Keys, name: str) -> KeyEncryptionKey:
+    """Returns a key that operators may change, which the default key is not. Raises NotFoundError."""
     if name not in keys or name == PLAIN:
         raise NotFoundError(KIND, name)
-    return keys
+    return keys[name]

@@ -110,11 +110,10 @@ class ClusterKeys:
     @property
     def is_given_ignored(self) -> bool:
         """Whether this node adopts changed root key pairs, and was given another than the cluster's."""
-        return (
-            (self._follows_changes or self._adopts_given)
-            and None not in {self.given, self._saved}
-            and self.given != self._saved
-        )
+        if self.given is None or self._saved is None:
+            return False
+        may_adopt = self._follows_changes or self._adopts_given
+        return may_adopt and self.given != self._saved
 
     @property
     def _history(self) -> RootHistory:
@@ -136,17 +135,18 @@ class ClusterKeys:
                 well-known.
             UnavailableError: There is no quorum, or the keys do not exist yet and `may_make` is false.
         """
-        known = await self._registers.read_document(ROOT)
+        root = await self._registers.read_document(ROOT)
         record = await rotation_document(self._registers).read()
-        if known is None and not may_make:
+        if root is None and not may_make:
             raise UnavailableError("the first node has not created the root key pair yet")
-        if known is None:
+        if root is None:
             keys, pair = await self._make()
         else:
-            keys = await self.master_key.load(record, known[0])
-            pair = keys.unseal(known[0])
+            stored, _ = root
+            keys = await self.master_key.load(record, stored)
+            pair = keys.unseal(stored)
             if self.given is not None and self.given != pair:
-                pair = await self._reconcile(self.given, known[0], keys, has_peers=has_peers)
+                pair = await self._reconcile(self.given, stored, keys, has_peers=has_peers)
         if self._follows_changes and self.given in {None, pair}:
             await self._history.note_given(self.given, keys.current)
         self._check_well_known(pair)
@@ -188,10 +188,11 @@ class ClusterKeys:
         return await self._registers.read_document(key_name(pair.access_key)) is not None
 
     async def _read_root(self) -> bytes:
-        known = await self._registers.read_document(ROOT)
-        if known is None:
+        root = await self._registers.read_document(ROOT)
+        if root is None:
             raise ConfigError("this cluster has no root key pair yet: it was never started")
-        return known[0]
+        stored, _ = root
+        return stored
 
     async def rotate_root(self) -> KeyPair:
         """Replaces the root key pair in the cluster and in the state directory. Raises the errors of Directory."""
@@ -268,13 +269,11 @@ class ClusterKeys:
     async def _choose_replacement(self, stored: bytes) -> KeyPair:
         """Returns the pair that replaces one that cannot be decrypted. It is `given`, unless that is outdated."""
         given = self.given
-        if (
-            given is None
-            or given.access_key != read_access_key(stored)
-            or await self._history.is_former(given)
-        ):
-            return draw_key_pair(self._runtime.rng)
-        return given
+        if given is not None:
+            has_current_id = given.access_key == read_access_key(stored)
+            if has_current_id and not await self._history.is_former(given):
+                return given
+        return draw_key_pair(self._runtime.rng)
 
     async def follow(self) -> None:
         """Updates the root key pair in the state directory whenever another node rotates it. Runs until cancelled."""

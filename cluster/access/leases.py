@@ -72,7 +72,8 @@ class Leases:
         """Returns whether a request that arrived at `since` may use the entry at `now`."""
         if kept.began >= min(since, now - self.settings.lease):
             return True
-        return now - kept.failed_at <= self.settings.lease and self._lasts_in_outage(kept, now)
+        is_in_outage = now - kept.failed_at <= self.settings.lease
+        return is_in_outage and self._lasts_in_outage(kept, now)
 
     def _lasts_in_outage(self, kept: LeaseEntry, now: float) -> bool:
         return now - kept.began <= self.settings.outage
@@ -82,12 +83,14 @@ class Leases:
     ) -> None:
         """Caches the result of a read that started at `began`."""
         before = self._known.pop(name, None) or self._absent.pop(name, None)
-        self.changes += before is not None and before.known is not known
-        table, limit = (
-            (self._absent, self.settings.max_absent)
-            if known is None
-            else (self._known, self.settings.max_known)
-        )
+        if before is not None and before.known is not known:
+            self.changes += 1
+        if known is None:
+            table = self._absent
+            limit = self.settings.max_absent
+        else:
+            table = self._known
+            limit = self.settings.max_known
         if len(table) >= limit:
             del table[next(iter(table))]  # the oldest
         table[name] = LeaseEntry(known, version_ballot, began)

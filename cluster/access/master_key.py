@@ -99,7 +99,8 @@ class MasterKeyKeeper:
     _server: KeyServer | None
     # The ids of all keys that this process has known to be wrapped.
     _wrapped: set[bytes] = attrs.field(factory=set, init=False)
-    server_problem: str = attrs.field(default="", init=False)  # of the last request to the server
+    # Why the last request to the key server has failed. It is empty if that request has succeeded.
+    server_problem: str = attrs.field(default="", init=False)
     _sharing: trio.Lock = attrs.field(factory=trio.Lock, init=False)
 
     def is_wrapped(self, key: bytes) -> bool:
@@ -139,21 +140,23 @@ class MasterKeyKeeper:
                     if not is_own:
                         self._runtime.emit(MasterKeyRecovered(str(self._directory.key_path)))
                     return keys
+        raise await self._explain_missing_key(record)
+
+    async def _explain_missing_key(self, record: RotationRecord) -> SealedError:
+        """Returns the error for a node that has found no usable master key, with the remedy for its situation."""
         held = await self._runtime.offload(self._directory.list_keys)
         # A node that has missed a step of a rotation has the old key, too.
         is_outdated = record.rotation is None and record.has_retired(held)
         if record.wrapped_keys and self.server_problem:
-            outdated = (
-                " The backup that was restored here is older than the last rotation."
-                if is_outdated
-                else ""
-            )
-            raise KeyServerError(
+            outdated = ""
+            if is_outdated:
+                outdated = " The backup that was restored here is older than the last rotation."
+            return KeyServerError(
                 f"a key server has the master key, but {self.server_problem}.{outdated} If the server is lost "
                 f"for good, restore the backup: storectl cluster restore FILE --state {self._directory.path}"
             )
         if is_outdated:
-            raise RetiredKeyError(
+            return RetiredKeyError(
                 f"the master key in {self._directory.path} has been replaced: it is from a backup that is older than "
                 f"the last rotation. {RESTORE_NEWEST}. Only if there is none, move the files {KEY_FILE}* away, and "
                 "give up all that is encrypted with `storectl cluster replace-key`"
@@ -164,7 +167,7 @@ class MasterKeyKeeper:
             await self._runtime.offload(self._directory.read_key)
         except SealedError as error:
             problem = str(error)
-        raise SealedError(
+        return SealedError(
             f"{problem}. Without the cluster's master key, access keys cannot be verified and encrypted objects "
             "cannot be read. Is there another state directory? Specify it with --state. Is there a backup? "
             f"storectl cluster restore FILE --state {state}. Otherwise, give up the secrets of all access keys "
@@ -191,7 +194,9 @@ class MasterKeyKeeper:
                 "there is no backup, start the node without [ext.key_server], and run this command again"
             )
         if record.rotation is not None:
-            await rotation_document(self._registers).update(lambda now: replace(now, rotation=None))
+            await rotation_document(self._registers).update(
+                lambda latest: replace(latest, rotation=None)
+            )
         if not record.key_rotated_ms:
             await self._escrow(key)
 
@@ -249,10 +254,8 @@ class MasterKeyKeeper:
     async def _store(self, record: RotationRecord, keys: MasterKeys) -> None:
         self._wrapped.update(dict(record.wrapped_keys))
         directory = self._directory
-        current, pending = (
-            None if key is None or self.is_wrapped(key) else key
-            for key in (keys.current, keys.pending)
-        )
+        current = self._unless_wrapped(keys.current)
+        pending = self._unless_wrapped(keys.pending)
         has_server = (current, pending) != (keys.current, keys.pending)
 
         def store() -> None:
@@ -267,12 +270,18 @@ class MasterKeyKeeper:
             self.server_problem = ""
             _SERVER_UP.series.clear()
 
+    def _unless_wrapped(self, key: bytes | None) -> bytes | None:
+        """Returns the key if the state directory may hold it, and otherwise None."""
+        return None if key is None or self.is_wrapped(key) else key
+
     # -- searching
 
     async def _find(self, record: RotationRecord, wanted: bytes) -> bytes | None:
-        for key in self._vault.keys.all if self._vault.is_open else ():
-            if identify_key(key) == wanted:
-                return key
+        """Returns the master key with the id `wanted`, or None if it is not within reach."""
+        if self._vault.is_open:
+            for key in self._vault.keys.all:
+                if identify_key(key) == wanted:
+                    return key
         async with aclosing(self._search(record)) as candidates:
             async for key, _ in candidates:
                 if identify_key(key) == wanted:
@@ -283,15 +292,17 @@ class MasterKeyKeeper:
         """Yields all keys within reach, the nearest first, and whether each is from its usual place."""
         for key in await self._runtime.offload(self._directory.list_keys):
             yield key, True
-        for key in await self._shares.candidates() if self._shares is not None else ():
-            yield key, False
+        if self._shares is not None:
+            for key in await self._shares.candidates():
+                yield key, False
         for key_id, wrapped in reversed(record.wrapped_keys):
             with suppress(KeyServerError):
                 unwrapped = await self._unwrap(key_id, wrapped)
                 yield unwrapped, True
-        if (escrowed := (await self._read_escrow())[0]) is not None:
+        escrowed, _ = await self._read_escrow()
+        if escrowed is not None:
             yield escrowed, False
-        if record != RotationRecord():  # which shows that the peers know the request
+        if record != RotationRecord():  # a rotation has begun at some time
             for key in await self._ask_peers():
                 yield key, False
 
@@ -300,7 +311,8 @@ class MasterKeyKeeper:
     async def check_server(self, record: RotationRecord) -> None:
         """Finds out whether the node could start now, and then erases a restored copy of a wrapped key."""
         key_id = identify_key(self._vault.key)
-        if (wrapped := dict(record.wrapped_keys).get(key_id)) is not None:
+        wrapped = dict(record.wrapped_keys).get(key_id)
+        if wrapped is not None:
             with suppress(KeyServerError):
                 await self._unwrap(key_id, wrapped)
                 await self._runtime.offload(partial(self._directory.erase_keys, [key_id]))
@@ -318,9 +330,8 @@ class MasterKeyKeeper:
         if self._server is not None:
             try:
                 key = await self._server.unwrap(wrapped)
-                problem = (
-                    "" if identify_key(key) == key_id else "the key server returns another key"
-                )
+                is_right = identify_key(key) == key_id
+                problem = "" if is_right else "the key server returns another key"
             except KeyServerError as error:
                 problem = str(error)
         if problem != self.server_problem:
@@ -336,8 +347,8 @@ class MasterKeyKeeper:
     async def escrow_unless_present(self, record: RotationRecord) -> None:
         """Escrows the key unless a readable one exists, which another node may just have written as a replacement."""
         if not record.key_rotated_ms:
-            left, unchanged = await self._read_escrow()
-            if left is None:
+            escrowed, unchanged = await self._read_escrow()
+            if escrowed is None:
                 await self._escrow(self._vault.key, unchanged)
 
     async def remove_escrow(self) -> None:
@@ -350,11 +361,15 @@ class MasterKeyKeeper:
     async def _read_escrow(self) -> tuple[bytes | None, HeadIs]:
         """Returns the escrowed master key if this node can decrypt it, and a precondition that it is unchanged."""
         secret = await self._runtime.offload(self._members_secret)
-        left = await self._registers.read_document(ESCROW_DOCUMENT) if secret is not None else None
-        unchanged = HeadIs(version_ballot=None if left is None else left[1].version_ballot)
-        if secret is not None and left is not None:
-            with suppress(SealedError):  # it was encrypted with an earlier shared secret
-                return unseal_key(left[0], secret), unchanged
+        if secret is None:
+            return None, HeadIs(version_ballot=None)
+        stored = await self._registers.read_document(ESCROW_DOCUMENT)
+        if stored is None:
+            return None, HeadIs(version_ballot=None)
+        sealed, version = stored
+        unchanged = HeadIs(version_ballot=version.version_ballot)
+        with suppress(SealedError):  # it was encrypted with an earlier shared secret
+            return unseal_key(sealed, secret), unchanged
         return None, unchanged
 
     async def _escrow(self, key: bytes, *expect: HeadIs) -> None:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from cluster.access.editor import RecordEditor
 from cluster.access.records import User, is_name, user_name
-from cluster.access.registers import read_record
+from cluster.access.registers import find_record
 from cluster.base.capacity import require_memory_for_argon2
 from cluster.base.errors import ConfigError, OverloadedError, SealedError
 from cluster.base.ids import LDAP_USER
@@ -81,8 +81,7 @@ class Passwords:
         if not is_name(name) or len(password) > MAX_PASSWORD_LENGTH:
             return None
         async with self._admit():
-            found = await read_record(self._editor.registers, user_name(name), User)
-            user = None if found is None else found[0]
+            user = await find_record(self._editor.registers, user_name(name), User)
             hashed = ""
             if user is not None and user.password:
                 with suppress(SealedError):  # the master key has been replaced
@@ -118,6 +117,7 @@ def _matches(hashed: str, password: str) -> bool:
     from argon2.exceptions import VerificationError  # noqa: PLC0415
 
     if not hashed:
+        # The same work is done for an unknown user, so that the time of the answer reveals nothing.
         _hash(password, bytes(16))
         return False
     try:

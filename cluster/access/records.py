@@ -82,9 +82,8 @@ class LdapPerson(_Record, frozen=True, kw_only=True):
     dn: str  # normalized, unless that would name another entry
     username: str  # with which it signs in
     groups: tuple[LdapGroup, ...]  # including those that contain them, sorted by id
-    password_set: (
-        str  # when its password was set, in the directory's own format; empty if that is unknown
-    )
+    # When the password was set, in the directory's own format. It is empty if that is unknown.
+    password_set: str
     state: Literal["active", "disabled", "left", "unresolved"]
     since_ms: int = 0  # when it got this state
 
@@ -234,7 +233,8 @@ class LdapGrants(_Record, frozen=True, tag="ldap-grants"):
     def policies_of(self, person: LdapPerson) -> set[str]:
         """Returns the names of the policies that a person has through its groups."""
         ids = {group.entry_id for group in person.groups}
-        return {name for one in self.grants if one.group.entry_id in ids for name in one.policies}
+        grants = [grant for grant in self.grants if grant.group.entry_id in ids]
+        return {name for grant in grants for name in grant.policies}
 
 
 class StoredEntry(_Record, frozen=True):
@@ -330,10 +330,12 @@ def link_name(entry_id: str) -> bytes:
 
 
 def document_name(record: Record) -> bytes:
-    """Returns the register name of a record, which ends with its first field."""
-    is_single = isinstance(record, Providers | LdapGrants)
-    own = "" if is_single else getattr(record, record.__struct_fields__[0])
-    return RECORD_PREFIXES[type(record)] + own.encode()
+    """Returns the register name of a record. If there can be several of its type, it ends with the first field."""
+    prefix = RECORD_PREFIXES[type(record)]
+    if isinstance(record, Providers | LdapGrants):
+        return prefix
+    identifier: str = getattr(record, record.__struct_fields__[0])
+    return prefix + identifier.encode()
 
 
 def record_type(name: bytes) -> type[Record]:

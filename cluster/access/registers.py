@@ -20,8 +20,20 @@ async def read_record(
     registers: RegisterClient, name: bytes, kind: type[R]
 ) -> tuple[R, Ballot] | None:
     """Returns a record and its version ballot, or None if there is none. Raises QuorumError or RecordError."""
-    found = await registers.read_document(name)
-    return None if found is None else (decode_record(name, found[0], kind), found[1].version_ballot)
+    stored = await registers.read_document(name)
+    if stored is None:
+        return None
+    data, version = stored
+    return decode_record(name, data, kind), version.version_ballot
+
+
+async def find_record(registers: RegisterClient, name: bytes, kind: type[R]) -> R | None:
+    """Like `read_record`, but returns only the record, for a caller that will not change it."""
+    stored = await read_record(registers, name, kind)
+    if stored is None:
+        return None
+    record, _ = stored
+    return record
 
 
 async def read_version_ballot(registers: RegisterClient, name: bytes) -> Ballot | None:
@@ -73,8 +85,9 @@ async def list_records(registers: RegisterClient, prefix: bytes, kind: type[R]) 
     records = dict[bytes, R]()
 
     async def read(name: bytes) -> None:
-        if (found := await read_record(registers, name, kind)) is not None:
-            records[name] = found[0]
+        record = await find_record(registers, name, kind)
+        if record is not None:  # it may have been removed since it was listed
+            records[name] = record
 
     await run_for_each(names, read, _READS_AT_ONCE)
     return [records[name] for name in names if name in records]

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.editor import RecordEditor
 from cluster.access.records import REGISTRIES, RegistryEntries, StoredEntry, check_name
-from cluster.access.registers import read_record
+from cluster.access.registers import find_record
 from cluster.base.errors import ConfigError, ExistsError, NotEmptyError, NotFoundError, SealedError
 from cluster.state.secrets import KeyPair
 
@@ -69,19 +69,21 @@ class Registry(Generic[_S]):
         self._lookup = lookup
         self._register = REGISTRIES + kind.name.encode()
         self._decoder = msgspec.msgpack.Decoder(kind.settings)
-        self._decoded: tuple[object, Mapping[str, RegistryEntry[_S]]] = (None, {})
+        self._decoded: Mapping[str, RegistryEntry[_S]] = {}
+        self._decoded_from: object = None  # the cached record
 
     async def all(self) -> Mapping[str, RegistryEntry[_S]]:
         """Returns the cached entries, sorted by name. It is the same object for as long as none has changed."""
         known = await self._lookup.find_record(self._register)
-        if known is not self._decoded[0]:
-            self._decoded = known, self._decode(known)
-        return self._decoded[1]
+        if known is not self._decoded_from:
+            self._decoded = self._decode(known)
+            self._decoded_from = known
+        return self._decoded
 
     async def read(self) -> Mapping[str, RegistryEntry[_S]]:
         """Like `all`, but reads from a quorum."""
-        found = await read_record(self._editor.registers, self._register, RegistryEntries)
-        return self._decode(found and found[0])
+        record = await find_record(self._editor.registers, self._register, RegistryEntries)
+        return self._decode(record)
 
     async def find(self, name: str) -> RegistryEntry[_S]:
         """Returns a cached entry. Raises NotFoundError with the name of the kind."""
@@ -109,7 +111,8 @@ class Registry(Generic[_S]):
             ExistsError: The name is taken, and `may_replace` is false.
             ConfigError: The name is invalid, or the entries would exceed MAX_REGISTRY_BYTES.
         """
-        pair = KeyPair(access_key=f"{self._kind} {check_name(self._kind, name)}", secret_key=secret)
+        check_name(self._kind, name)
+        pair = KeyPair(access_key=f"{self._kind} {name}", secret_key=secret)
         sealed = self._editor.vault.seal(pair, self._editor.runtime.rng) if secret else b""
 
         def add(entries: _Stored) -> None:
@@ -166,17 +169,19 @@ class Registry(Generic[_S]):
 
         def drop(entries: _Stored) -> None:
             if (entry := entries.get(name)) is not None:
-                others = tuple(one for one in entry.holders if one != holder)
+                others = tuple(other for other in entry.holders if other != holder)
                 entries[name] = replace(entry, holders=others)
 
         await self._change(drop)
 
     def _decode(self, record: object) -> Mapping[str, RegistryEntry[_S]]:
+        if not isinstance(record, RegistryEntries):
+            return {}
         return {
-            one.name: RegistryEntry(
-                one.name, self._decoder.decode(one.settings), one.holders, one.secret
+            stored.name: RegistryEntry(
+                stored.name, self._decoder.decode(stored.settings), stored.holders, stored.secret
             )
-            for one in (record.entries if isinstance(record, RegistryEntries) else ())
+            for stored in record.entries
         }
 
     def _require(self, entries: _Stored, name: str) -> StoredEntry:
@@ -186,7 +191,7 @@ class Registry(Generic[_S]):
 
     async def _change(self, change: Callable[[_Stored], None]) -> None:
         def make(old: RegistryEntries | None) -> RegistryEntries:
-            entries = {one.name: one for one in (old.entries if old else ())}
+            entries = {} if old is None else {stored.name: stored for stored in old.entries}
             change(entries)
             return RegistryEntries(self._kind, tuple(entries[name] for name in sorted(entries)))
 

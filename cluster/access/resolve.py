@@ -91,12 +91,13 @@ def resolve_key(
     holder = resolver.follow(access_key)
     names = tuple(
         name
-        for name, kept in resolver.found.items()
+        for name, kept in resolver.consulted.items()
         if kept is None or not leases.is_usable(kept, now=now, since=since)
     )
     if names:
         return ReadFirst(names)
-    return Resolved(holder, min(kept.began for kept in resolver.found.values() if kept is not None))
+    began = min(kept.began for kept in resolver.consulted.values() if kept is not None)
+    return Resolved(holder, began)
 
 
 def resolve_last_known(
@@ -114,22 +115,23 @@ def resolve_last_known(
     if isinstance(access_key, Session):
         if resolver.has_ended(access_key):
             return None
-        resolver.found.clear()
+        resolver.consulted.clear()
     holder = resolver.follow(access_key)
     optional = (SIGN_OUTS, TOKENS) if root is None else (SIGN_OUTS, TOKENS, ROOT)
-    if any(kept is None and not name.startswith(optional) for name, kept in resolver.found.items()):
+    uncached = [name for name, kept in resolver.consulted.items() if kept is None]
+    if not all(name.startswith(optional) for name in uncached):
         raise UnavailableError("this node cannot verify the credential while there is no quorum")
     return holder
 
 
 def user_origin(user: User, *, by_password: bool) -> UserOrigin:
     """Returns the origin of a user's sessions. With `by_password`, they end when the password is set again."""
-    person = user.ldap
-    password = None
-    if by_password:
-        password = (
-            identify_sealed(user.password) if person is None else person.password_set.encode()
-        )
+    if not by_password:
+        password = None
+    elif user.ldap is None:
+        password = identify_sealed(user.password)
+    else:
+        password = user.ldap.password_set.encode()
     return UserOrigin(user.name, user.user_id, user.generation, password)
 
 
@@ -143,7 +145,7 @@ class _Resolver:
 
     _leases: Leases
     _root: KeyPair | None = None
-    found: dict[bytes, LeaseEntry | None] = attrs.field(factory=dict)
+    consulted: dict[bytes, LeaseEntry | None] = attrs.field(factory=dict)
 
     def follow(self, access_key: str | Session) -> Holder | None:
         if isinstance(access_key, Session):
@@ -153,27 +155,30 @@ class _Resolver:
             return _root_holder(root)
         if not is_key_id(access_key) or self._find(key_name(access_key)) is None:
             return None
-        del self.found[ROOT]  # A user's key is never the root key, so that need not be fresh.
+        del self.consulted[ROOT]  # A user's key is never the root key, so that need not be fresh.
         return self._of_key(access_key)
 
     def has_ended(self, session: Session) -> bool:
         """Returns whether the cache shows that a session was signed out, or that its admin token was removed."""
         if session.token_id:
             name = TOKENS + session.token_id.encode()
-            return self._find(name) is None and self.found[name] is not None
+            return self._find(name) is None and self.consulted[name] is not None
         name = SIGN_OUTS + session.session_id.encode()
         return session.kind == "sign-in" and self._find(name) is not None
 
     def _find(self, name: bytes) -> KnownRecord | None:
-        kept = self.found[name] = self._leases.find(name)
+        kept = self.consulted[name] = self._leases.find(name)
         return None if kept is None else kept.known
 
     def _of_session(self, session: Session) -> Holder | None:
-        if self.has_ended(session) or (session.maker and self._of_origin(session.maker) is None):
+        if self.has_ended(session):
+            return None
+        if session.maker is not None and self._of_origin(session.maker) is None:
             return None
         return self._of_origin(session.origin)
 
     def _of_origin(self, origin: Origin) -> Holder | None:
+        """Returns the holder that an origin names, or None if that holder has changed since the session began."""
         holder = None
         match origin:
             case RootOrigin():
@@ -200,17 +205,19 @@ class _Resolver:
         if not isinstance(user, User) or user.disabled or user.user_id != key.user_id:
             return None
         holder = self._of_user(user, KeyOrigin(key_id, key.generation, user.generation))
-        return holder and attrs.evolve(
+        if holder is None:
+            return None
+        return attrs.evolve(
             holder, secret=key.secret, key_policy=key.policy, expires_ms=key.expires_ms
         )
 
     def _of_user(self, user: User, origin: Origin) -> Holder | None:
-        of_directory: set[str] = set()
+        ldap_policies: set[str] = set()
         if user.ldap is not None:
             grants = self._find(LDAP_GRANTS)
             if user.ldap.state != "active" or not isinstance(grants, LdapGrants):
                 return None
-            of_directory = grants.policies_of(user.ldap)
+            ldap_policies = grants.policies_of(user.ldap)
         holder = Holder(
             user=user.name,
             ldap=user.ldap,
@@ -219,17 +226,18 @@ class _Resolver:
             user_id=principal_id(user.name, user.user_id),
             account_id=principal_id(user.account, user.account_id),
         )
-        found = [self._find(group_name(name)) for name in user.groups]
-        groups = [group for group in found if isinstance(group, UserGroup)]
-        if len(groups) < len(found):
+        records = [self._find(group_name(name)) for name in user.groups]
+        groups = [record for record in records if isinstance(record, UserGroup)]
+        if len(groups) < len(records):
             return attrs.evolve(holder, lacks_policy=True)
-        if disabled := [one for one in groups if one.disabled]:
+        disabled = [group for group in groups if group.disabled]
+        if disabled:
             suspended = self._with_policies_of(holder, disabled)
             holder = attrs.evolve(
                 holder, denying=suspended.documents, lacks_policy=suspended.lacks_policy
             )
-        enabled = (one for one in groups if not one.disabled)
-        return self._with_policies_of(holder, [user, *enabled], of_directory)
+        enabled = (group for group in groups if not group.disabled)
+        return self._with_policies_of(holder, [user, *enabled], ldap_policies)
 
     def _of_role(self, origin: RoleOrigin) -> Holder | None:
         role = self._find(role_name(origin.name))
@@ -252,9 +260,12 @@ class _Resolver:
 
     def _of_web_identity(self, origin: WebOrigin) -> Holder | None:
         known = self._find(PROVIDERS)
-        for provider in known.providers if isinstance(known, Providers) else ():
+        if not isinstance(known, Providers):
+            return None
+        for provider in known.providers:
             if (provider.name, provider.generation) == (origin.provider, origin.generation):
-                name = f"oidc:{provider.name}:{origin.subject}"  # neither the name nor the id of a user
+                # No user can have this name or this id.
+                name = f"oidc:{provider.name}:{origin.subject}"
                 holder = Holder(
                     user=name,
                     origin=origin,
@@ -268,9 +279,9 @@ class _Resolver:
     def _with_policies_of(
         self, holder: Holder, records: Sequence[User | UserGroup | Role], more: Iterable[str] = ()
     ) -> Holder:
-        names = [name for one in records for name in one.policies]
+        names = [name for record in records for name in record.policies]
         holder = self._with_policies(holder, [*names, *more])
-        inline = [document for one in records for _, document in one.inline_policies]
+        inline = [document for record in records for _, document in record.inline_policies]
         return attrs.evolve(holder, documents=(*holder.documents, *inline))
 
     def _with_policies(self, holder: Holder, policies: Iterable[str]) -> Holder:

@@ -5,7 +5,7 @@ from contextlib import suppress
 from cluster.access.directory import Directory
 from cluster.access.editor import RecordEditor, rewrap_record
 from cluster.access.records import RECORD_PREFIXES, Record, record_type
-from cluster.access.registers import list_names, read_record
+from cluster.access.registers import find_record, list_names
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import run_for_each
@@ -42,8 +42,8 @@ async def rewrap_records(directory: Directory) -> None:
 
 async def _rewrap(editor: RecordEditor, name: bytes) -> None:
     kind: type[Record] = record_type(name)
-    found = await read_record(editor.registers, name, kind)
-    if found is not None and rewrap_record(found[0], editor.vault, editor.runtime.rng) != found[0]:
+    stored = await find_record(editor.registers, name, kind)
+    if stored is not None and rewrap_record(stored, editor.vault, editor.runtime.rng) != stored:
         with suppress(NotFoundError):
             await editor.change(name, kind, lambda record: record)  # every write rewraps
             _REWRAPPED.add()

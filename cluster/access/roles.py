@@ -52,7 +52,8 @@ class Roles:
         account_id = b""
         runtime = self._editor.runtime
         if account != DEFAULT_ACCOUNT:
-            account_id = (await self._editor.read(account_name(account), Account))[0].account_id
+            owner, _ = await self._editor.read(account_name(account), Account)
+            account_id = owner.account_id
         role = Role(
             name=check_name("role", name),
             role_id=runtime.rng.randbytes(16),

@@ -43,7 +43,8 @@ class RootHistory:
     async def is_new(self, pair: KeyPair, current: KeyPair) -> bool:
         """Returns whether the history is complete, and shows that the cluster has never had `pair`."""
         former = await self._read_former()
-        if _GAP in former or len(former) >= _KEPT or self._may_hide_rotations(current):
+        is_incomplete = _GAP in former or len(former) >= _KEPT or self._may_hide_rotations(current)
+        if is_incomplete:
             return False
         return await self._hash(pair) not in former
 
@@ -53,14 +54,14 @@ class RootHistory:
 
     async def note_former(self, pair: KeyPair | None) -> None:
         """Records a pair that is about to be replaced. None stands for one that cannot be decrypted."""
-        entries = await self._runtime.offload(self._read_local)
+        hashes = await self._runtime.offload(self._read_local)
         if pair is not None:
-            entries.append(await self._hash(pair))
+            hashes.append(await self._hash(pair))
         if pair is None or self._may_hide_rotations(pair):
-            entries.append(_GAP)
+            hashes.append(_GAP)
 
         def extend(former: tuple[bytes, ...]) -> tuple[bytes, ...]:
-            added = [entry for entry in entries if entry not in former]
+            added = [digest for digest in hashes if digest not in former]
             return (*former, *added)[-_KEPT:]
 
         await self._former.update(extend)
@@ -79,7 +80,9 @@ class RootHistory:
                 await offload(partial(write_mirrored, self._state.path / LAST_ROOT_FILE, code))
 
     async def _read_former(self) -> list[bytes]:
-        return [*await self._runtime.offload(self._read_local), *await self._former.read()]
+        local = await self._runtime.offload(self._read_local)
+        shared = await self._former.read()
+        return [*local, *shared]
 
     def _read_local(self) -> list[bytes]:
         try:

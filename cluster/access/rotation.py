@@ -36,9 +36,8 @@ class Rotation(msgspec.Struct, frozen=True, array_like=True):
     started_ms: int
     new_key: bytes = b""
     old_key: bytes = b""
-    sealed_old_key: bytes = (
-        b""  # the old master key, encrypted with the new one, until it is dropped
-    )
+    # The old master key, encrypted with the new one. It is empty from the step "drop" on.
+    sealed_old_key: bytes = b""
     ready: tuple[NodeId, ...] = ()  # the members that have done this step
     problems: tuple[tuple[NodeId, str], ...] = ()  # why other members have not
     has_backup: bool = False
@@ -90,20 +89,24 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
     @property
     def position(self) -> tuple[object, ...]:
         """What identifies the rotation and its step. A report or a decision holds only for one position."""
-        now = self.rotation
-        return () if now is None else (now.started_ms, now.new_key, now.new_authority, now.step)
+        rotation = self.rotation
+        if rotation is None:
+            return ()
+        return rotation.started_ms, rotation.new_key, rotation.new_authority, rotation.step
 
     @property
     def active_key(self) -> bytes:
         """The master key that a rotation in progress has activated, or b""."""
-        now = self.rotation
-        return now.new_key if now is not None and now.step != "prepare" else b""
+        if self.rotation is None or self.rotation.step == "prepare":
+            return b""
+        return self.rotation.new_key
 
     @property
     def stores_new_key(self) -> bool:
         """Whether a rotation has put a new master key into the state directories. That key decrypts the old one."""
-        now = self.rotation
-        return now is not None and now.new_key not in {b"", *dict(self.wrapped_keys)}
+        if self.rotation is None or not self.rotation.new_key:
+            return False
+        return self.rotation.new_key not in dict(self.wrapped_keys)
 
     def has_retired(self, keys: Collection[bytes]) -> bool:
         """Returns whether there are master keys, and rotations have replaced all of them."""
@@ -122,9 +125,8 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
             case "prepare":
                 return self._activated(replace(fresh, step="activate"), max(1, now_ms))
             case "activate":
-                return replace(
-                    self, rotation=replace(fresh, step="rewrap" if fresh.new_key else "drop")
-                )
+                following: Step = "rewrap" if fresh.new_key else "drop"
+                return replace(self, rotation=replace(fresh, step=following))
             case "rewrap":
                 return replace(self, rotation=replace(fresh, step="confirm"))
             case "confirm":
@@ -153,13 +155,16 @@ class RotationRecord(msgspec.Struct, frozen=True, array_like=True):
         assert self.rotation is not None
         assert self.rotation.step == "prepare"
         new_key = self.rotation.new_key
-        return replace(self._without(new_key) if new_key else self, rotation=None)
+        record = self._without(new_key) if new_key else self
+        return replace(record, rotation=None)
 
     def _without(self, key_id: bytes) -> "RotationRecord":
         return replace(
             self,
             retired_keys=(*self.retired_keys, key_id),
-            wrapped_keys=tuple(one for one in self.wrapped_keys if one[0] != key_id),
+            wrapped_keys=tuple(
+                (other_id, wrapped) for other_id, wrapped in self.wrapped_keys if other_id != key_id
+            ),
         )
 
 
