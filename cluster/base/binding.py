@@ -20,7 +20,10 @@ def passive_query(host: str) -> tuple[str | None, int, int, int, int, int]:
 
 def bind_listeners(addresses: Sequence[_AddressInfo], port: int) -> list[socket.socket]:
     """Listens at the same port of each address. It does not block. See cluster.base.listening.open_listeners."""
-    for _ in range(0 if port else _PORT_TRIES):
+    if port:
+        return _bind_each(addresses, port)
+    # The port that the kernel picks for the first address may be in use at another.
+    for _ in range(_PORT_TRIES):
         try:
             return _bind_each(addresses, port)
         except OSError as error:

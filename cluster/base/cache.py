@@ -80,6 +80,7 @@ def _deep_size(objects: list[object], limit: int) -> int:
     while objects and size <= limit:
         size += sum(map(sys.getsizeof, objects))
         # The garbage collector does not report the keys of a dict if they are all strings.
-        keys = [key for one in objects if type(one) is dict for key in one]
-        objects = keys + [one for one in gc.get_referents(*objects) if not callable(one)]
+        keys = [key for parent in objects if type(parent) is dict for key in parent]
+        children = [child for child in gc.get_referents(*objects) if not callable(child)]
+        objects = keys + children
     return size

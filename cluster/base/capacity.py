@@ -52,9 +52,9 @@ def usable_cores(root: Path = _ROOT) -> int:
 
 def fitting_workers(cores: int, memory: int) -> int:
     """Returns the default number of workers. With three or more cores, one is left for the storage process."""
-    return max(
-        1, min(cores if cores <= 2 else cores - 1, memory // _WORKER_BYTES, _MAX_DEFAULT_WORKERS)
-    )
+    by_cores = cores if cores <= 2 else cores - 1
+    by_memory = memory // _WORKER_BYTES
+    return max(1, min(by_cores, by_memory, _MAX_DEFAULT_WORKERS))
 
 
 def _find_cgroups(root: Path, controller: str) -> Iterator[Path]:

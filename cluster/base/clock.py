@@ -65,7 +65,7 @@ class HybridClock:
         elif self._logical < MAX_LOGICAL:
             self._logical += 1
         else:
-            self._hlc = self._hlc + 1
+            self._hlc += 1
             self._logical = 0
         return Ballot(self._hlc, self._logical, self.proposer)
 

@@ -111,7 +111,9 @@ class ClockHistory:
                     and following.step_ms > 0
                     and following.hybrid_ms - change.hybrid_ms < SAME_JUMP_MS
                 )
-                next_correction_ms = change.step_ms + (next_correction_ms if is_continued else 0)
+                if not is_continued:
+                    next_correction_ms = 0
+                next_correction_ms += change.step_ms
             offsets_ms.append(change.former_offset_ms + next_correction_ms)
             following = change
         self._corrected_offsets_ms = offsets_ms[::-1]

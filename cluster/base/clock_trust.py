@@ -87,6 +87,7 @@ class JumpDetector:
         if abs(offset_ms - self._stable_ms) > MAX_SKEW_MS:
             self._stable_ms = offset_ms
             self._stable_since_ms = now_ms
+        # A forward jump is trusted once as much time has passed as it has skipped.
         self._pending = [jump for jump in self._pending if now_ms - jump.happened_ms < jump.size_ms]
         trusted_ms = self._expected_ms - self._pending_ms()
         if now_ms + offset_ms < FIRST_DATE_MS:
@@ -178,8 +179,9 @@ def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: i
     have not jumped themselves, because a bad time server moves all of its clients together.
     """
     agreeing = 1 + sum(clock.agrees_with(other) for other in others)
-    witnesses = [clock.agrees_with(other) for other in others if not other.jumped_ms]
-    return 2 * agreeing > nodes and 2 * sum(witnesses) > len(witnesses)
+    witnesses = [other for other in others if not other.jumped_ms]
+    agreeing_witnesses = sum(clock.agrees_with(witness) for witness in witnesses)
+    return 2 * agreeing > nodes and 2 * agreeing_witnesses > len(witnesses)
 
 
 def find_common_jump_ms(clock: ClockReading, heard: Collection[ClockReading], nodes: int) -> int:
@@ -201,10 +203,8 @@ def judge_clock(clock: ClockReading, heard: Collection[ClockReading], now_ms: in
     if 2 * len(differences) >= len(heard):
         ahead_ms = differences[len(differences) // 2]
         others = "another node's" if len(differences) == 1 else "those of most nodes"
-        doubt = (
-            f"is {_duration(ahead_ms)} {'ahead of' if ahead_ms > 0 else 'behind'} {others}. "
-            "Synchronize the clocks by NTP"
-        )
+        direction = "ahead of" if ahead_ms > 0 else "behind"
+        doubt = f"is {_duration(ahead_ms)} {direction} {others}. Synchronize the clocks by NTP"
         behind_ms = max(0, -differences[0], -clock.jumped_ms)
         # A COMPLIANCE retention that is far too long cannot be undone either.
         is_near = max(behind_ms, ahead_ms) <= MAX_MARGIN_MS

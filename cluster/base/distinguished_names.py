@@ -48,11 +48,13 @@ def _respell(text: str, spell: Callable[[str], str]) -> str:
     invalid = ConfigError(
         f"{text[:80]!r} is not a distinguished name such as cn=staff,ou=groups,dc=example,dc=com"
     )
-    names: list[list[str]] = [[]]
+    if len(text) > MAX_DN_LENGTH:
+        raise invalid
+    names: list[list[str]] = [[]]  # the attribute-value pairs of each relative name
     position = 0
     end = ","
     while end:
-        pair = _PAIR.match(text, position) if len(text) <= MAX_DN_LENGTH else None
+        pair = _PAIR.match(text, position)
         if pair is None:
             raise invalid
         try:

@@ -38,7 +38,10 @@ class EventBus:
                     self(TaskFailed(task=f"a consumer of {type(event).__name__}", error=error))
 
     def _find_consumers(self, kind: type) -> tuple[Callable[[Any], None], ...]:
-        if (found := self._consumers.get(kind)) is None:
-            found = tuple(each for wanted, each in self._subscriptions if issubclass(kind, wanted))
-            self._consumers[kind] = found
-        return found
+        consumers = self._consumers.get(kind)
+        if consumers is None:
+            consumers = tuple(
+                consumer for wanted, consumer in self._subscriptions if issubclass(kind, wanted)
+            )
+            self._consumers[kind] = consumers
+        return consumers

@@ -25,7 +25,11 @@ MAX_WAITING_KEYS = 1024
 
 # The leading fields of a Requester. The empty group is everybody.
 _Group = tuple[Hashable, ...]
-_USER, _ADDRESS, _BUCKET, _KEY = 1, 2, 3, 4  # the lengths of groups
+# The lengths of the four kinds of groups.
+_USER = 1
+_ADDRESS = 2
+_BUCKET = 3
+_KEY = 4
 # The multiples of the first rule. Alone, a key can get 3/4 of the limit, a bucket 6/7, and a user 24/25.
 _MULTIPLES = {_USER: 24, _ADDRESS: 12, _BUCKET: 6, _KEY: 3}
 
@@ -132,7 +136,9 @@ class FairBudget:
         while self._lines:
             free = self._limit() - self.used
             claim = self._find_next((), free)
-            if claim is None or (claim.size > free and self.used):
+            if claim is None:
+                return
+            if claim.size > free and self.used:  # a claim above the limit must be alone
                 return
             for group, member in claim.list_places():
                 self._lines[group].move_to_end(member)
@@ -143,9 +149,10 @@ class FairBudget:
     def _find_next(self, group: _Group, free: int) -> _Claim | None:
         """Returns the claim that has the turn in a group, or None if the group or all its members hold too much."""
         for member in self._lines[group]:
-            claim = (
-                member if isinstance(member, _Claim) else self._find_next((*group, member), free)
-            )
+            if isinstance(member, _Claim):
+                claim: _Claim | None = member
+            else:
+                claim = self._find_next((*group, member), free)
             if claim is not None:
                 return claim if self._may_grow(group, claim.size, free - claim.size) else None
         return None

@@ -10,8 +10,10 @@ _CAPACITY = 1 << 20  # characters, or a few thousand lines
 
 def end_of_piece(data: bytes, start: int) -> int:
     """Returns where the next write ends: after whole lines within PIPE_BUF, so that processes do not interleave."""
-    whole = data.rfind(b"\n", start, start + select.PIPE_BUF) + 1
-    return whole or data.find(b"\n", start) + 1 or len(data)
+    newline = data.rfind(b"\n", start, start + select.PIPE_BUF)
+    if newline < 0:  # the first line is too long to be written atomically
+        newline = data.find(b"\n", start)
+    return len(data) if newline < 0 else newline + 1
 
 
 class LineWriter:
@@ -71,12 +73,15 @@ class LineWriter:
                 self._size = 0
                 self._dropped = 0
             lost += self._write(text) + dropped
-            if lost and not self._write(self._loss_line(lost)):
-                lost = 0
+            if lost:
+                is_reported = self._write(self._loss_line(lost)) == 0
+                if is_reported:
+                    lost = 0
 
     def _write(self, text: str) -> int:
         """Writes lines, however long it takes. Returns how many could not be written."""
-        data = ("\n" * self._is_torn + text).encode(errors="backslashreplace")
+        end_of_torn_line = "\n" if self._is_torn else ""
+        data = (end_of_torn_line + text).encode(errors="backslashreplace")
         sent = 0
         while sent < len(data):
             try:

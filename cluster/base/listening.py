@@ -23,13 +23,13 @@ async def open_listeners(host: str, port: int) -> list[trio.SocketListener]:
     Raises:
         OSError: The port is in use, or none of the addresses can be used.
     """
-    found = await trio.socket.getaddrinfo(*passive_query(host))
-    return adopt_listeners(bind_listeners(found, port))
+    addresses = await trio.socket.getaddrinfo(*passive_query(host))
+    return adopt_listeners(bind_listeners(addresses, port))
 
 
 def adopt_listeners(sockets: Sequence[socket.socket]) -> list[trio.SocketListener]:
     """Returns listeners that own these listening sockets."""
-    return [trio.SocketListener(trio.socket.from_stdlib_socket(one)) for one in sockets]
+    return [trio.SocketListener(trio.socket.from_stdlib_socket(sock)) for sock in sockets]
 
 
 def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
@@ -40,7 +40,10 @@ def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
 def listener_url(host: str, port: int, *, is_secure: bool) -> str:
     """Returns the URL at which a client on this machine reaches a listener."""
     shown = "127.0.0.1" if host in {"", "0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
-    return f"{'https' if is_secure else 'http'}://{f'[{shown}]' if ':' in shown else shown}:{port}"
+    if ":" in shown:
+        shown = f"[{shown}]"
+    scheme = "https" if is_secure else "http"
+    return f"{scheme}://{shown}:{port}"
 
 
 def is_loopback_host(host: str) -> bool:
@@ -63,4 +66,7 @@ def address_group(address: str) -> str:
         parsed = IPv6Address(address)
     except ValueError:
         return address
-    return str(parsed.ipv4_mapped or f"{IPv6Address(int(parsed) >> 64 << 64)}/64")
+    if parsed.ipv4_mapped is not None:
+        return str(parsed.ipv4_mapped)
+    network = IPv6Address(int(parsed) >> 64 << 64)
+    return f"{network}/64"

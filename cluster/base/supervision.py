@@ -83,7 +83,8 @@ async def run_for_each(
         for item in left:
             await work(item)
 
-    await run_together(*[work_through] * min(len(items), at_once))
+    workers = [work_through] * min(len(items), at_once)
+    await run_together(*workers)
 
 
 class Background:
@@ -136,11 +137,12 @@ def _unwrap(error: Exception) -> Exception:
 
 
 def _first_error(group: BaseExceptionGroup[BaseException]) -> BaseException | None:
+    """Returns the first exception at any depth of a group that is not a cancellation, or None."""
     for error in group.exceptions:
         if isinstance(error, BaseExceptionGroup):
-            found = _first_error(error)
-        else:
-            found = None if isinstance(error, trio.Cancelled) else error
-        if found is not None:
-            return found
+            nested = _first_error(error)
+            if nested is not None:
+                return nested
+        elif not isinstance(error, trio.Cancelled):
+            return error
     return None
