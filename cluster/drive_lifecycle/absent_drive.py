@@ -113,5 +113,5 @@ class AbsentDrive:
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        errors = self.errors and self.errors.summarize()
+        errors = None if self.errors is None else self.errors.summarize()
         return replace(self._status, state_directory=self.state_directory, errors=errors)

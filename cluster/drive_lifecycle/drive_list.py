@@ -43,39 +43,38 @@ def check_new_directory(
     drive, or None if the directory is empty.
     """
     for other in only_directories(slot.path for slot in plan.slots):
-        if path != other and (path.is_relative_to(other) or other.is_relative_to(path)):
+        overlaps = path.is_relative_to(other) or other.is_relative_to(path)
+        if overlaps and path != other:
             raise ConfigError(
                 f"{path} and the drive {other} are nested: choose a separate directory"
             )
-    (found,) = inspect_directories([path])
-    form = found.format
-    if (
-        form is not None
-        and form.drive in damaged
-        and (form.cluster, form.node) == (plan.cluster, plan.node)
-    ):
-        if path in plan.unnamed:
-            raise ConfigError(f"{path} {NOT_NAMED}")
-        return form.drive
-    if not is_empty_volume(found):
-        raise ConfigError(f"{path} {_describe_use(plan, found)}")
+    (directory,) = inspect_directories([path])
+    form = directory.format
+    if form is not None:
+        is_own = (form.cluster, form.node) == (plan.cluster, plan.node)
+        if is_own and form.drive in damaged:
+            if path in plan.unnamed:
+                raise ConfigError(f"{path} {NOT_NAMED}")
+            return form.drive
+    if not is_empty_volume(directory):
+        raise ConfigError(f"{path} {_describe_use(plan, directory)}")
     return None
 
 
-def is_empty_volume(found: FoundDirectory) -> bool:
+def is_empty_volume(directory: FoundDirectory) -> bool:
     """Returns whether a directory is empty, or has yet to be created in a volume of `node start DIR...`."""
-    if found.content is DirectoryContent.ABSENT and isinstance(found.path, Path):
-        return find_volume(found.path).is_dir()
-    return found.content is DirectoryContent.EMPTY
+    if directory.content is DirectoryContent.ABSENT and isinstance(directory.path, Path):
+        return find_volume(directory.path).is_dir()
+    return directory.content is DirectoryContent.EMPTY
 
 
-def _describe_use(plan: Plan, found: FoundDirectory) -> str:
+def _describe_use(plan: Plan, directory: FoundDirectory) -> str:
     """Returns a message that says why a directory cannot become a drive, and what to do about it."""
-    form = found.format
+    form = directory.format
     if form is None:
-        if found.content is DirectoryContent.ABSENT:
+        if directory.content is DirectoryContent.ABSENT:
             return "does not exist: mount the new disk there, or create the directory"
-        return f"{found.detail}: only an empty directory can become a drive. Empty it, or choose another"
+        return f"{directory.detail}: only an empty directory can become a drive. Empty it, or choose another"
     if (form.cluster, form.node) != (plan.cluster, plan.node):
         whose = "another store" if form.cluster != plan.cluster else "another node"
         return f"holds a drive of {whose}: only an empty directory can become a drive"
@@ -112,7 +111,7 @@ def format_added_drive(
         slots=(*plan.slots, slot),
         revision=plan.revision + 1,
         directories=tuple(dict.fromkeys((*plan.directories, path))),
-        left_out=tuple(found for found in plan.left_out if found.path != path),
+        left_out=tuple(directory for directory in plan.left_out if directory.path != path),
     )
     form = Format(
         cluster=plan.cluster,

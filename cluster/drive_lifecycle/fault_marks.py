@@ -69,7 +69,8 @@ class FaultMark(msgspec.Struct, frozen=True):
 
     def explain(self, latest: str = "") -> str:
         """Describes the fault and its remedy for operators. `latest` is why the last attempt to reopen failed."""
-        attempt = f" (now: {latest})" if latest and not latest.startswith(self.reason) else ""
+        is_news = latest and not latest.startswith(self.reason)
+        attempt = f" (now: {latest})" if is_news else ""
         return f"{self.reason}{attempt}. {_ADVICE[self.kind]}"
 
 
@@ -140,8 +141,10 @@ class FaultMarks:
         """Sets or clears a mark, and waits up to two seconds for it to be durable. Errors are emitted as events."""
         if mark == self.get(drive):
             return
-        others = {name: one for name, one in self._stored.faults.items() if name != drive.hex()}
-        faults = others if mark is None else others | {drive.hex(): mark}
+        faults = dict(self._stored.faults)
+        faults.pop(drive.hex(), None)
+        if mark is not None:
+            faults[drive.hex()] = mark
         await self._store(replace(self._stored, faults=faults), emit)
 
     async def put_counts(
@@ -156,8 +159,10 @@ class FaultMarks:
             self._stored,
             knows_journals=True,
             watermarks={drive.hex(): number for drive, number in commits.items()},
-            errors={drive.hex(): one for drive, one in errors.items() if one.counts},
-            index_errors={drive.hex(): one for drive, one in index_errors.items() if one.counts},
+            errors={drive.hex(): history for drive, history in errors.items() if history.counts},
+            index_errors={
+                drive.hex(): history for drive, history in index_errors.items() if history.counts
+            },
         )
         if content != self._stored or self.problem:
             await self._store(content, emit)

@@ -151,11 +151,12 @@ class SlotKeeper:
         self.errors.index_history = owner.marks.index_errors(self.drive_id)
         self._move: tuple[Path, Path] | None = None  # the drive, and where its index is to go
         self.move_failure = ""
-        self.index_away_since: float | None = (
-            None  # the Trio time, while an external index is unavailable
-        )
+        # The Trio time since which the drive's external index has been unavailable, if it is.
+        self.index_away_since: float | None = None
         self._damping = FlapDamping(owner.settings.hung_seconds)
-        self._hold_seconds = self._retry_seconds = self._opening_seconds = 0.0
+        self._hold_seconds = 0.0  # for how long flap damping keeps the drive out of service
+        self._opening_seconds = 0.0  # how long the last failed opening took
+        self._retry_seconds = 0.0  # the delay that follows from it
         self._requested = trio.Event()
         self._attempted = trio.Event()
         self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
@@ -227,11 +228,13 @@ class SlotKeeper:
         """Begins to move the index of this drive, which must be in service, into a directory or back to the drive."""
         root = drive.directory.root
         token = self._owner.runtime.rng.randbytes(4)
-        self._move = root, name_place(directory, self.drive_id, token) if directory else root
+        target = name_place(directory, self.drive_id, token) if directory else root
+        self._move = root, target
         drive.health.leave_for_move()
 
     async def _move_index(self, root: Path, target: Path) -> None:
-        self._move, progress = None, threading.Event()
+        self._move = None
+        progress = threading.Event()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_move, target, progress)
             await self._copy_index(root, target, progress.set)
@@ -246,7 +249,8 @@ class SlotKeeper:
         while True:
             progress.clear()
             await trio.sleep(self._owner.settings.hung_seconds)
-            if (slot := moving if progress.is_set() else hung) is not self._slot:
+            slot = moving if progress.is_set() else hung
+            if slot is not self._slot:
                 self._slot = slot
                 self.show()
                 if slot is hung:
@@ -284,7 +288,9 @@ class SlotKeeper:
         self._end_attempt()
 
     def _end_attempt(self) -> None:
-        if self._is_serving or not self._requested.is_set() or self.fault is FaultKind.ROLLBACK:
+        """Wakes the callers of `readmit`, unless one of them has asked for an attempt that is still to come."""
+        may_open = not self._is_serving and self.fault is not FaultKind.ROLLBACK
+        if not (may_open and self._requested.is_set()):
             attempted = self._attempted
             self._attempted = trio.Event()
             attempted.set()
@@ -297,9 +303,12 @@ class SlotKeeper:
         mark = self.mark
         state = slot.state
         reason = slot.reason
-        if mark is not None and (mark.kind is not FaultKind.HANG or reason == mark.reason):
-            state = DriveState.HUNG if mark.kind is FaultKind.HANG else DriveState.FAULTY
-            reason = mark.explain(reason)
+        if mark is not None:
+            is_hang = mark.kind is FaultKind.HANG
+            # After a hang, any newer reason replaces the mark's.
+            if not is_hang or reason == mark.reason:
+                state = DriveState.HUNG if is_hang else DriveState.FAULTY
+                reason = mark.explain(reason)
         if self._hold_seconds:
             reason += (
                 f". It has failed repeatedly, and is first held out for {math.ceil(self._hold_seconds)} seconds, "
@@ -383,6 +392,8 @@ class SlotKeeper:
                 errors=self.errors,
             )
             return find_drive_kind(slot.path).open_drive(slot.path, opening)
+        needs_index_check = self.mark is not None and self.mark.needs_index_check
+        is_only_drive = len(owner.plan.slots) == 1 and not owner.settings.had_peers
         return open_local_drive(
             slot.path,
             owner.plan.origin,
@@ -394,9 +405,8 @@ class SlotKeeper:
             acknowledged=acknowledged,
             unjournaled=owner.marks.unjournaled(self.drive_id),
             knows_last_commit=self._has_served and not quarantine,
-            check_index=not quarantine and self.mark is not None and self.mark.needs_index_check,
-            is_alone=self._has_served
-            or (len(owner.plan.slots) == 1 and not owner.settings.had_peers),
+            check_index=needs_index_check and not quarantine,
+            is_alone=self._has_served or is_only_drive,
             quarantine=quarantine,
             errors=self.errors,
         )
@@ -416,7 +426,8 @@ class SlotKeeper:
         await self._owner.marks.put(self.drive_id, None, self._emit)
 
     async def _leave_service(self, drive: IndexedDrive) -> None:
-        self._is_serving, self._acknowledged = False, drive.watermark.durable
+        self._is_serving = False
+        self._acknowledged = drive.watermark.durable
         self._requested = trio.Event()
         self._slot = replace(self._slot, state=drive.state, reason=drive.reason)
         if drive.storage.rollback:
@@ -446,10 +457,8 @@ class SlotKeeper:
             self.index_away_since = trio.current_time()
         is_io_error = classify_failure(slot.reason) is FaultKind.IO_ERROR
         if slot.state is DriveState.FAULTY and is_io_error:
-            is_index = await self._offload(partial(self._is_confined_to_index, error))
-            self._index_failures = self._index_failures + 1 if is_index else 0
-            is_known = is_index and self.fault is FaultKind.CORRUPTION
-            if is_known or self._index_failures >= _INDEX_ATTEMPTS:
+            is_damaged = await self._count_io_error(error)
+            if is_damaged:
                 reason = (
                     f"{INDEX_DAMAGED}: the disk keeps failing there, and works elsewhere ({error})"
                 )
@@ -461,6 +470,14 @@ class SlotKeeper:
             await self._set_mark(kind, slot.reason)
             if self.known.is_set():
                 self._report_not_opened()
+
+    async def _count_io_error(self, error: Exception) -> bool:
+        """Counts an I/O error of an opening, and returns whether the index is now to be regarded as corrupt."""
+        if not await self._offload(partial(self._is_confined_to_index, error)):
+            self._index_failures = 0
+            return False
+        self._index_failures += 1
+        return self.fault is FaultKind.CORRUPTION or self._index_failures >= _INDEX_ATTEMPTS
 
     def _is_confined_to_index(self, error: Exception) -> bool:
         """Returns whether an opening has failed in the index, on a disk that reads and writes other files. Blocking."""
@@ -519,8 +536,10 @@ class SlotKeeper:
         """Records the rollback on the other drives, in case this drive also loses its own record of it."""
         owner = self._owner
         assert self.mark is not None
-        while not self._slot.member.faulty and (others := owner.find_witnesses(self.drive_id)):
-            roots = [drive.root for drive in others]
+        while not self._slot.member.faulty:
+            roots = [drive.root for drive in owner.find_witnesses(self.drive_id)]
+            if not roots:
+                return
             note = partial(store_fault, roots, self.drive_id, self.mark.reason, owner.files)
             with trio.CancelScope(shield=True):  # the mark must survive a shutdown
                 if await self._offload(note):
@@ -547,12 +566,12 @@ class SlotKeeper:
                 self._end_attempt()
 
     async def _find(self, slot: Slot) -> Slot:
-        found = await self._offload(partial(find_drive, slot, self._owner.plan))
+        updated = await self._offload(partial(find_drive, slot, self._owner.plan))
         before = self._found_at
-        self._found_at = found.path if found.state is DriveState.ACTIVE else None
+        self._found_at = updated.path if updated.state is DriveState.ACTIVE else None
         if self._found_at != before:
             self.show()  # the files need not wait for the verification of the index
-        return found
+        return updated
 
     async def _hold_out(self) -> None:
         """Keeps a flapping drive out of service for the hold time, unless its set needs it."""
@@ -617,7 +636,6 @@ def explain_opening_error(slot: Slot, error: Exception) -> Slot:
             state=DriveState.WRONG,
             reason=f"{reason}: give storectl read and write access to it",
         )
-    state = (
-        DriveState.MISSING if classify_error(error) is ErrorClass.TRANSIENT else DriveState.FAULTY
-    )
-    return replace(slot, state=state, reason=reason)
+    if classify_error(error) is ErrorClass.TRANSIENT:
+        return replace(slot, state=DriveState.MISSING, reason=reason)
+    return replace(slot, state=DriveState.FAULTY, reason=reason)

@@ -4,8 +4,7 @@ No quorum is needed, because a drive that has all its acknowledged commits may v
 have done in the meantime.
 """
 
-from collections.abc import Collection
-from functools import partial
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Literal, TypeAlias
 
@@ -31,8 +30,9 @@ from cluster.engine.local.directory import DriveDirectory
 from cluster.engine.local.directory_lock import DriveLock
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import FileOps
+from cluster.engine.local.format import FoundDirectory
 from cluster.state.directory import StateDirectory
-from cluster.state.locations import DriveUrl, only_directories
+from cluster.state.locations import DriveLocation, DriveUrl, only_directories
 
 Outcome: TypeAlias = Literal["readmitted", "healthy", "pending", "refused"]
 _ANSWER_SECONDS = 20.0  # shorter than the command line's timeout
@@ -62,14 +62,17 @@ async def readmit_running(slots: DriveSlots, drives: Collection[DriveId]) -> lis
             for drive in drives:
                 nursery.start_soon(readmit, drive)
     results = []
-    for one in slots.drives:
-        name = partial(Readmission, one.drive_id.hex(), str(one.root))
-        if one.drive_id not in drives:
+    for hosted in slots.drives:
+        if hosted.drive_id not in drives:
             continue
-        if one.state in ANSWERING:
-            results.append(name("readmitted" if one.drive_id in was_out else "healthy"))
+        outcome: Outcome
+        if hosted.state in ANSWERING:
+            outcome = "readmitted" if hosted.drive_id in was_out else "healthy"
+            reason = ""
         else:
-            results.append(name("pending" if one.drive_id in pending else "refused", one.reason))
+            outcome = "pending" if hosted.drive_id in pending else "refused"
+            reason = hosted.reason
+        results.append(Readmission(hosted.drive_id.hex(), str(hosted.root), outcome, reason))
     return results
 
 
@@ -88,48 +91,55 @@ async def readmit_stopped(
             f"{state.path} is a copy of another state directory, and knows only the drives of that one: name the "
             "original, or start the node first"
         )
-    founds = inspect_directories(only_directories(dict.fromkeys(record.drives.values())))
+    directories = inspect_directories(only_directories(dict.fromkeys(record.drives.values())))
     chosen = {drive: path for drive, path in record.drives.items() if drive.hex() in drives}
-    if not any(found.format for found in founds):
-        details = {found.path: found.detail or "is empty" for found in founds}
-        return [
-            Readmission(
-                drive.hex(),
-                str(path),
-                "refused",
-                f"{path} {details[path]}: mount the drive" if path in details else _NOT_OFFLINE,
-            )
-            for drive, path in chosen.items()
-        ]
-    plan = plan_known_drives(founds, owner=(record.cluster, record.node), last_paths=record.drives)
+    if not any(directory.format for directory in directories):
+        return [_refuse_unmounted(drive, path, directories) for drive, path in chosen.items()]
+
+    owner = record.cluster, record.node
+    plan = plan_known_drives(directories, owner=owner, last_paths=record.drives)
     slots = [slot for slot in plan.slots if slot.member.drive in chosen]
-    answering = call_for_directories(
-        _probe, only_directories(s.path for s in slots if s.state is DriveState.ACTIVE)
-    )
+    present = only_directories(slot.path for slot in slots if slot.state is DriveState.ACTIVE)
+    answering = call_for_directories(_probe, present)
     marks = FaultMarks(state.path)
     results = []
     for slot in slots:
         drive = slot.member.drive
-        name = partial(Readmission, drive.hex(), str(slot.path))
         before = marks.get(drive)
-        if isinstance(slot.path, DriveUrl):
-            problem = _NOT_OFFLINE
-        elif slot.state is DriveState.FAULTY:
-            problem = FaultMark(FaultKind.ROLLBACK, slot.reason).explain()
-        elif slot.state is not DriveState.ACTIVE:
-            problem = slot.reason
-        elif slot.path not in answering:
-            problem = f"{slot.path} {NO_ANSWER}"
-        else:
-            mark, problem = _verify(
-                slot, before, marks.acknowledged(drive), is_alone=len(plan.slots) == 1
-            )
+        problem = _find_obstacle(slot, answering)
+        if problem is None:
+            is_alone = len(plan.slots) == 1
+            mark, problem = _verify(slot, before, marks.acknowledged(drive), is_alone=is_alone)
             await marks.put(drive, mark, emit)
+        outcome: Outcome = "healthy" if before is None else "readmitted"
         if problem:
-            results.append(name("refused", problem))
-        else:
-            results.append(name("healthy" if before is None else "readmitted"))
+            outcome = "refused"
+        results.append(Readmission(drive.hex(), str(slot.path), outcome, problem))
     return results
+
+
+def _refuse_unmounted(
+    drive: DriveId, path: DriveLocation, directories: Sequence[FoundDirectory]
+) -> Readmission:
+    """Returns the result for a drive of a node none of whose directories holds a drive."""
+    reason = _NOT_OFFLINE
+    for directory in directories:
+        if directory.path == path:
+            reason = f"{path} {directory.detail or 'is empty'}: mount the drive"
+    return Readmission(drive.hex(), str(path), "refused", reason)
+
+
+def _find_obstacle(slot: Slot, answering: Collection[Path]) -> str | None:
+    """Returns why a drive cannot be verified now, or None if it can."""
+    if isinstance(slot.path, DriveUrl):
+        return _NOT_OFFLINE
+    if slot.state is DriveState.FAULTY:
+        return FaultMark(FaultKind.ROLLBACK, slot.reason).explain()
+    if slot.state is not DriveState.ACTIVE:
+        return slot.reason
+    if slot.path not in answering:
+        return f"{slot.path} {NO_ANSWER}"
+    return None
 
 
 def _probe(root: Path) -> None:
@@ -167,4 +177,7 @@ def _verify(
         return mark, mark.explain()
     directory.close()
     directory.release()
-    return None, directory.rollback and FaultMark(FaultKind.ROLLBACK, directory.rollback).explain()
+    if directory.rollback:
+        # The drives themselves record a rollback, so the state directory gets no mark for it.
+        return None, FaultMark(FaultKind.ROLLBACK, directory.rollback).explain()
+    return None, ""

@@ -25,7 +25,8 @@ def list_locations(state: StateDirectory, named: Sequence[DriveLocation]) -> lis
     record = read_own_record(state, named)
     if record is None or not record.added:
         return list(named)
-    if not _names_recorded_path(record, named) and (originals := _find_originals(record, named)):
+    originals = [] if _names_recorded_path(record, named) else _find_originals(record, named)
+    if originals:
         raise ConfigError(
             f"these drives are copies of {', '.join(map(str, originals))}, but {state.path} is the state directory "
             f"of the original, which also uses {', '.join(map(str, record.added))}. To start a copy, copy the state "
@@ -53,7 +54,8 @@ def is_beside_original(
     if _names_recorded_path(record, named):
         return False
     if record.directory is not None:
-        if (former := os.path.realpath(record.directory.path)) == state.locate().path:
+        former = os.path.realpath(record.directory.path)
+        if former == state.locate().path:
             return False
         if may_hold_node(StateDirectory(Path(former)), record):
             return True
@@ -78,10 +80,10 @@ def _find_originals(record: NodeRecord, named: Sequence[DriveLocation]) -> list[
     ]
 
 
-def _is_same_directory(one: DriveLocation, other: DriveLocation) -> bool:
+def _is_same_directory(first: DriveLocation, second: DriveLocation) -> bool:
     """Sees through symbolic links and bind mounts. A snapshot differs from its original by its device number."""
     try:
-        return isinstance(one, Path) and isinstance(other, Path) and one.samefile(other)
+        return isinstance(first, Path) and isinstance(second, Path) and first.samefile(second)
     except OSError:
         return False
 
@@ -89,11 +91,15 @@ def _is_same_directory(one: DriveLocation, other: DriveLocation) -> bool:
 def may_hold_node(state: StateDirectory, record: NodeRecord) -> bool:
     """Returns whether a state directory belongs to the node of this record, or has an unreadable record."""
     try:
-        found = state.read_record()
+        stored = state.read_record()
     except ConfigError:
         return True
-    return found is not None and (found.cluster, found.node) == (record.cluster, record.node)
+    return stored is not None and (stored.cluster, stored.node) == (record.cluster, record.node)
 
 
 def _find_drives(paths: Sequence[DriveLocation]) -> dict[DriveId, DriveLocation]:
-    return {found.format.drive: found.path for found in inspect_directories(paths) if found.format}
+    return {
+        directory.format.drive: directory.path
+        for directory in inspect_directories(paths)
+        if directory.format
+    }

@@ -143,7 +143,9 @@ class DriveSlots:
     def find_without_index(self) -> list[Path]:
         """Returns the directories of the drives that are present, but whose external index is unavailable."""
         return only_directories(
-            one.location for one in self.keepers.values() if one.index_away_since is not None
+            keeper.location
+            for keeper in self.keepers.values()
+            if keeper.index_away_since is not None
         )
 
     def count_directories(self) -> int:
@@ -153,21 +155,24 @@ class DriveSlots:
     def find_witnesses(self, drive: DriveId) -> list[IndexedDrive | AbsentDrive]:
         """See SlotOwner."""
         return [
-            one for one in self.drives if isinstance(one, IndexedDrive) and one.drive_id != drive
+            other
+            for other in self.drives
+            if isinstance(other, IndexedDrive) and other.drive_id != drive
         ]
 
     async def forget_rollback(self, drive: DriveId) -> None:
         """See SlotOwner."""
         async with self._list_lock:  # concurrent readmissions rewrite the same files
-            opened = {one.drive_id for one in self.drives if one.layout is not None}
-            roots = [keeper.location for one, keeper in self.keepers.items() if one in opened]
+            opened = {other.drive_id for other in self.drives if other.layout is not None}
+            roots = [
+                keeper.location for keeper in self.keepers.values() if keeper.drive_id in opened
+            ]
             await self._offload(partial(store_fault, roots, drive, "", self.files))
-            slots = (
-                replace(slot, member=replace(slot.member, faulty=""), state=DriveState.ACTIVE)
-                if slot.member.drive == drive
-                else slot
-                for slot in self.plan.slots
-            )
+            slots = list(self.plan.slots)
+            for index, slot in enumerate(slots):
+                if slot.member.drive == drive:
+                    member = replace(slot.member, faulty="")
+                    slots[index] = replace(slot, member=member, state=DriveState.ACTIVE)
             self.plan = replace(self.plan, slots=tuple(slots))
 
     def find_damaged(self) -> list[DriveId]:
@@ -183,20 +188,22 @@ class DriveSlots:
 
     def find_reusable(self, drive: DriveId | None) -> dict[DriveId, str]:
         """Returns {drive: fault} if the drive is faulty or abandoned, so that its directory may be reused, else {}."""
-        keeper = self.keepers.get(drive) if drive is not None else None
-        if keeper is not None and keeper.mark is None and self.is_given_up(keeper.drive_id):
-            return {keeper.drive_id: "it was given up by a forced recovery"}
-        if keeper is not None and keeper.index_away_since is not None:
-            return {keeper.drive_id: INDEX_UNAVAILABLE}
-        if keeper is None or keeper.mark is None or keeper.fault is FaultKind.HANG:
+        if drive is None or drive not in self.keepers:
             return {}
-        return {keeper.drive_id: keeper.mark.reason}
+        keeper = self.keepers[drive]
+        if keeper.mark is None and self.is_given_up(drive):
+            return {drive: "it was given up by a forced recovery"}
+        if keeper.index_away_since is not None:
+            return {drive: INDEX_UNAVAILABLE}
+        if keeper.mark is None or keeper.fault is FaultKind.HANG:
+            return {}
+        return {drive: keeper.mark.reason}
 
     def pretend(self, drive: DriveId, fault: InjectedDiskFault) -> None:
         """Injects a fault into a drive, whether or not it is in service."""
-        found = self.by_id[drive]
-        if isinstance(found, IndexedDrive):
-            found.pretend(fault)
+        hosted = self.by_id[drive]
+        if isinstance(hosted, IndexedDrive):
+            hosted.pretend(fault)
         else:
             inject_disk_fault(self.keepers[drive].injector, fault)
 
@@ -229,7 +236,8 @@ class DriveSlots:
             keeper.known.set()  # an error from this drive must not stop the node
             for former in faulty:  # the disk is the same
                 errors = self.keepers[former].errors
-                keeper.errors.history, errors.history = errors.history, ErrorHistory()
+                keeper.errors.history = errors.history
+                errors.history = ErrorHistory()
                 self.store_soon()
             being_opened = self.by_id[drive_id]
         with trio.move_on_after(OPEN_SECONDS):
@@ -247,7 +255,9 @@ class DriveSlots:
                 self.plan = await self._offload(drop)
                 await self._stop(drive_id)
             del self.keepers[drive_id]
-            self._use({i: drive for i, drive in self.by_id.items() if i != drive_id})
+            self._use(
+                {other_id: drive for other_id, drive in self.by_id.items() if other_id != drive_id}
+            )
             await self.marks.put(drive_id, None, self.runtime.emit)
 
     # -- one slot

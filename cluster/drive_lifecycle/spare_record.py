@@ -47,17 +47,20 @@ class SpareRecord(msgspec.Struct, frozen=True):
 
         A copy of the node itself has its drives at other paths, so it finds none of the original's.
         """
-        found = []
+        copies = []
         for file in self.path.parent.glob(f"*/{NODE_FILE}"):
             with suppress(ConfigError):
                 held = StateDirectory(file.parent).read_record()
                 if held is not None and held.drives.items() & record.drives.items():
-                    found.append(file.parent)
-        return found
+                    copies.append(file.parent)
+        return copies
 
     def keep(self, record: NodeRecord, *, is_needed: bool) -> None:
         """Updates the node's copies, and creates this one if it `is_needed`. Raises OSError."""
-        for path in {*self.list_copies(record), *([self.path] if is_needed else [])}:
+        paths = set(self.list_copies(record))
+        if is_needed:
+            paths.add(self.path)
+        for path in paths:
             create_directory(path, 0o700)
             write_private(path / _PEER_LISTEN_FILE, self.peer_listen.encode())
             StateDirectory(path).write_record(record)
@@ -71,8 +74,9 @@ class SpareRecord(msgspec.Struct, frozen=True):
             return
         for file in self.path.parent.glob(f"*/{_PEER_LISTEN_FILE}"):
             with suppress(OSError):
-                is_same_address = file.read_bytes() == self.peer_listen.encode()
-                record = StateDirectory(file.parent).read_record() if is_same_address else None
+                if file.read_bytes() != self.peer_listen.encode():
+                    continue
+                record = StateDirectory(file.parent).read_record()
                 if record is not None:
                     raise ConfigError(
                         f"this node has no drives, but the node at {self.peer_listen} belongs to cluster "
@@ -94,21 +98,21 @@ class SpareRecord(msgspec.Struct, frozen=True):
         if record is None:
             return None
         owner = (record.cluster, record.node)
-        named = _find_owners(self.named)
+        named_owners = _find_owners(self.named)
         former = Path(record.directory.path) if record.directory is not None else state
-        is_elsewhere = os.access(former / NODE_FILE, os.R_OK) and may_hold_node(
-            StateDirectory(former), record
-        )
-        if not is_elsewhere and owner in (named or _find_owners(record.added)):
+        is_former_readable = os.access(former / NODE_FILE, os.R_OK)
+        is_elsewhere = is_former_readable and may_hold_node(StateDirectory(former), record)
+        if not is_elsewhere and owner in (named_owners or _find_owners(record.added)):
             return record
-        if named or may_join:
+        if named_owners or may_join:
             return None
-        remedy = (
-            f"Its state directory is {former}: start the node with --state {former}"
-            if is_elsewhere
-            else f"Its state directory {former} is gone, too. Mount the disks or, if they have failed and the cluster "
-            "has other nodes, let this one join it again with --seed and --token-file"
-        )
+        if is_elsewhere:
+            remedy = f"Its state directory is {former}: start the node with --state {former}"
+        else:
+            remedy = (
+                f"Its state directory {former} is gone, too. Mount the disks or, if they have failed and the cluster "
+                "has other nodes, let this one join it again with --seed and --token-file"
+            )
         raise ConfigError(
             f"{self.named[0]} holds no drive, but belonged to a node of cluster {record.cluster.hex()[:8]}, which has "
             f"data on other disks. {remedy}. To form a new, empty store here instead, first remove {self.path}"
@@ -116,5 +120,5 @@ class SpareRecord(msgspec.Struct, frozen=True):
 
 
 def _find_owners(paths: Sequence[DriveLocation]) -> set[tuple[bytes, int]]:
-    formats = (found.format for found in inspect_directories(paths))
+    formats = (directory.format for directory in inspect_directories(paths))
     return {(form.cluster, form.node) for form in formats if form is not None}

@@ -68,7 +68,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def origin(self) -> ClusterId:
         """The id in the headers of shards; see Layout."""
-        return (*self.ancestors, self.cluster)[0]
+        return self.ancestors[0] if self.ancestors else self.cluster
 
     @property
     def is_new(self) -> bool:
@@ -109,7 +109,7 @@ def inspect_directories(paths: Sequence[DriveLocation]) -> list[FoundDirectory]:
 
 
 def plan_drives(
-    founds: Sequence[FoundDirectory],
+    directories: Sequence[FoundDirectory],
     *,
     code: str | None,
     new_id: Callable[[], bytes],
@@ -120,7 +120,7 @@ def plan_drives(
     """Decides what to do with each directory.
 
     Args:
-        founds: The result of `inspect_directories` for the configured directories.
+        directories: The result of `inspect_directories` for the configured directories.
         code: The erasure code that the operator requested for a new store, if any.
         new_id: Returns 16 random bytes.
         owner: The cluster and node that the drives should belong to, according to the state directory.
@@ -130,41 +130,46 @@ def plan_drives(
     Raises:
         ConfigError: The directories cannot be used. The message says what the operator can do.
     """
-    if not any(found.format for found in founds):
-        refuse_used_directories(founds)
+    if not any(directory.format for directory in directories):
+        refuse_used_directories(directories)
         if names is None:
-            names = _generate_ids(choose_code(code, len(founds)), len(founds), new_id)
-        return _plan_first_start(founds, names)
-    return plan_known_drives(founds, owner=owner, last_paths=last_paths)
+            names = _generate_ids(choose_code(code, len(directories)), len(directories), new_id)
+        return _plan_first_start(directories, names)
+    return plan_known_drives(directories, owner=owner, last_paths=last_paths)
 
 
 def plan_known_drives(
-    founds: Sequence[FoundDirectory],
+    directories: Sequence[FoundDirectory],
     *,
     owner: Owner | None,
     last_paths: Mapping[DriveId, DriveLocation] | None,
 ) -> Plan:
     """Does the work of `plan_drives` when at least one directory already holds a drive."""
-    owner = find_owner(founds, owner)
-    founds = [_reject_foreign_drive(found, owner) for found in founds]
-    formats = [found.format for found in founds if found.format is not None]
+    owner = find_owner(directories, owner)
+    directories = [_reject_foreign_drive(directory, owner) for directory in directories]
+    formats = [directory.format for directory in directories if directory.format is not None]
     # A format that is no longer `forming` is newer than one that is. Faults are merged from all drives below, because
     # each may be recorded on a different one.
     reference = max(formats, key=lambda form: (not form.forming, form.revision))
-    faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
-    members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
-    known_paths = {m.drive: parse_location(m.path) for m in members} | dict(last_paths or {})
-    copies = _find_copies(founds, known_paths)
-    founds = [_reject_copy(found, copies) for found in founds]
-    founds = [_reject_former_drive(found, members) for found in founds]
+    faults = {
+        member.drive: member.faulty for form in formats for member in form.members if member.faulty
+    }
+    members = [replace(member, faulty=faults.get(member.drive, "")) for member in reference.members]
+    known_paths = {member.drive: parse_location(member.path) for member in members}
+    known_paths.update(last_paths or {})
+    copies = _find_copies(directories, known_paths)
+    directories = [_reject_copy(directory, copies) for directory in directories]
+    directories = [_reject_former_drive(directory, members) for directory in directories]
     forming = all(form.forming for form in formats)
-    assigned = _assign_directories(members, founds, known_paths)
+    assigned = _assign_directories(members, directories, known_paths)
     slots = tuple(
-        _make_slot(member, found, founds, forming=forming)
-        for member, found in zip(members, assigned, strict=True)
+        _make_slot(member, directory, directories, forming=forming)
+        for member, directory in zip(members, assigned, strict=True)
     )
     in_use = {slot.path for slot in slots}
-    left_out = tuple(_explain_unused(found) for found in founds if found.path not in in_use)
+    left_out = tuple(
+        _explain_unused(directory) for directory in directories if directory.path not in in_use
+    )
     return Plan(
         cluster=reference.cluster,
         ancestors=reference.ancestors,
@@ -172,7 +177,7 @@ def plan_known_drives(
         code=reference.code,
         slots=slots,
         forming=forming,
-        directories=tuple(found.path for found in founds),
+        directories=tuple(directory.path for directory in directories),
         left_out=left_out,
         revision=reference.revision,
         copies=copies,
@@ -188,36 +193,42 @@ def _generate_ids(code: str, drives: int, new_id: Callable[[], bytes]) -> Assign
     )
 
 
-def find_owner(founds: Sequence[FoundDirectory], owner: Owner | None) -> Owner:
+def find_owner(directories: Sequence[FoundDirectory], owner: Owner | None) -> Owner:
     """Returns `owner` if it has any of the drives or, if `owner` is None, the node that has the most.
 
     Raises ConfigError if `owner` has none of them, or if there is a tie.
     """
-    counts = Counter((f.format.cluster, f.format.node) for f in founds if f.format is not None)
+    formats = [directory.format for directory in directories if directory.format is not None]
+    counts = Counter((form.cluster, form.node) for form in formats)
     if owner is not None and owner in counts:
         return owner
     (first, most), *others = counts.most_common()
     if owner is None and all(count < most for _, count in others):
         return first
-    if {cluster for cluster, _ in counts} == {(owner or first)[0]}:
-        raise ConfigError(_explain_other_nodes(founds, owner))
-    listed = ", ".join(f"{f.path} ({f.format.cluster.hex()[:8]})" for f in founds if f.format)
+    expected_cluster, _ = owner or first
+    if all(form.cluster == expected_cluster for form in formats):
+        raise ConfigError(_explain_other_nodes(directories, owner))
+    listed = ", ".join(
+        f"{directory.path} ({directory.format.cluster.hex()[:8]})"
+        for directory in directories
+        if directory.format
+    )
     if owner is None:
         raise ConfigError(
             f"these directories belong to different clusters: {listed}. Use the directories of only one."
         )
     raise ConfigError(
-        f"the state directory belongs to cluster {owner[0].hex()[:8]}, and these drives do not: {listed}. "
-        "Mount that cluster's drives, or pass the state directory of these drives with --state."
+        f"the state directory belongs to cluster {expected_cluster.hex()[:8]}, and these drives do not: "
+        f"{listed}. Mount that cluster's drives, or pass the state directory of these drives with --state."
     )
 
 
-def _explain_other_nodes(founds: Sequence[FoundDirectory], owner: Owner | None) -> str:
+def _explain_other_nodes(directories: Sequence[FoundDirectory], owner: Owner | None) -> str:
     """Returns advice for drives of the right cluster that belong to several nodes, or to a node other than `owner`."""
     paths: dict[NodeId, list[str]] = {}
-    for found in founds:
-        if found.format is not None:
-            paths.setdefault(found.format.node, []).append(str(found.path))
+    for directory in directories:
+        if directory.format is not None:
+            paths.setdefault(directory.format.node, []).append(str(directory.path))
     listed = "; ".join(f"node {node} has {', '.join(own)}" for node, own in paths.items())
     problem = (
         "these drives belong to several nodes of one cluster"
@@ -232,123 +243,143 @@ def _explain_other_nodes(founds: Sequence[FoundDirectory], owner: Owner | None) 
     )
 
 
-def _reject_foreign_drive(found: FoundDirectory, owner: Owner) -> FoundDirectory:
+def _reject_foreign_drive(directory: FoundDirectory, owner: Owner) -> FoundDirectory:
     """Marks the directory as FOREIGN if it holds a drive of another node."""
-    form = found.format
+    form = directory.format
     if form is None or (form.cluster, form.node) == owner:
-        return found
+        return directory
     whose = "another cluster" if form.cluster != owner[0] else "another node"
     return FoundDirectory(
-        path=found.path, content=DirectoryContent.FOREIGN, detail=f"holds a drive of {whose}"
+        path=directory.path, content=DirectoryContent.FOREIGN, detail=f"holds a drive of {whose}"
     )
 
 
 def _find_copies(
-    founds: Sequence[FoundDirectory], known_paths: Mapping[DriveId, DriveLocation]
+    directories: Sequence[FoundDirectory], known_paths: Mapping[DriveId, DriveLocation]
 ) -> dict[DriveLocation, DriveId]:
     """Finds directories that have the id of a drive that is still at its last known path.
 
     If the drive is no longer at that path, a copy cannot be distinguished from the original.
     """
-    drives = {found.path: found.format.drive for found in founds if found.format is not None}
+    drives = {
+        directory.path: directory.format.drive
+        for directory in directories
+        if directory.format is not None
+    }
+    at_known_paths = {drive for path, drive in drives.items() if known_paths.get(drive) == path}
     return {
         path: drive
         for path, drive in drives.items()
-        if (known_path := known_paths.get(drive)) not in {None, path}
-        and drives.get(known_path) == drive
+        if drive in at_known_paths and path != known_paths[drive]
     }
 
 
-def _reject_copy(found: FoundDirectory, copies: Mapping[DriveLocation, DriveId]) -> FoundDirectory:
-    if found.format is None or copies.get(found.path) != found.format.drive:
-        return found
+def _reject_copy(
+    directory: FoundDirectory, copies: Mapping[DriveLocation, DriveId]
+) -> FoundDirectory:
+    if directory.format is None or copies.get(directory.path) != directory.format.drive:
+        return directory
     return FoundDirectory(
-        path=found.path, content=DirectoryContent.FOREIGN, detail="holds a copy of another drive"
+        path=directory.path,
+        content=DirectoryContent.FOREIGN,
+        detail="holds a copy of another drive",
     )
 
 
-def _reject_former_drive(found: FoundDirectory, members: Sequence[NodeDrive]) -> FoundDirectory:
+def _reject_former_drive(directory: FoundDirectory, members: Sequence[NodeDrive]) -> FoundDirectory:
     """Marks the directory as FOREIGN if it holds a drive that was replaced or retired."""
-    if found.format is None or found.format.drive in {member.drive for member in members}:
-        return found
+    if directory.format is None or directory.format.drive in {member.drive for member in members}:
+        return directory
     return FoundDirectory(
-        path=found.path,
+        path=directory.path,
         content=DirectoryContent.FOREIGN,
         detail=_HAS_LEFT,
     )
 
 
-def _explain_unused(found: FoundDirectory) -> FoundDirectory:
-    if found.content is not DirectoryContent.EMPTY:
-        return found
-    return replace(found, detail="is empty and not a drive yet: add it with `storectl drive add`")
+def _explain_unused(directory: FoundDirectory) -> FoundDirectory:
+    if directory.content is not DirectoryContent.EMPTY:
+        return directory
+    return replace(
+        directory, detail="is empty and not a drive yet: add it with `storectl drive add`"
+    )
 
 
 def _assign_directories(
     members: Sequence[NodeDrive],
-    founds: Sequence[FoundDirectory],
+    directories: Sequence[FoundDirectory],
     known_paths: Mapping[DriveId, DriveLocation],
 ) -> list[FoundDirectory]:
-    """Assigns each drive the directory with its id, or else the one at its last known path, or else any spare one.
-
-    A drive that is being replaced can share its last known path with its replacement.
-    """
-    by_path = {found.path: found for found in founds}
+    """Assigns each drive the directory with its id, or else the one at its last known path, or else any spare one."""
     assigned: dict[DriveId, FoundDirectory] = {}
-    for found in founds:
-        if found.format is not None:
-            assigned.setdefault(found.format.drive, found)
-    left = {found.path for found in founds} - {found.path for found in assigned.values()}
+    for directory in directories:
+        if directory.format is not None:
+            assigned.setdefault(directory.format.drive, directory)
+
+    by_path = {directory.path: directory for directory in directories}
+    taken = {directory.path for directory in assigned.values()}
     uses = Counter(known_paths[member.drive] for member in members)
     for member in members:
-        known_path = known_paths[member.drive]
-        is_shared = uses[known_path] > 1 and known_path in by_path
-        if member.drive not in assigned and (known_path in left or is_shared):
-            assigned[member.drive] = by_path[known_path]
-            left.discard(known_path)
-    spare = [found for found in founds if found.path in left]
-    for member in members:
-        if member.drive not in assigned:
-            nowhere = FoundDirectory(
-                path=known_paths[member.drive],
-                content=DirectoryContent.UNNAMED,
-                detail=NOT_NAMED,
-            )
-            assigned[member.drive] = spare.pop(0) if spare else nowhere
-    return [assigned[member.drive] for member in members]
+        path = known_paths[member.drive]
+        if member.drive in assigned or path not in by_path:
+            continue
+        # A drive that is being replaced can share its last known path with its replacement.
+        if path not in taken or uses[path] > 1:
+            assigned[member.drive] = by_path[path]
+            taken.add(path)
+
+    spare = (directory for directory in directories if directory.path not in taken)
+    return [
+        assigned.get(member.drive) or next(spare, _describe_unnamed(known_paths[member.drive]))
+        for member in members
+    ]
 
 
-def refuse_unusable_urls(founds: Sequence[FoundDirectory]) -> None:
+def _describe_unnamed(path: DriveLocation) -> FoundDirectory:
+    return FoundDirectory(path=path, content=DirectoryContent.UNNAMED, detail=NOT_NAMED)
+
+
+def _select_holding(directories: Sequence[FoundDirectory], drive: DriveId) -> list[FoundDirectory]:
+    """Returns the directories that hold a drive with this id. There are several only if the drive was copied."""
+    return [
+        directory
+        for directory in directories
+        if directory.format is not None and directory.format.drive == drive
+    ]
+
+
+def refuse_unusable_urls(directories: Sequence[FoundDirectory]) -> None:
     """Raises ConfigError if it is unknown what one of the URLs holds."""
-    for found in founds:
-        if found.content in {DirectoryContent.UNREACHABLE, DirectoryContent.REFUSED}:
-            raise ConfigError(f"{found.path} {found.detail}")
+    for directory in directories:
+        if directory.content in {DirectoryContent.UNREACHABLE, DirectoryContent.REFUSED}:
+            raise ConfigError(f"{directory.path} {directory.detail}")
 
 
-def refuse_used_directories(founds: Sequence[FoundDirectory]) -> None:
+def refuse_used_directories(directories: Sequence[FoundDirectory]) -> None:
     """Raises ConfigError if any of the directories must not be formatted."""
-    refuse_unusable_urls(founds)
-    for found in founds:
-        if found.content is DirectoryContent.FOREIGN:
+    refuse_unusable_urls(directories)
+    for directory in directories:
+        if directory.content is DirectoryContent.FOREIGN:
             raise ConfigError(
-                f"{found.path} {found.detail}: storectl only formats empty directories. Empty it or choose another."
+                f"{directory.path} {directory.detail}: storectl only formats empty directories. "
+                "Empty it or choose another."
             )
-        if found.content is DirectoryContent.DAMAGED:
+        if directory.content is DirectoryContent.DAMAGED:
             raise ConfigError(
-                f"{found.path}: no copy of format.json is readable ({found.detail}), and no other drive of its node "
-                "was named. Name all drives of the node."
+                f"{directory.path}: no copy of format.json is readable ({directory.detail}), and no other "
+                "drive of its node was named. Name all drives of the node."
             )
 
 
-def _plan_first_start(founds: Sequence[FoundDirectory], names: AssignedNames) -> Plan:
-    if len(founds) != len(names.drives):
+def _plan_first_start(directories: Sequence[FoundDirectory], names: AssignedNames) -> Plan:
+    if len(directories) != len(names.drives):
         raise ConfigError(
-            f"this node's first start began with {len(names.drives)} drives, and {len(founds)} are named now: "
+            f"this node's first start began with {len(names.drives)} drives, and {len(directories)} are named now: "
             "name the same ones. `storectl drive add` adds others later"
         )
     members = tuple(
-        NodeDrive(drive=drive, path=str(found.path), set_id=0, position=number)
-        for number, (found, drive) in enumerate(zip(founds, names.drives, strict=True))
+        NodeDrive(drive=drive, path=str(directory.path), set_id=0, position=number)
+        for number, (directory, drive) in enumerate(zip(directories, names.drives, strict=True))
     )
     return Plan(
         cluster=names.cluster,
@@ -356,87 +387,96 @@ def _plan_first_start(founds: Sequence[FoundDirectory], names: AssignedNames) ->
         node=names.node,
         code=names.code,
         slots=tuple(
-            Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
-            for member, found in zip(members, founds, strict=True)
+            Slot(member=member, path=directory.path, state=DriveState.ACTIVE, format_it=True)
+            for member, directory in zip(members, directories, strict=True)
         ),
         forming=True,
-        directories=tuple(found.path for found in founds),
+        directories=tuple(directory.path for directory in directories),
     )
 
 
 def _make_slot(
-    member: NodeDrive, found: FoundDirectory, founds: Sequence[FoundDirectory], *, forming: bool
+    member: NodeDrive,
+    directory: FoundDirectory,
+    directories: Sequence[FoundDirectory],
+    *,
+    forming: bool,
 ) -> Slot:
-    """Decides the state of a drive whose assigned directory is `found`."""
+    """Decides the state of a drive whose assigned directory is `directory`, one of `directories`."""
 
     def unusable(state: DriveState, reason: str) -> Slot:
-        return Slot(member=member, path=found.path, state=state, reason=reason)
+        return Slot(member=member, path=directory.path, state=state, reason=reason)
 
     if member.faulty:
         return unusable(DriveState.FAULTY, member.faulty)
-    here = [f.path for f in founds if f.format is not None and f.format.drive == member.drive]
-    if len(here) > 1:
-        listed = " and ".join(str(path) for path in here)
+    holders = _select_holding(directories, member.drive)
+    if len(holders) > 1:
+        listed = " and ".join(str(holder.path) for holder in holders)
         return unusable(DriveState.WRONG, f"{listed} carry the same identity: remove the copy")
-    if here:
-        return Slot(member=member, path=found.path, state=DriveState.ACTIVE)
-    if forming and found.content in {DirectoryContent.EMPTY, DirectoryContent.ABSENT}:
-        return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
-    state, reason = _explain_absence(found)
-    is_vacant = found.content in {DirectoryContent.EMPTY, DirectoryContent.ABSENT}
-    if is_vacant and isinstance(found.path, Path) and str(found.path) != member.path:
+    if holders:
+        return Slot(member=member, path=directory.path, state=DriveState.ACTIVE)
+    is_vacant = directory.content in {DirectoryContent.EMPTY, DirectoryContent.ABSENT}
+    if forming and is_vacant:
+        return Slot(member=member, path=directory.path, state=DriveState.ACTIVE, format_it=True)
+    state, reason = _explain_absence(directory)
+    if is_vacant and isinstance(directory.path, Path) and str(directory.path) != member.path:
         reason += f", or correct its path, which was {member.path} at first"
     return unusable(state, reason)
 
 
-def _explain_absence(found: FoundDirectory) -> tuple[DriveState, str]:
+def _explain_absence(directory: FoundDirectory) -> tuple[DriveState, str]:
     """Returns the state of a drive that is not at its location, and the reason."""
-    if found.detail == NO_ANSWER:
+    if directory.detail == NO_ANSWER:
         return (
             DriveState.HUNG,
-            f"{found.path} {NO_ANSWER}: the drive returns when the disk responds",
+            f"{directory.path} {NO_ANSWER}: the drive returns when the disk responds",
         )
-    if found.content is DirectoryContent.UNREACHABLE:
-        reason = f"{found.path} {found.detail}. The drive returns when the server does"
+    if directory.content is DirectoryContent.UNREACHABLE:
+        reason = f"{directory.path} {directory.detail}. The drive returns when the server does"
         return DriveState.MISSING, reason
-    if found.content is DirectoryContent.REFUSED:
-        return DriveState.WRONG, f"{found.path} {found.detail}"
-    if found.has_io_error:
-        return DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again"
-    if found.detail == _HAS_LEFT:
+    if directory.content is DirectoryContent.REFUSED:
+        return DriveState.WRONG, f"{directory.path} {directory.detail}"
+    if directory.has_io_error:
+        return DriveState.MISSING, f"{directory.path} {directory.detail}: mount the disk again"
+    if directory.detail == _HAS_LEFT:
         return DriveState.WRONG, (
-            f"{found.path} {_HAS_LEFT}: if that disk is mounted over its replacement, unmount it. If the replacement "
-            "is lost, empty the directory, and run `storectl drive replace`"
+            f"{directory.path} {_HAS_LEFT}: if that disk is mounted over its replacement, unmount it. "
+            "If the replacement is lost, empty the directory, and run `storectl drive replace`"
         )
-    if found.content in {DirectoryContent.FOREIGN, DirectoryContent.DAMAGED}:
-        reason = f"{found.path} {found.detail}: put the drive back"
+    if directory.content in {DirectoryContent.FOREIGN, DirectoryContent.DAMAGED}:
+        reason = f"{directory.path} {directory.detail}: put the drive back"
         return DriveState.WRONG, reason
-    if found.format is not None:
+    if directory.format is not None:
         reason = (
-            f"{found.path} holds another drive of this node, and this drive was not found: put it back. To use both "
-            "disks, mount one at another path, and restart the node with that path added to its others"
+            f"{directory.path} holds another drive of this node, and this drive was not found: put it back. "
+            "To use both disks, mount one at another path, and restart the node with that path added to its others"
         )
         return DriveState.MISSING, reason
-    if found.content is DirectoryContent.UNNAMED:
-        return DriveState.MISSING, f"{found.path} {found.detail}"
-    what = "is empty" if found.content is DirectoryContent.EMPTY else found.detail
-    remedy = "mount the drive" if isinstance(found.path, Path) else "restore it from a backup"
-    return DriveState.MISSING, f"{found.path} {what}: {remedy}"
+    if directory.content is DirectoryContent.UNNAMED:
+        return DriveState.MISSING, f"{directory.path} {directory.detail}"
+    what = "is empty" if directory.content is DirectoryContent.EMPTY else directory.detail
+    remedy = "mount the drive" if isinstance(directory.path, Path) else "restore it from a backup"
+    return DriveState.MISSING, f"{directory.path} {what}: {remedy}"
 
 
 def find_drive(slot: Slot, plan: Plan) -> Slot:
     """Searches the node's directories for a drive and returns its updated slot. This blocks, and formats nothing."""
     owner = plan.cluster, plan.node
-    founds = [
-        _reject_foreign_drive(found, owner) for found in inspect_directories(plan.directories)
+    directories = [
+        _reject_foreign_drive(directory, owner)
+        for directory in inspect_directories(plan.directories)
     ]
-    copies = _find_copies(founds, {slot.member.drive: slot.path}) | dict(plan.copies)
-    founds = [_reject_copy(found, copies) for found in founds]
+    copies = _find_copies(directories, {slot.member.drive: slot.path}) | dict(plan.copies)
+    directories = [_reject_copy(directory, copies) for directory in directories]
     members = [slot.member, *(other.member for other in plan.slots)]
-    founds = [_reject_former_drive(found, members) for found in founds]
-    here = [f for f in founds if f.format is not None and f.format.drive == slot.member.drive]
-    at = next((found for found in (*here, *founds) if here or found.path == slot.path), None)
-    return slot if at is None else _make_slot(slot.member, at, founds, forming=False)
+    directories = [_reject_former_drive(directory, members) for directory in directories]
+    candidates = _select_holding(directories, slot.member.drive)
+    if not candidates:
+        # What its last path holds now explains why the drive is absent.
+        candidates = [directory for directory in directories if directory.path == slot.path]
+    if not candidates:
+        return slot
+    return _make_slot(slot.member, candidates[0], directories, forming=False)
 
 
 def format_drives(plan: Plan, files: FileOps) -> None:
