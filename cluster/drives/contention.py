@@ -27,7 +27,8 @@ def count_competitors(own_waiting: float, peers: Sequence[NodeLoad]) -> float:
     The clients of all nodes use the same drives, so they are divided among the nodes that repair.
     """
     waiting = own_waiting + sum(peer.waiting for peer in peers)
-    return max(own_waiting, waiting / (1 + sum(peer.is_repairing for peer in peers)))
+    repairing_nodes = 1 + sum(peer.is_repairing for peer in peers)
+    return max(own_waiting, waiting / repairing_nodes)
 
 
 class ClientWaits:

@@ -68,7 +68,7 @@ class ErrorHistory(msgspec.Struct, frozen=True, kw_only=True):
         if place:
             if places.get(place) == today:
                 return self
-            others = [item for item in places.items() if item[0] != place]
+            others = [(other, day) for other, day in places.items() if other != place]
             places = dict([*others, (place, today)][-_MAX_PLACES:])
         if self.knows(place, now_ms):
             return replace(self, places=places)

@@ -7,6 +7,7 @@ from cluster.drives.drive import Drive
 
 _FINEST_SECONDS = 0.001  # smaller differences, as within a data center, are noise
 _DECODING_SECONDS = 0.005  # a read of a data shard may take this much longer to save decoding
+_UNREACHABLE_RANK = 1 << 10
 _WEIGHT = 1 / 4  # weight of the latest sample; four samples reflect two thirds of a change
 
 
@@ -31,7 +32,9 @@ def distance_rank(cost: float) -> int:
     """
     if cost <= 0:
         return 0
-    return 1 + int(cost / _FINEST_SECONDS).bit_length() if math.isfinite(cost) else 1 << 10
+    if not math.isfinite(cost):
+        return _UNREACHABLE_RANK
+    return 1 + int(cost / _FINEST_SECONDS).bit_length()
 
 
 def order_by_distance(drives: Sequence[Drive], among: Sequence[int]) -> Sequence[int]:
@@ -58,10 +61,10 @@ def prefer_data_shards(
     A read takes as long as its farthest shard. If it needs another node anyway, fetching a data shard is cheaper than
     decoding a local parity shard, which is also less likely to be in the page cache.
     """
-    needed = drives[nearest[len(data) - 1]].cost
-    if not needed:
+    farthest_cost = drives[nearest[len(data) - 1]].cost
+    if not farthest_cost:
         return nearest
-    limit = 2 * needed + _DECODING_SECONDS
+    limit = 2 * farthest_cost + _DECODING_SECONDS
     return sorted(
         nearest, key=lambda position: position not in data or drives[position].cost > limit
     )

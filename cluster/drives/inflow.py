@@ -7,7 +7,9 @@ import math
 _FAST_RATE = 200e6
 _SAMPLE_BYTES = 128 << 10  # fewer may arrive in one burst on any link
 _SAMPLE_SECONDS = 0.5
-_LIMITED_SECONDS, _MOST_SECONDS = 0.5, 4.0  # see `_excess`
+# The value of `Inflow._excess` above which the network counts as the limit, and its highest value.
+_LIMITED_SECONDS = 0.5
+_MOST_SECONDS = 4.0
 # A link counts as slow until it has been measured, because that is the cheaper mistake.
 _FIRST_RATE = 500e3
 _FIRST_SECONDS = 1.5

@@ -30,14 +30,17 @@ class ScrubWindow(msgspec.Struct, frozen=True, array_like=True):
     minutes: Annotated[int, msgspec.Meta(ge=1, le=_DAY_MINUTES)]
 
     def __str__(self) -> str:
-        days = ",".join(name for bit, name in enumerate(_DAYS) if self.days >> bit & 1)
+        days = ",".join(name for weekday, name in enumerate(_DAYS) if self._opens_on(weekday))
         end = (self.start_minute + self.minutes - 1) % _DAY_MINUTES + 1
-        hours = "-".join(f"{at // 60:02}:{at % 60:02}" for at in (self.start_minute, end))
+        hours = "-".join(
+            f"{minute // 60:02}:{minute % 60:02}" for minute in (self.start_minute, end)
+        )
         return hours if self.days == _EVERY_DAY else f"{days} {hours}"
 
     def closed_seconds(self, now_ms: int) -> float:
         """Returns the time until the window opens, or 0 while it is open."""
-        return max(0, next(self._spans(now_ms))[0] - now_ms) / 1000
+        start_ms, _ = next(self._spans(now_ms))
+        return max(0, start_ms - now_ms) / 1000
 
     def last_opening_ms(self, now_ms: int) -> int:
         """Returns the latest time up to `now_ms` at which the window opens."""
@@ -47,14 +50,13 @@ class ScrubWindow(msgspec.Struct, frozen=True, array_like=True):
     def end_ms(self, now_ms: int, work_ms: int) -> int:
         """Returns when work ends that begins now, and proceeds only while the window is open."""
         weeks = max(0, work_ms - 1) // self._weekly_ms
-        work_ms = work_ms - weeks * self._weekly_ms
+        work_ms -= weeks * self._weekly_ms
         spans = self._spans(now_ms)
         while work_ms > 0:
             start, stop = next(spans)
             start = max(start, now_ms)
-            now_ms = start + work_ms
-            work_ms = work_ms - (stop - start)
-            now_ms = min(now_ms, stop)
+            now_ms = min(start + work_ms, stop)
+            work_ms -= stop - start
         return now_ms + weeks * _WEEK_MS
 
     def is_too_short(self, work_ms: int, period_ms: int) -> bool:
@@ -71,22 +73,26 @@ class ScrubWindow(msgspec.Struct, frozen=True, array_like=True):
         for day in itertools.count(now_ms // _DAY_MS - 1):
             start = day * _DAY_MS + self.start_minute * _MINUTE_MS
             stop = start + self.minutes * _MINUTE_MS
-            if self.days >> (day + _EPOCH_DAY) % 7 & 1 and stop > now_ms:
+            weekday = (day + _EPOCH_DAY) % 7
+            if self._opens_on(weekday) and stop > now_ms:
                 yield start, stop
+
+    def _opens_on(self, weekday: int) -> bool:
+        return bool(self.days & (1 << weekday))
 
 
 def parse_scrub_window(text: str) -> ScrubWindow:
     """Parses a text such as "22:00-06:00" or "Mon-Wed,Sat 00:00-24:00". Raises ConfigError."""
-    found = _SYNTAX.fullmatch(text.strip().title())
-    if found is None:
+    parsed = _SYNTAX.fullmatch(text.strip().title())
+    if parsed is None:
         raise ConfigError(
             f"{text!r} is not a scrub window: give hours in UTC, as in '22:00-06:00' or 'Sat,Sun 00:00-24:00'"
         )
     days = 0
-    for part in (found[1] or "Mon-Sun").split(","):
+    for part in (parsed[1] or "Mon-Sun").split(","):
         first = _DAYS.index(part[:3])
         last = _DAYS.index(part[-3:])
         for day in range(first, first + (last - first) % 7 + 1):
-            days |= 1 << day % 7
-    start, end = (int(time[:-3]) * 60 + int(time[-2:]) for time in found.group(2, 3))
+            days |= 1 << (day % 7)
+    start, end = (int(time[:-3]) * 60 + int(time[-2:]) for time in parsed.group(2, 3))
     return ScrubWindow(days, start, (end - start - 1) % _DAY_MINUTES + 1)

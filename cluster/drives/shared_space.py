@@ -11,7 +11,7 @@ from cluster.drives.drive import DriveStatus
 
 def divide_shared_space(statuses: Sequence[DriveStatus]) -> list[DriveStatus]:
     """Gives drives that share a file system equal parts of it, so that their sizes can be added up."""
-    sharers = Counter(one.usage.file_system for one in statuses if one.usage is not None)
+    sharers = Counter(status.usage.file_system for status in statuses if status.usage is not None)
 
     def divide(status: DriveStatus) -> DriveStatus:
         usage = status.usage
@@ -31,23 +31,32 @@ def find_shared_disks(statuses: Iterable[DriveStatus]) -> dict[DriveId, int]:
 
     A drive with an external index needs two disks. They count as one, which can only understate the tolerance.
     """
-    disks = _join({one.drive: _list_disks(one) for one in statuses})
+    disks = _join({status.drive: _list_disks(status) for status in statuses})
     sharers = Counter(disks.values())
     return {drive: disk for drive, disk in disks.items() if sharers[disk] > 1}
 
 
 def find_index_disks(statuses: Sequence[DriveStatus]) -> dict[DriveId, int]:
     """Returns the id of the disk for each drive that needs a disk with external indexes."""
-    wanted = {one.index.disk for one in statuses if one.index}
-    return _join(
-        {one.drive: [disk for disk in _list_disks(one) if disk in wanted] for one in statuses}
-    )
+    index_disks = {status.index.disk for status in statuses if status.index}
+    needs = {
+        status.drive: [disk for disk in _list_disks(status) if disk in index_disks]
+        for status in statuses
+    }
+    return _join(needs)
 
 
 def _list_disks(status: DriveStatus) -> list[int]:
-    # The file system stands in for a disk that is unknown. Unknown disks with indexes are assumed to be the same.
-    own = status.usage and (status.usage.disk or status.usage.file_system)
-    return ([own] if own else []) + ([status.index.disk] if status.index else [])
+    """Returns the ids of the disks that a drive needs: its own if that is known, and that of an external index."""
+    disks = []
+    if status.usage is not None:
+        own = status.usage.disk or status.usage.file_system
+        if own:
+            disks.append(own)
+    if status.index is not None:
+        # The id is 0 for an unknown disk, so all unknown disks with indexes are assumed to be the same.
+        disks.append(status.index.disk)
+    return disks
 
 
 def _join(needs: Mapping[DriveId, Sequence[int]]) -> dict[DriveId, int]:

@@ -80,7 +80,8 @@ class CongestionControl:
 
     _share: float = LEAST_SHARE
     _late_seconds: float = 0.0
-    _quickest: tuple[float, float] = (math.inf, math.inf)  # in this period, and in the one before
+    _quickest: float = math.inf  # the shortest commit of this period, in seconds
+    _quickest_before: float = math.inf  # that of the period before
     _period_began: float = -math.inf
 
     def delay_factor(self, commit_seconds: float, late_seconds: float, now: float) -> float:
@@ -89,10 +90,12 @@ class CongestionControl:
         `late_seconds` is how long the oldest remaining work has been due, and infinite for work that cannot wait.
         """
         if now - self._period_began >= _BASE_SECONDS:
-            self._quickest = (math.inf, self._quickest[0])
+            self._quickest_before = self._quickest
+            self._quickest = math.inf
             self._period_began = now
-        self._quickest = (min(self._quickest[0], commit_seconds), self._quickest[1])
-        is_congested = commit_seconds - min(self._quickest) > TARGET_QUEUE_SECONDS
+        self._quickest = min(self._quickest, commit_seconds)
+        queue_seconds = commit_seconds - min(self._quickest, self._quickest_before)
+        is_congested = queue_seconds > TARGET_QUEUE_SECONDS
         falls_behind = late_seconds > LATE_SECONDS and late_seconds >= self._late_seconds
         self._late_seconds = late_seconds
         self._share *= 0.5 if is_congested and not falls_behind else 2
@@ -212,9 +215,12 @@ class Throttle:
     def __init__(self, switch: BackgroundSwitch) -> None:
         self.switch = switch
         self.load: Callable[[], DriveLoad] = DriveLoad
-        self._congestion = {p: CongestionControl() for p in (Priority.SCRUB, *_CLEANUPS)}
+        self._congestion = {
+            priority: CongestionControl() for priority in (Priority.SCRUB, *_CLEANUPS)
+        }
         self._last_load = dict.fromkeys(self._congestion, DriveLoad())
-        self._speed, self._paid_at = math.inf, 0.0  # when the speed limit has covered all bytes
+        self._speed = math.inf  # in bytes per second
+        self._paid_at = 0.0  # when the speed limit will have covered all bytes that were charged
 
     def delay(self, priority: Priority, worked: float, late_seconds: float = 0.0) -> float:
         """Returns the seconds to wait after a piece of work that took `worked` seconds.
@@ -235,7 +241,9 @@ class Throttle:
             factor = control.delay_factor(load.commit_seconds, late_seconds, trio.current_time())
         elif load.reads == before.reads:
             return 0.0
-        return worked * min(max(factor, 0.0 if late_seconds else least), most)
+        if late_seconds:
+            least = 0.0
+        return worked * min(max(factor, least), most)
 
     async def pause(
         self, priority: Priority, begun: float, *, moved: float = 0.0, late_seconds: float = 0.0
@@ -268,13 +276,15 @@ class Throttle:
         async with self.switch.repairs.hold(weigh_piece(size)):
             begun = trio.current_time()
             yield
-            if delay := self.delay(Priority.REPAIR, trio.current_time() - begun):
+            delay = self.delay(Priority.REPAIR, trio.current_time() - begun)
+            if delay:
                 await trio.sleep(delay)
 
     async def wait_for_budget(self, moved: float = 0.0) -> None:
         """Charges bytes to the speed limit, and waits until it has covered earlier work and any pause is over."""
         await self.switch.wait_running()
-        if wait := self._charge(moved, trio.current_time()):
+        wait = self._charge(moved, trio.current_time())
+        if wait:
             await self.switch.sleep(wait)
             await self.switch.wait_running()
 

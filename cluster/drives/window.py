@@ -31,8 +31,10 @@ class Window:
                 await admitted.wait()
             yield
         finally:
-            if self._queue.pop(admitted, None) is None:
+            if admitted.is_set():
                 self._held -= weight
+            else:
+                del self._queue[admitted]
             self._admit()
 
     def _admit(self) -> None:
