@@ -12,7 +12,14 @@ import msgspec
 
 
 class Geometry(msgspec.Struct, frozen=True, kw_only=True):
-    """The division of a body of `size` bytes into chunks, stripes and blocks."""
+    """The division of a body into chunks, stripes and blocks. Stripes are numbered from 0.
+
+    Attributes:
+        size: The bytes of the body, without padding.
+        k: The number of data shards.
+        block: The bytes of a block in every stripe but the last.
+        chunk: The most bytes of the body that are processed at once, unless a single stripe is larger.
+    """
 
     size: int
     k: int
@@ -40,13 +47,15 @@ class Geometry(msgspec.Struct, frozen=True, kw_only=True):
         return start, min(start + self.stripe_bytes, self.size)
 
     def block_bytes(self, stripe: int) -> int:
-        """Returns the length of each block of a stripe."""
+        """Returns the bytes of each block of a stripe, including the padding."""
         start, stop = self.stripe_range(stripe)
         return block_bytes(stop - start, self.k)
 
     def block_lengths(self, first: int, stop: int) -> list[int]:
-        """Returns the block length of each stripe in [first, stop)."""
-        return [self.block] * (stop - first - 1) + [self.block_bytes(stop - 1)] * (stop > first)
+        """Returns the bytes of a block for each stripe in [first, stop). Only the last one can be short."""
+        if stop <= first:
+            return []
+        return [self.block] * (stop - first - 1) + [self.block_bytes(stop - 1)]
 
     def stripes_for(self, start: int, stop: int) -> range:
         """Returns the stripes that hold the bytes [start, stop), which must be a non-empty range of the body."""
@@ -65,5 +74,5 @@ class Geometry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def block_bytes(stripe_bytes: int, k: int) -> int:
-    """Returns the length of each of the k blocks of a stripe with `stripe_bytes` of plaintext."""
+    """Returns the bytes of each of the k blocks of a stripe with `stripe_bytes` of plaintext, rounded up."""
     return -(-stripe_bytes // k)

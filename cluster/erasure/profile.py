@@ -25,7 +25,10 @@ DEFAULT_CODES: dict[int, tuple[int, int]] = {
 
 @attrs.frozen
 class Profile:
-    """A code with k data and m parity shards, any k of which reconstruct the data. It needs m <= k and k + m <= 20."""
+    """A code with k data and m parity shards, any k of which reconstruct the data.
+
+    The constructor raises ConfigError unless m <= k and k + m <= MAX_SHARDS, and ValueError if k < 1 or m < 0.
+    """
 
     k: int = attrs.field(validator=attrs.validators.ge(1))
     m: int = attrs.field(validator=attrs.validators.ge(0))
@@ -49,17 +52,17 @@ class Profile:
 
 def parse_profile(text: str) -> Profile:
     """Parses a profile such as "4+2". Raises ConfigError if it is invalid."""
-    k, plus, m = text.partition("+")
-    if not (
-        plus and k.isdecimal() and m.isdecimal() and len(k) <= 2 and len(m) <= 2 and int(k) >= 1
-    ):
+    k, _, m = text.partition("+")
+    has_two_numbers = all(count.isdecimal() and len(count) <= 2 for count in (k, m))
+    if not has_two_numbers or int(k) < 1:
         raise ConfigError(f"{text!r} is not an erasure code: write data+parity, for example 4+2")
     return Profile(int(k), int(m))
 
 
 def default_profile(drives: int) -> Profile:
     """Returns the default code for a number of drives. More than twelve get the code for twelve."""
-    return Profile(*DEFAULT_CODES[min(max(drives, 1), max(DEFAULT_CODES))])
+    shards = min(max(drives, 1), max(DEFAULT_CODES))
+    return Profile(*DEFAULT_CODES[shards])
 
 
 def require_drives(drives: int, profile: Profile) -> None:
@@ -72,9 +75,9 @@ def require_drives(drives: int, profile: Profile) -> None:
 
 
 def choose_code(code: str | None, drives: int) -> str:
-    """Returns the code of a new store on one node: `code`, or else the default.
+    """Returns the code of a new store on one node, such as "4+2". It is `code`, or the default if that is None.
 
-    Raises ConfigError if it does not fit.
+    Raises ConfigError if `code` is invalid, or needs more drives than there are.
     """
     profile = default_profile(drives) if code is None else parse_profile(code)
     require_drives(drives, profile)

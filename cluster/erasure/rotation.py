@@ -10,13 +10,17 @@ _MARK = "@"
 
 
 def rotate_codec(codec: str, key: bytes, part_number: int, n: int) -> str:
-    """Returns the name of the codec for a new body with n shards. The name is stored, so this choice may change."""
+    """Returns the name of the codec for a new body with n shards, including its rotation.
+
+    The rotation follows from the object's key, and advances by one for each part. `part_number` counts from 1. The name
+    is stored with the body, so a later version may choose differently.
+    """
     rotation = (xxhash.xxh32_intdigest(key) + part_number - 1) % n
     return f"{codec}{_MARK}{rotation}" if rotation else codec
 
 
 def split_codec(name: str) -> tuple[str, int]:
-    """Returns the name of a codec without its rotation, and the rotation."""
+    """Returns the name of a codec without its rotation, and the rotation, which is 0 if the name has none."""
     codec, _, rotation = name.partition(_MARK)
     return (codec, int(rotation)) if rotation.isdecimal() else (name, 0)
 

@@ -45,17 +45,17 @@ class LostBlock(bytes):
 
 
 class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
-    """Identity and geometry of one shard."""
+    """The identity and the geometry of one shard. Drives take it as the name of the shard in every read and write."""
 
     data_id: DataId
     # The object register that owns the data (see cluster.register.keys.owner_row). A multipart part also names the
     # object's register, so that completing the upload neither rewrites shards nor invalidates repair queue entries.
     owner: RowKey
-    position: int
+    position: int  # from 0 to k + m - 1
     k: int
     m: int
-    block: int
-    codec: str
+    block: int  # the bytes of every block but the last
+    codec: str  # with the rotation; see cluster.erasure.rotation
     # The set of the owner's register, or None if it is the shard's own set. Known when the shard is written.
     home: int | None = None
 
@@ -66,7 +66,7 @@ class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def pack_header(header: ShardHeader, cluster: ClusterId) -> bytes:
-    """Returns the 128-byte header of a shard file."""
+    """Returns the 128-byte header of a shard file. In a fork, `cluster` is the id of the original (Layout.origin)."""
     codec = header.codec.encode()
     owner = blake2b(header.owner, digest_size=16).digest()
     packed = _HEADER.pack(
@@ -98,12 +98,10 @@ def unpack_header(data: bytes) -> ShardHeader:
     The result has an empty owner, because the header only stores its hash. Use `check_header` to verify an owner that
     was obtained elsewhere.
     """
-    if (
-        len(data) != SHARD_HEADER_BYTES
-        or _CRC.pack(crc32c.crc32c(data[:-CRC_BYTES])) != data[-CRC_BYTES:]
-    ):
+    expected_crc = _CRC.pack(crc32c.crc32c(data[:-CRC_BYTES]))
+    if len(data) != SHARD_HEADER_BYTES or data[-CRC_BYTES:] != expected_crc:
         raise ShardFormatError("the shard's header is damaged")
-    _, _, k, m, position, length, block, codec, data_id, _, _ = _HEADER.unpack_from(data)
+    _, _, k, m, position, codec_length, block, codec, data_id, _, _ = _HEADER.unpack_from(data)
     return ShardHeader(
         data_id=DataId(data_id),
         owner=RowKey(b""),
@@ -111,7 +109,7 @@ def unpack_header(data: bytes) -> ShardHeader:
         k=k,
         m=m,
         block=block,
-        codec=codec[:length].decode(errors="replace"),
+        codec=codec[:codec_length].decode(errors="replace"),
     )
 
 
@@ -125,20 +123,30 @@ def seed(data_id: bytes, position: int, block_number: int) -> int:
 def block_crc(
     data_id: bytes, position: int, block_number: int, payload: bytes | bytearray | memoryview
 ) -> bytes:
-    """Returns the 4-byte checksum that follows a block."""
+    """Returns the 4-byte checksum that follows a block: its CRC32C (RFC 3720, appendix B.4), starting from `seed`.
+
+    Blocks are numbered from 0 within their shard. A LostBlock gets a checksum that cannot match.
+    """
     # Keep the GIL: a block takes 4 microseconds, and reacquiring the GIL can take a hundred times as long.
     crc = crc32c.crc32c(payload, seed(data_id, position, block_number), gil_release_mode=0)
-    return _CRC.pack(crc ^ 0xFFFFFFFF if type(payload) is LostBlock else crc)
+    if type(payload) is LostBlock:
+        crc ^= 0xFFFFFFFF
+    return _CRC.pack(crc)
 
 
 def block_crcs(
     header: ShardHeader, first: int, blocks: Sequence[bytes | bytearray | memoryview]
 ) -> bytes:
-    """Returns the concatenated checksums of consecutive blocks, starting at block number `first`. See `block_crc`."""
+    """Returns the concatenated checksums of consecutive blocks, starting at block number `first`.
+
+    Each is that of `block_crc`, except that a LostBlock counts as the zeros that it holds.
+    """
     crc = crc32c.crc32c
-    shard = crc32c.crc32c(header.data_id + header.position.to_bytes(2, "little"))
+    shard_seed = crc32c.crc32c(header.data_id + header.position.to_bytes(2, "little"))
+    # This computes `seed` in two steps, and the first only once. The 0 keeps the GIL, as in `block_crc`.
     crcs = [
-        crc(block, crc(_CRC.pack(number), shard), 0) for number, block in enumerate(blocks, first)
+        crc(block, crc(_CRC.pack(number), shard_seed), 0)
+        for number, block in enumerate(blocks, first)
     ]
     return struct.pack(f"<{len(crcs)}I", *crcs)
 
@@ -149,8 +157,12 @@ def block_offset(block_number: int, block: int) -> int:
 
 
 def shard_file_bytes(payload_bytes: int, block: int, owner: RowKey) -> int:
-    """Returns the size of the file of a shard whose blocks have up to `block` bytes."""
-    checksums = -(-payload_bytes // block) * (CRC_BYTES + DIGEST_BYTES)
+    """Returns the bytes of a shard's file, with all headers and checksums.
+
+    `payload_bytes` is the sum of the lengths of its blocks, each of which has up to `block` bytes.
+    """
+    blocks = -(-payload_bytes // block)
+    checksums = blocks * (CRC_BYTES + DIGEST_BYTES)
     owner_entry = _HOME.size + len(owner) + CRC_BYTES
     return SHARD_HEADER_BYTES + payload_bytes + checksums + owner_entry + TRAILER_BYTES
 
@@ -165,7 +177,8 @@ def unpack_owner(data: bytes, data_id: bytes) -> tuple[RowKey, int | None]:
     """Returns the owner's row key and set from an owner entry. Raises ShardFormatError if it is corrupt."""
     packed = data[:-CRC_BYTES]
     crc = data[-CRC_BYTES:]
-    if len(packed) < _HOME.size or _CRC.pack(crc32c.crc32c(packed, crc32c.crc32c(data_id))) != crc:
+    expected_crc = _CRC.pack(crc32c.crc32c(packed, crc32c.crc32c(data_id)))
+    if len(packed) < _HOME.size or crc != expected_crc:
         raise ShardFormatError("the shard's owner entry is damaged")
     home = _HOME.unpack_from(packed)[0]
     return RowKey(packed[_HOME.size :]), None if home == _SAME_SET else home
@@ -190,33 +203,31 @@ def footer_bytes(trailer: bytes) -> int:
 class Footer(msgspec.Struct, frozen=True):
     """The content of a footer."""
 
-    payload_bytes: int
-    digests: bytes
+    payload_bytes: int  # of all blocks, without their checksums
+    digests: bytes  # DIGEST_BYTES for each stripe
 
 
 def unpack_footer(data: bytes, data_id: bytes) -> Footer:
     """Parses and verifies the footer at the end of `data`. Raises ShardFormatError if it is missing or corrupt."""
     if len(data) < TRAILER_BYTES:
         raise ShardFormatError("the shard has no footer")
-    trailer = data[-TRAILER_BYTES:]
-    magic, payload_bytes, stripes, footer_id = _TRAILER.unpack(trailer[:-CRC_BYTES])
+    trailer = data[-TRAILER_BYTES:-CRC_BYTES]
+    magic, payload_bytes, stripes, footer_id = _TRAILER.unpack(trailer)
     digests = data[-TRAILER_BYTES - stripes * DIGEST_BYTES : -TRAILER_BYTES] if stripes else b""
     if magic != FOOTER_MAGIC or len(digests) != stripes * DIGEST_BYTES or footer_id != data_id:
         raise ShardFormatError("the shard's footer is damaged or belongs to another shard")
-    if (
-        crc32c.crc32c(trailer[:-CRC_BYTES], crc32c.crc32c(digests))
-        != _CRC.unpack(trailer[-CRC_BYTES:])[0]
-    ):
+    (stored_crc,) = _CRC.unpack(data[-CRC_BYTES:])
+    if crc32c.crc32c(trailer, crc32c.crc32c(digests)) != stored_crc:
         raise ShardFormatError("the shard's footer fails its checksum")
     return Footer(payload_bytes, digests)
 
 
 def stripe_digest(plaintext: bytes | bytearray | memoryview) -> bytes:
-    """Returns the XXH3-128 of a stripe's plaintext, without padding."""
+    """Returns the 16-byte XXH3-128 of a stripe's plaintext, without padding. It detects faults, but not tampering."""
     return xxhash.xxh3_128_digest(plaintext)
 
 
 def digest_root(digests: bytes | Sequence[bytes]) -> bytes:
-    """Returns the XXH3-128 of a body's stripe digests, which is stored in its record."""
+    """Returns the 16-byte XXH3-128 of a body's stripe digests, in their order. The body's record stores it."""
     joined = digests if isinstance(digests, bytes) else b"".join(digests)
     return xxhash.xxh3_128_digest(joined)
