@@ -6,7 +6,7 @@ well. No address needs to be trusted, because the peer authenticates with its ce
 """
 
 from collections.abc import Callable, Sequence
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -23,17 +23,26 @@ class NodeAddress(Wire, frozen=True):
     address: Annotated[str, msgspec.Meta(max_length=255)]
 
 
+class _Confirmed(NamedTuple):
+    """An address that a peer has announced or answered at. It holds until the peer's address in the layout changes."""
+
+    address: str
+    in_layout: str  # the peer's address in the layout at that time
+
+
 class AddressBook:
-    """The addresses of all members, from the current layout, from gossip and from the seeds."""
+    """The addresses of all members, from the current layout, from gossip and from the seeds.
+
+    It implements the transport's PeerDirectory. Addresses have the form HOST:PORT, and no method blocks or raises.
+    """
 
     def __init__(self, me: NodeId, layout: Callable[[], Layout], seeds: Sequence[str] = ()) -> None:
         self._me = me
         self.layout = layout  # returns the current layout
         self.own = ""  # this node's advertised address; empty if it has no peer port
         self.seeds = seeds  # each may be the address of any member
-        # The address that each peer has announced or answered at, and its address in the layout at that time.
-        self._confirmed: dict[NodeId, tuple[str, str]] = {}
-        # what each peer reports about the others
+        self._confirmed: dict[NodeId, _Confirmed] = {}
+        # For each peer, the addresses of other nodes that it has last gossiped.
         self._reported: dict[NodeId, dict[NodeId, str]] = {}
 
     def is_member(self, node: NodeId) -> bool:
@@ -48,21 +57,26 @@ class AddressBook:
 
     def pinned_key(self, node: NodeId, authority: bytes) -> bytes:
         """See NodeEntry.pinned_key. The result is empty for a node outside the layout, which `why_refused` rejects."""
-        return next((e.pinned_key(authority) for e in self.layout().nodes if e.node == node), b"")
+        for member in self.layout().nodes:
+            if member.node == node:
+                return member.pinned_key(authority)
+        return b""
 
     def address_of(self, node: NodeId) -> str | None:
         """Returns the address to dial first: empty if the node has no peer port, None if it is not in the layout."""
         stored = self._in_layout(node)
-        confirmed, stored_then = self._confirmed.get(node, ("", None))
-        return confirmed if confirmed and stored_then == stored else stored
+        confirmed = self._confirmed.get(node)
+        if confirmed is not None and confirmed.address and confirmed.in_layout == stored:
+            return confirmed.address
+        return stored
 
     def alternatives(self, node: NodeId) -> list[str]:
         """Returns the addresses to try when a peer does not answer at `address_of`, the most likely first."""
         reported = [gossiped[node] for gossiped in self._reported.values() if node in gossiped]
         taken = {"", self.own, self.address_of(node), *map(self.address_of, self._confirmed)}
         seeds = [seed for seed in self.seeds if seed not in taken]
-        found = dict.fromkeys((*reported, self._in_layout(node) or "", *seeds))
-        return [address for address in found if address not in {"", self.address_of(node)}]
+        candidates = dict.fromkeys((*reported, self._in_layout(node) or "", *seeds))
+        return [address for address in candidates if address not in {"", self.address_of(node)}]
 
     def confirm(self, node: NodeId, address: str) -> bool:
         """Records that a member is at this address. Returns whether its address has changed."""
@@ -70,26 +84,28 @@ class AddressBook:
         stored = self._in_layout(node)
         if stored is None:
             return False
-        self._confirmed[node] = address, stored
+        self._confirmed[node] = _Confirmed(address, stored)
         return address != before
 
     def to_gossip(self) -> tuple[NodeAddress, ...]:
         """Returns the addresses to gossip: this node's own, and confirmed ones that differ from the layout."""
         known = [NodeAddress(self._me, self.own)] if self.own else []
-        for entry in self.layout().nodes:
-            confirmed, stored_then = self._confirmed.get(entry.node, ("", None))
-            if stored_then == entry.address != confirmed:
-                known.append(NodeAddress(entry.node, confirmed))
+        for member in self.layout().nodes:
+            confirmed = self._confirmed.get(member.node)
+            if confirmed is None or confirmed.in_layout != member.address:
+                continue
+            if confirmed.address != member.address:
+                known.append(NodeAddress(member.node, confirmed.address))
         return tuple(known)
 
     def hear(self, sender: NodeId, addresses: Sequence[NodeAddress]) -> bool:
         """Records the addresses that a peer has gossiped. Returns whether the peer's own address has changed."""
         if not self.is_member(sender):
             return False
-        gossiped = {one.node: one.address for one in addresses if one.address}
+        gossiped = {rumor.node: rumor.address for rumor in addresses if rumor.address}
         own = gossiped.pop(sender, None)
         self._reported[sender] = gossiped
         return own is not None and self.confirm(sender, own)
 
     def _in_layout(self, node: NodeId) -> str | None:
-        return next((entry.address for entry in self.layout().nodes if entry.node == node), None)
+        return next((member.address for member in self.layout().nodes if member.node == node), None)

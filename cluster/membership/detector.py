@@ -36,6 +36,7 @@ class FailureDetector:
     """The state of one peer, which is down until it has answered a ping. Times are seconds of a monotonic clock."""
 
     def __init__(self, settings: DetectorSettings, now: float, reason: str) -> None:
+        """`reason` is shown as the reason why the peer is down until its first ping ends."""
         self._settings = settings
         self.is_up = False
         self.reason = reason  # why the peer is down; empty while it is up
@@ -45,20 +46,26 @@ class FailureDetector:
         self._down_since = self._silent_since = now
 
     def deadline(self, sent_at: float) -> float:
-        """Returns the time at which an unanswered ping fails. Any sign of life postpones it."""
-        silence_begins = self._silent_since if self.is_up else max(self._silent_since, sent_at)
-        due_at = max(sent_at, silence_begins + self._settings.ping_seconds)
-        return due_at + (
-            self.patience.seconds if self.is_up else self._settings.ping_timeout_seconds
-        )
+        """Returns the time at which a ping that was sent at `sent_at` fails. Any sign of life postpones it.
+
+        The timeout for a peer that is up follows its recent round trips, so that load is not mistaken for a failure.
+        """
+        if self.is_up:
+            silent_since = self._silent_since
+            timeout = self.patience.seconds
+        else:
+            silent_since = max(self._silent_since, sent_at)
+            timeout = self._settings.ping_timeout_seconds
+        due_at = max(sent_at, silent_since + self._settings.ping_seconds)
+        return due_at + timeout
 
     def is_suspect(self, now: float) -> bool:
         """Returns whether the peer has been down continuously for `suspect_seconds`."""
         return not self.is_up and now - self._down_since >= self._settings.suspect_seconds
 
-    def reset_silence(self, at: float) -> None:
+    def reset_silence(self, alive_at: float) -> None:
         """Restarts the timeout at a sign of life, or at the end of a stall in which this process could not see one."""
-        self._silent_since = max(self._silent_since, at)
+        self._silent_since = max(self._silent_since, alive_at)
 
     def on_answer(self, now: float) -> bool:
         """Handles the answer to a ping. Returns whether the peer was down."""
@@ -89,7 +96,10 @@ def is_offline(node: NodeId, peers: Mapping[NodeId, FailureDetector], now: float
     Args:
         node: One of the peers.
         peers: The detectors of all members other than this one.
-        now: The time in seconds.
+        now: The time in seconds, on the clock of the detectors.
     """
+    if not peers[node].is_suspect(now):
+        return False
     votes = 1 + sum(peer.is_up and node in peer.suspects for peer in peers.values())
-    return peers[node].is_suspect(now) and 2 * votes > 1 + len(peers)
+    members = 1 + len(peers)
+    return 2 * votes > members

@@ -62,6 +62,15 @@ class Gossip:
         list_suspects: Callable[[], tuple[NodeId, ...]],
         emit: Emit,
     ) -> None:
+        """Creates the gossip of one process.
+
+        Args:
+            layouts: Provides this node's layout, and adopts newer ones.
+            addresses: Provides the addresses to gossip, and receives those from peers.
+            ping_now: Has a peer pinged at once, without waiting for the answer.
+            list_suspects: Returns the members that this node suspects.
+            emit: Receives LayoutNotAdopted.
+        """
         self._layouts = layouts
         self._addresses = addresses
         self._ping_now = ping_now
@@ -93,7 +102,7 @@ class Gossip:
             self._ping_now(peer)
 
     async def run(self) -> None:
-        """Adopts the layouts of peers, and announces this node's, until cancelled."""
+        """Adopts the layouts of peers, and announces this node's, until cancelled. An invalid one is only reported."""
         await run_together(self._adopt_offers, self._announce_changes)
 
     async def _adopt_offers(self) -> None:
@@ -106,10 +115,13 @@ class Gossip:
                 try:
                     await self._layouts.adopt(data)
                 except ClusterError as error:
-                    if self._refusals.get(peer) != str(error):
-                        self._refusals[peer] = str(error)
-                        name = name_of(self._layouts.current, peer)
-                        self._emit(LayoutNotAdopted(name, str(error)))
+                    self._report_refusal(peer, str(error))
+
+    def _report_refusal(self, peer: NodeId, reason: str) -> None:
+        """Reports each reason only once, because the peer offers its layout again with every ping reply."""
+        if self._refusals.get(peer) != reason:
+            self._refusals[peer] = reason
+            self._emit(LayoutNotAdopted(name_of(self._layouts.current, peer), reason))
 
     async def _announce_changes(self) -> None:
         while True:

@@ -42,7 +42,7 @@ class PeerMonitor:
             name: Returns the peer's current name, for messages.
             settings: The intervals.
             emit: Receives PeerChanged.
-            probe: See Transport.probe.
+            probe: Returns the latest Trio time at which the peer has sent or taken bytes. See Transport.probe.
             is_told: Returns whether another process watches the peer for this one, which then pings only on demand.
             on_news: Called when the peer comes up or goes down, and repeatedly while it is late.
         """
@@ -86,11 +86,16 @@ class PeerMonitor:
             due_at = trio.current_time() + self._settings.ping_seconds
             with trio.move_on_at(due_at):
                 await self._ping_wanted.wait()
-            if trio.current_time() > due_at + _POLL_SECONDS:
+            has_stalled = trio.current_time() > due_at + _POLL_SECONDS
+            if has_stalled:  # this process could not have heard the peer
                 self.detector.reset_silence(trio.current_time())
 
     async def _time_out(self, sent_at: float, ping: trio.CancelScope) -> None:
-        """Ends the ping at its deadline, which the lateness of this process extends (Dadgar et al., Lifeguard)."""
+        """Marks the peer as down and cancels the ping when its deadline has passed.
+
+        The time by which this process wakes late is added to the deadline, so that a slow observer does not blame a
+        healthy peer (Dadgar et al., "Lifeguard: Local Health Awareness for More Accurate Failure Detection", 2018).
+        """
         detector = self.detector
         now = sent_at
         deadline = detector.deadline(sent_at)
@@ -99,7 +104,9 @@ class PeerMonitor:
             wake_at = min(deadline, now + _POLL_SECONDS)
             await trio.sleep_until(wake_at)
             now = trio.current_time()
-            if now > slept_at + 2 * _POLL_SECONDS or (detector.is_up and self._is_told()):
+            has_stalled = now > slept_at + 2 * _POLL_SECONDS
+            # If another process watches the peer for this one, it decides when the peer is down.
+            if has_stalled or (detector.is_up and self._is_told()):
                 detector.reset_silence(now)
             elif wake_at < deadline:
                 deadline += now - wake_at
@@ -117,7 +124,8 @@ class PeerMonitor:
 
     def mark_up(self) -> None:
         """Records that the peer has answered a ping."""
-        if self.detector.on_answer(trio.current_time()):
+        was_down = self.detector.on_answer(trio.current_time())
+        if was_down:
             self._emit(PeerChanged(self._name(), is_up=True, reason=""))
             self._on_news()
             self._came_up.set()
@@ -126,14 +134,15 @@ class PeerMonitor:
     def mark_down(self, reason: str, *, is_refusal: bool = False) -> None:
         """Records that the peer is unreachable. Each new refusal is logged, since it tells the operator what to fix."""
         is_new_refusal = is_refusal and reason != self.detector.reason
-        if self.detector.on_failure(trio.current_time(), reason) or is_new_refusal:
+        was_up = self.detector.on_failure(trio.current_time(), reason)
+        if was_up or is_new_refusal:
             for scope in self._while_up:
                 scope.cancel()
             self._emit(PeerChanged(self._name(), is_up=False, reason=reason))
             self._on_news()
 
     async def wait_up(self) -> None:
-        """Waits until the peer is up."""
+        """Waits until the peer is up, without a timeout. It is not a checkpoint if the peer is up already."""
         while not self.detector.is_up:
             await self._came_up.wait()
 
