@@ -193,13 +193,15 @@ class _RemoteStage:
         If these are the first blocks and more will follow, this waits until the drive has admitted the shard, so that
         the caller can still encode the body for other drives if it is refused.
         """
-        confirm = self._call is None and sum(map(len, blocks)) + 1 < self._size_hint
-        flush = self._call is not None and not blocks
+        is_first = self._call is None
+        confirm = is_first and sum(map(len, blocks)) + 1 < self._size_hint
+        flush = not is_first and not blocks
         async with self._use_call(confirm=confirm) as call:
             if flush:
                 await call.send(rpc.STAGES.encode(rpc.StageFlush()))
             if confirm or flush:
-                _check_reply(self._node, self._drive, await self._node.receive(call), rpc.Stored)
+                reply = await self._node.receive(call)
+                _check_reply(self._node, self._drive, reply, rpc.Stored)
             await self._send(call, blocks)
 
     async def _send(self, call: Call, blocks: Sequence[Blob]) -> None:
@@ -211,7 +213,8 @@ class _RemoteStage:
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
         """See Stage."""
-        if self._call is None and not self._is_over and len(list(_split_runs(last))) == 1:
+        is_unused = self._call is None and not self._is_over
+        if is_unused and len(list(_split_runs(last))) == 1:
             await self._write_whole(digests, last)
             return
         async with self._use_call() as call:
@@ -227,7 +230,8 @@ class _RemoteStage:
         shard = rpc.pack_shard(self._header)
         crcs = block_crcs(self._header, 0, blocks)
         lengths = tuple(map(len, blocks))
-        if len(blocks) == 1 and lengths[0] <= SMALL_SHARD_BYTES and self._node.takes_small_shards:
+        is_small = len(blocks) == 1 and lengths[0] <= SMALL_SHARD_BYTES
+        if is_small and self._node.takes_small_shards:
             small = rpc.StoreShard(shard, bytes(blocks[0]), crcs, digests)
             await store_small_shard(self._node, self._drive, small)
             return
@@ -297,7 +301,8 @@ def _split_runs(blocks: Sequence[Blob]) -> Iterator[Sequence[Blob]]:
     run: list[Blob] = []
     size = 0
     for block in blocks:
-        if run and (size + len(block) > rpc.MAX_RUN or len(run) == rpc.MAX_BLOCKS):
+        is_full = size + len(block) > rpc.MAX_RUN or len(run) == rpc.MAX_BLOCKS
+        if run and is_full:
             yield run
             run = []
             size = 0

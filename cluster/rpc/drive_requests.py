@@ -47,9 +47,9 @@ class Caller(msgspec.Struct, frozen=True):
             await self.answer(answers[:half])
             await self.answer(answers[half:])
         else:
-            one = answers[0]
+            oversized = answers[0]
             failed = Failed(f"the answer has {len(message)} bytes")
-            await self.answer([rpc.Answer(one.number, one.state, failed)])
+            await self.answer([rpc.Answer(oversized.number, oversized.state, failed)])
 
 
 class RegisterAnswers:
@@ -77,16 +77,19 @@ class RegisterAnswers:
         # All operations are checked before the first one takes effect.
         requests = [_unpack(operation) for operation in submit.operations]
         drives = self._drives()
+        # The answers of one operation are sent together, once its set of unanswered numbers is empty. All small shards
+        # of the message share one such set.
         storing = set[int]()
         for request, operation in zip(requests, submit.operations, strict=True):
             if isinstance(request, rpc.WithdrawRead):
-                if withdraw := self._reads.pop(request.number, None):
+                withdraw = self._reads.pop(request.number, None)
+                if withdraw is not None:
                     withdraw()
                 continue
             pending = {number for _, number in operation.drives if number is not None}
             for drive_id, number in operation.drives:
                 drive = drives.get(DriveId(drive_id))
-                if number is None:
+                if number is None:  # the caller wants no answer
                     if drive is not None and not isinstance(request, ShardHeader):
                         drive.submit(request, ignore_reply)
                     continue
@@ -100,6 +103,7 @@ class RegisterAnswers:
                     self._nursery.start_soon(_store_small, drive, request, operation.request, done)
                 else:
                     withdraw = drive.submit(request, partial(self._add, pending, number, drive))
+                    # The drive may have answered already.
                     if withdraw is not None and number in pending:
                         self._reads[number] = withdraw
 
@@ -141,7 +145,8 @@ class RegisterAnswers:
         self._answers.append(rpc.Answer(number, state, fit_bounds(reply)))
         pending.discard(number)
         self._reads.pop(number, None)
-        self._is_due = self._is_due or not pending
+        if not pending:
+            self._is_due = True
         self._answered.wake()
 
 

@@ -46,7 +46,9 @@ class FrameReader:
             if end <= len(unread):
                 self._unread = unread[end:]
                 return bytes(unread[_HEADER.size : end])
-        if not (self._collect(_HEADER.size) and self._collect(_message_end(self._partial))):
+        if not self._collect(_HEADER.size):
+            return None
+        if not self._collect(_message_end(self._partial)):
             return None
         message = self._partial
         self._partial = bytearray()

@@ -196,8 +196,12 @@ class TransferShards(Wire, frozen=True, tag=3):
 
 def fit_one_transfer(operations: Sequence[ShardOperation]) -> bool:
     """Returns whether the operations are within the limits of one TransferShards."""
-    read = sum(sum(one.lengths) for one in operations if isinstance(one, ReadBlocks))
-    written = sum(sum(one.lengths) for one in operations if isinstance(one, WriteShard))
+    read = sum(
+        sum(operation.lengths) for operation in operations if isinstance(operation, ReadBlocks)
+    )
+    written = sum(
+        sum(operation.lengths) for operation in operations if isinstance(operation, WriteShard)
+    )
     return len(operations) <= MAX_TRANSFERS and read <= MAX_READ and written <= MAX_RUN
 
 
@@ -408,26 +412,29 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
 
 
 def pack_status(status: DriveStatus) -> Status:
-    """Converts a DriveStatus to its wire form."""
+    """Converts a DriveStatus to its wire form. Texts are truncated to 1,024 characters."""
     usage = status.usage
+    sizes = None
+    if usage is not None:
+        sizes = usage.total, usage.free, usage.available, usage.file_system
     return Status(
-        status.state,
-        status.path[:1024],
-        status.set_id,
-        status.position,
-        status.reason[:1024],
-        None if usage is None else (usage.total, usage.free, usage.available, usage.file_system),
-        status.missing_shards,
-        status.holds_hints,
-        status.scrub,
-        status.is_quarantined,
-        status.backlog,
-        0 if usage is None else usage.reclaimable,
-        0 if usage is None else usage.disk,
-        status.state_directory[:1024],
-        status.errors,
-        status.lost_ranges,
-        status.index,
+        state=status.state,
+        path=status.path[:1024],
+        set_id=status.set_id,
+        position=status.position,
+        reason=status.reason[:1024],
+        usage=sizes,
+        missing_shards=status.missing_shards,
+        holds_hints=status.holds_hints,
+        scrub=status.scrub,
+        is_quarantined=status.is_quarantined,
+        backlog=status.backlog,
+        reclaimable=0 if usage is None else usage.reclaimable,
+        disk=0 if usage is None else usage.disk,
+        state_directory=status.state_directory[:1024],
+        errors=status.errors,
+        lost_ranges=status.lost_ranges,
+        index=status.index,
     )
 
 

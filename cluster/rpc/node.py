@@ -212,7 +212,10 @@ class RemoteNode:
             self._latency.seconds = view.latency_seconds
 
     def _is_told(self) -> bool:
-        """A gateway that has reached the peer before its storage process must watch it until then."""
+        """Returns whether the storage process watches the peer for this gateway.
+
+        A gateway that has reached the peer before its storage process must watch it itself until then.
+        """
         is_ahead = self.is_up and bool(self._followed.reason)
         return not is_ahead and self._me.is_told(self.peer)
 
@@ -222,13 +225,12 @@ class RemoteNode:
         The peer has already compared its drives with the old watermarks before replying.
         """
         known = self.watermarks
-        self.watermarks = {
-            drive: watermark._replace(
-                durable=max(watermark.durable, known.get(drive, watermark).durable)
-            )
-            for drive, watermark in (known | pong.watermarks).items()
-            if drive in pong.states
-        }
+        merged: rpc.Watermarks = {}
+        for drive, latest in (known | pong.watermarks).items():
+            if drive in pong.states:
+                earlier = known.get(drive, latest)
+                merged[drive] = latest._replace(durable=max(latest.durable, earlier.durable))
+        self.watermarks = merged
 
     def _mark_down(self, problem: str, error: Exception) -> None:
         reason = f"node {self.name} {problem}: {error}"
@@ -279,6 +281,7 @@ class RemoteNode:
             self._note_failed_dial(error)
             if not self.is_up:
                 raise
+        # The peer is up, but too busy to finish a handshake in time.
         with trio.move_on_after(self.settings.call_seconds), self.while_up():
             while True:
                 await trio.sleep(self.settings.ping_seconds)

@@ -37,7 +37,8 @@ class OpenOperations:
         self._one_way: list[tuple[DriveId, StreamRequest]] = []  # operations that need no answer
         self._accepting: dict[RowKey, int] = {}  # the number of each row's latest open ACCEPT
         self._learning: set[RowKey] = set()  # the rows of the LEARNs in `_one_way`
-        self._next = self._unsent = 0  # numbers from `_unsent` on are not yet taken
+        self._next = 0  # the number that the next operation gets
+        self._unsent = 0  # the lowest number that `take` has not returned yet
         self._seen = 0  # `_next` at the last call of `is_idle`
         self._oldest: int | None = None  # the first open operation after the last call of `forget`
         self._advanced_at = -math.inf  # when `forget` last found that one answered
@@ -48,11 +49,12 @@ class OpenOperations:
 
     def add(self, drive: DriveId, request: StreamRequest, reply: OnAnswer, now: float) -> int:
         """Queues an operation whose answer is passed to `reply`, and returns its number."""
-        self._open[self._next] = _Operation(drive, request, reply, now)
-        if isinstance(request, Accept):
-            self._accepting[request.row] = self._next
+        number = self._next
         self._next += 1
-        return self._next - 1
+        self._open[number] = _Operation(drive, request, reply, now)
+        if isinstance(request, Accept):
+            self._accepting[request.row] = number
+        return number
 
     def withdraw(self, number: int, now: float) -> None:
         """Withdraws a read. One that was sent stays open, because the peer answers it in any case."""
@@ -88,7 +90,8 @@ class OpenOperations:
     @property
     def awaits_answers(self) -> bool:
         """Whether an operation that was sent has yet to be answered."""
-        return next(iter(self._open), self._unsent) < self._unsent
+        oldest = next(iter(self._open), None)
+        return oldest is not None and oldest < self._unsent
 
     @property
     def is_urgent(self) -> bool:
@@ -103,7 +106,8 @@ class OpenOperations:
         self._one_way = []
         self._learning.clear()
         for drive, request in one_way:
-            groups.setdefault(id(request), (request, []))[1].append((drive, None))
+            _, drives = groups.setdefault(id(request), (request, []))
+            drives.append((drive, None))
         for number in range(self._unsent, self._next):
             operation = self._open.get(number)
             if operation is not None:
@@ -119,17 +123,18 @@ class OpenOperations:
     def answer(self, answer: rpc.Answer) -> None:
         """Passes an answer to its operation's callback. Raises WireError if it is invalid or unsolicited."""
         operation = self._open.get(answer.number)
-        if operation is not None:
-            reply = answer.reply
-            if not isinstance(reply, rpc.ShardStored):
-                check_row_keys(reply)
-            elif not isinstance(operation.request, rpc.StoreShard):
-                raise WireError("ShardStored is not a valid answer to a register message")
-            self._remove(answer.number)
-            self._set_state(operation.drive, answer.state)
-            operation.reply(reply)
-        elif answer.number >= self._unsent:  # a lower number belongs to an expired operation
-            raise WireError("an answer to an unknown operation")
+        if operation is None:
+            if answer.number >= self._unsent:
+                raise WireError("an answer to an unknown operation")
+            return  # the operation has expired
+        reply = answer.reply
+        if not isinstance(reply, rpc.ShardStored):
+            check_row_keys(reply)
+        elif not isinstance(operation.request, rpc.StoreShard):
+            raise WireError("ShardStored is not a valid answer to a register message")
+        self._remove(answer.number)
+        self._set_state(operation.drive, answer.state)
+        operation.reply(reply)
 
     def fail(self, reason: str, calls: Sequence[rpc.RegisterCall] | None = None) -> None:
         """Answers the given operations with Failed or, if `calls` is None, all operations including unsent ones.
@@ -140,7 +145,9 @@ class OpenOperations:
             self._unsent = self._next
             self._one_way.clear()
             self._learning.clear()
-        numbers = list(self._open) if calls is None else list(_numbers(calls))
+            numbers = list(self._open)
+        else:
+            numbers = list(_numbers(calls))
         for number in numbers:
             if number in self._open:
                 self._remove(number).reply(Failed(reason))
@@ -154,7 +161,8 @@ class OpenOperations:
             self._advanced_at = now
         while self._open:
             number = next(iter(self._open))
-            if max(self._open[number].since, self._advanced_at) >= now - seconds:
+            waits_since = max(self._open[number].since, self._advanced_at)
+            if waits_since >= now - seconds:
                 break
             operation = self._remove(number)
             if isinstance(operation.request, rpc.StoreShard):

@@ -28,12 +28,12 @@ class Peers:
 
     def node(self, node: NodeId) -> RemoteNode:
         """Returns the client for a peer, even one that is down. A node outside the layout counts as down."""
-        known = self._nodes.get(node)
-        if known is None:
-            known = self._nodes[node] = self._make(node)
+        client = self._nodes.get(node)
+        if client is None:
+            client = self._nodes[node] = self._make(node)
             if node in self._layout().revoked:
-                known.dismiss()
-        return known
+                client.dismiss()
+        return client
 
     def known(self) -> Collection[RemoteNode]:
         """Returns the clients for all peers in the current layout."""
@@ -59,10 +59,11 @@ class Peers:
     def _detectors(self) -> dict[NodeId, FailureDetector]:
         """Leaves out the members that are down and have a successor, since these are not expected to return."""
         layout = self._layout()
+        peers = {node: self.node(node) for node in layout.members if node != self._me}
         return {
-            node: self.node(node).monitor.detector
-            for node in layout.members
-            if node != self._me and (self.node(node).is_up or node not in layout.successors)
+            node: peer.monitor.detector
+            for node, peer in peers.items()
+            if peer.is_up or node not in layout.successors
         }
 
     async def refresh_drives(self) -> None:

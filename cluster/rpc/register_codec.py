@@ -38,11 +38,13 @@ def check_row_keys(message: Wire) -> None:
 
 def _check_row(row: RowKey) -> None:
     """Raises WireError unless the row key has a known kind and, for a part, spill or alias row, a complete prefix."""
-    if (
-        row[16:17] not in KINDS
-        or (is_part(row) and len(row) < _PART_ROW_BYTES)
-        or ((is_spill(row) or is_alias(row)) and len(row) < SPILL_ROW_BYTES)
-    ):
+    if is_part(row):
+        least_bytes = _PART_ROW_BYTES
+    elif is_spill(row) or is_alias(row):
+        least_bytes = SPILL_ROW_BYTES
+    else:
+        least_bytes = 0
+    if row[16:17] not in KINDS or len(row) < least_bytes:
         raise WireError("invalid row key")
 
 

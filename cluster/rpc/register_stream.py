@@ -123,7 +123,8 @@ class RegisterStream:
         while True:
             if not self._operations.has_unsent:
                 await self._submitted.sleep()
-            try:  # an idle RPC is cancelled; later operations start a new one
+            try:
+                # An idle RPC is cancelled, and later operations start a new one.
                 with trio.CancelScope() as self._exchanging:
                     await self._exchange()
             except CALL_ERRORS as error:
@@ -145,7 +146,7 @@ class RegisterStream:
                         await self._submitted.sleep()
             if call.is_superseded and not self._operations.awaits_answers:
                 self._exchanging.cancel()  # `run` continues on the better connection
-            # a cancelled RPC must not dequeue operations
+            # A cancelled RPC must leave the operations to the next one.
             await trio.lowlevel.checkpoint_if_cancelled()
             operations = self._operations.take()
             for start in range(0, len(operations), rpc.MAX_OPERATIONS):

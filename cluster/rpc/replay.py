@@ -10,6 +10,7 @@ from collections import OrderedDict
 import attrs
 
 WINDOW = 4096  # how far RPCs may be reordered
+_WINDOW_MASK = (1 << WINDOW) - 1
 MAX_STARTS = 256  # processes remembered per node, including its gateways
 
 
@@ -39,12 +40,12 @@ class ReplayGuard:
         self._starts.move_to_end(start)
         if number > window.highest:
             shift = number - window.highest
-            kept = (window.seen << shift) & ((1 << WINDOW) - 1) if shift < WINDOW else 0
+            kept = (window.seen << shift) & _WINDOW_MASK if shift < WINDOW else 0
             window.highest = number
             window.seen = kept | 1
             return True
         behind = window.highest - number
-        if behind >= WINDOW or window.seen >> behind & 1:
+        if behind >= WINDOW or window.seen & (1 << behind):
             return False
         window.seen |= 1 << behind
         return True

@@ -157,12 +157,14 @@ class DriveServer:
             await self._serve_registers(peer, caller, request)
             return
         is_counted = self._is_counted(peer, request)
-        self._active_calls += is_counted
+        if is_counted:
+            self._active_calls += 1
         try:
             with trio.move_on_after(message.header.timeout_ms / 1000):
                 await self._serve(peer, caller, request, message.header.epoch)
         finally:
-            self._active_calls -= is_counted
+            if is_counted:
+                self._active_calls -= 1
 
     async def _serve_registers(self, peer: NodeId, caller: Caller, submit: rpc.Submit) -> None:
         """Serves a peer's register operations, one batch after another, until the peer ends the stream."""
@@ -214,8 +216,9 @@ class DriveServer:
         if header.source != peer:
             return CallRefused(Refusal.MALFORMED, f"the header names node {header.source}")
         guard = self._guards[peer]
-        if isinstance(message.request, rpc.Ping) and message.request.is_from_gateway:
-            self.gateway_starts += not guard.knows(header.start)
+        is_gateway_ping = isinstance(message.request, rpc.Ping) and message.request.is_from_gateway
+        if is_gateway_ping and not guard.knows(header.start):
+            self.gateway_starts += 1
         if not guard.is_new(header.start, header.number):
             return CallRefused(Refusal.REPEATED, "duplicate RPC")
         is_full = self._active_calls >= self._settings.max_calls
@@ -284,18 +287,18 @@ class DriveServer:
                 drive.check_rollback(watermark)
         states = {bytes(drive_id): drive.state for drive_id, drive in drives.items()}
         watermarks = {
-            bytes(i): drive.incarnations.report()
-            for i, drive in drives.items()
+            bytes(drive_id): drive.incarnations.report()
+            for drive_id, drive in drives.items()
             if drive.incarnations is not None
         }
         load = self._load()
         return rpc.Pong(
-            states,
-            watermarks,
-            self._runtime.wall_ms(),
-            self._jumped_ms(),
-            self._rumors_for(epoch),
-            self._may_be_copy(),
-            round(1000 * load.waiting),
-            load.is_repairing,
+            states=states,
+            watermarks=watermarks,
+            wall_ms=self._runtime.wall_ms(),
+            jumped_ms=self._jumped_ms(),
+            rumors=self._rumors_for(epoch),
+            may_be_copy=self._may_be_copy(),
+            waiting_thousandths=round(1000 * load.waiting),
+            is_repairing=load.is_repairing,
         )

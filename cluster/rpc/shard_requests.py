@@ -55,8 +55,9 @@ async def serve_transfers(
             await caller.call.receive_body(bodies[index])
     transfers = _Transfers(caller, find_drive, operations)
     for index in range(len(operations)):
-        if index not in bodies and not await transfers.send_cached(index):
-            bodies[index] = []
+        is_read = index not in bodies
+        if is_read and not await transfers.send_cached(index):
+            bodies[index] = []  # it has to wait for the disk, like the writes
     if bodies:
         await transfers.run(bodies)
 
@@ -101,7 +102,7 @@ class _Transfers:
             try:
                 result, blocks = await self._execute(self._operations[index], bodies[index])
                 try:
-                    sending.acquire_nowait()
+                    sending.acquire_nowait()  # `acquire` would cost a task switch each time
                 except trio.WouldBlock:
                     await sending.acquire()
                 try:
@@ -148,9 +149,10 @@ class _Transfers:
         self, index: int, result: rpc.ShardResult, blocks: Sequence[memoryview]
     ) -> None:
         self._unanswered -= 1
-        if not self._unanswered:
+        is_last = self._unanswered == 0
+        if is_last:
             self._caller.call.note_all_received()
-        await self._caller.reply(rpc.Transferred(index, result), blocks, last=not self._unanswered)
+        await self._caller.reply(rpc.Transferred(index, result), blocks, last=is_last)
 
 
 async def serve_stage(caller: Caller, drive: Drive, request: rpc.OpenStage) -> None:
@@ -173,22 +175,23 @@ async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> 
         if request.confirm:
             await stage.write(())
             await caller.reply(rpc.Stored(drive.state))
-        while not isinstance(
-            run := rpc.STAGES.decode(await call.receive_message()), rpc.StageClose
-        ):
-            if isinstance(run, rpc.StageFlush):
+        while True:
+            message = rpc.STAGES.decode(await call.receive_message())
+            if isinstance(message, rpc.StageClose):
+                break
+            if isinstance(message, rpc.StageFlush):
                 await caller.reply(rpc.Stored(drive.state))
                 continue
-            if sum(run.lengths) > rpc.MAX_RUN:
-                raise WireError(f"{len(run.lengths)} blocks of {sum(run.lengths)} bytes")
-            blocks = _take_blocks(run.lengths)
+            if sum(message.lengths) > rpc.MAX_RUN:
+                raise WireError(f"{len(message.lengths)} blocks of {sum(message.lengths)} bytes")
+            blocks = _take_blocks(message.lengths)
             await call.receive_body(blocks)
-            rpc.check_block_crcs(header, written, blocks, run.crcs)
+            rpc.check_block_crcs(header, written, blocks, message.crcs)
             await stage.write(blocks)
             written += len(blocks)
             _recycle(blocks)  # a slow client may take a long time to send the next ones
         async with call.while_wanted():
-            await stage.close(run.digests)
+            await stage.close(message.digests)
         call.note_all_received()
         await caller.reply(rpc.Stored(drive.state), last=True)
     finally:

@@ -57,6 +57,13 @@ class _Batch:
         is_new = all(other.drive != operation.drive for other in operations)
         return is_new and self.waiting > 0 and rpc.fit_one_transfer([*operations, operation])
 
+    def abandon(self, *, is_read: bool) -> None:
+        """Ends the RPC, for whose remaining answers no caller waits."""
+        if is_read and self.is_sent:
+            self.scope.deadline = min(self.scope.deadline, trio.current_time() + _DRAIN_SECONDS)
+        else:
+            self.scope.cancel()
+
 
 # The batches that have not been sent yet, by peer, data id and first block. The first block of a write is None.
 _Key = tuple[RemoteNode, bytes, int | None]
@@ -66,7 +73,8 @@ _unsent: dict[_Key, _Batch] = {}
 def as_drive_error(error: Exception) -> DriveError:
     """Translates the error of an RPC with shards."""
     is_busy = isinstance(error, RefusedError) and error.kind is Refusal.OVERLOADED
-    return (DriveBusyError if is_busy else DriveError)(str(error) or repr(error))
+    kind = DriveBusyError if is_busy else DriveError
+    return kind(str(error) or repr(error))
 
 
 async def transfer_shard(
@@ -91,13 +99,8 @@ async def transfer_shard(
         await transfer.done.sleep()
     finally:
         batch.waiting -= 1
-        if not batch.waiting and any(one.result is None for one in batch.transfers):
-            if first is None or not batch.is_sent:
-                batch.scope.cancel()
-            else:
-                batch.scope.deadline = min(
-                    batch.scope.deadline, trio.current_time() + _DRAIN_SECONDS
-                )
+        if not batch.waiting and any(other.result is None for other in batch.transfers):
+            batch.abandon(is_read=first is not None)
     assert transfer.result is not None
     if isinstance(transfer.result, DriveError):
         raise transfer.result
@@ -105,7 +108,9 @@ async def transfer_shard(
 
 
 async def _run(key: _Key, batch: _Batch) -> None:
+    """Runs the RPC of a batch, and finishes all its transfers however it ends."""
     node, _, first = key
+    is_write = first is None
     if _unsent.get(key) is batch:
         del _unsent[key]
     failure: Exception = DriveError(f"node {node.name} did not answer in time")
@@ -113,7 +118,7 @@ async def _run(key: _Key, batch: _Batch) -> None:
         with batch.scope:
             await trio.lowlevel.checkpoint_if_cancelled()
             batch.is_sent = True
-            if first is None:
+            if is_write:
                 with node.while_up():
                     await _exchange(node, batch)
             else:
@@ -137,7 +142,7 @@ async def _exchange(node: RemoteNode, batch: _Batch) -> None:
     """Runs the RPC. The peer gets the longest timeout even for reads, because only this side sees their progress."""
     transfers = batch.transfers
     request = rpc.TransferShards(tuple(transfer.operation for transfer in transfers))
-    writes = (one for one in transfers if isinstance(one.operation, rpc.WriteShard))
+    writes = (transfer for transfer in transfers if isinstance(transfer.operation, rpc.WriteShard))
     body = [block for transfer in writes for block in transfer.blocks]
     size = sum(sum(operation.lengths) for operation in request.operations)
     call = await node.open(rpc.traffic_of(request), size)
