@@ -20,8 +20,16 @@ from cluster.transport.tls.identity import Authority, IdentityError, make_key, t
 
 def read_next_authority(state: Path) -> Authority | None:
     """Returns the next CA, or None if its file is missing or damaged. Raises ConfigError if it is unreadable."""
-    found = StateDirectory(state).read_authority(NEXT_AUTHORITY_FILE)
-    return Authority(*found) if found is not None and Authority(*found).is_intact else None
+    return read_intact_authority(StateDirectory(state), NEXT_AUTHORITY_FILE)
+
+
+def read_intact_authority(state: StateDirectory, name: str = AUTHORITY_FILE) -> Authority | None:
+    """Returns the CA in a file, or None if that is missing or damaged. Raises ConfigError if it is unreadable."""
+    stored = state.read_authority(name)
+    if stored is None:
+        return None
+    authority = Authority(*stored)
+    return authority if authority.is_intact else None
 
 
 def write_next_authority(state: Path, authority: Authority) -> None:
@@ -35,7 +43,7 @@ def list_trusted(state: Path, current: Authority) -> tuple[bytes, ...]:
     following = read_next_authority(state)
     with suppress(FileNotFoundError, IdentityError):
         previous = read_mirrored(state / PREVIOUS_AUTHORITY_FILE)
-        to_der(previous)
+        to_der(previous)  # raises IdentityError if the file is damaged
         trusted.insert(0, previous)
     if following is not None:
         trusted.append(following.certificate)
@@ -49,7 +57,8 @@ def activate_next_authority(state: Path, *, with_new_key: bool) -> None:
     """
     current = StateDirectory(state).read_authority()
     if current is not None:
-        write_mirrored(state / PREVIOUS_AUTHORITY_FILE, current[0])
+        certificate, _ = current
+        write_mirrored(state / PREVIOUS_AUTHORITY_FILE, certificate)
     if with_new_key:
         write_mirrored(state / NEXT_CERTIFICATE_KEY_FILE, make_key())
     rename_mirrored(state / NEXT_AUTHORITY_FILE, state / AUTHORITY_FILE)  # the commit point
@@ -66,9 +75,9 @@ def finish_activation(state: Path) -> None:
 def forget_authorities(state: Path, *, keeps_previous: bool = False) -> None:
     """Removes the next CA, and the previous one unless it is to be kept."""
     finish_activation(state)
-    names = [
-        NEXT_CERTIFICATE_KEY_FILE,
-        NEXT_AUTHORITY_FILE,
-    ]  # the key first, or it would be activated
-    for name in names if keeps_previous else [*names, PREVIOUS_AUTHORITY_FILE]:
-        StateDirectory(state).remove(name)
+    directory = StateDirectory(state)
+    # The key goes first, because `finish_activation` would put it in use if a crash left it without the next CA.
+    directory.remove(NEXT_CERTIFICATE_KEY_FILE)
+    directory.remove(NEXT_AUTHORITY_FILE)
+    if not keeps_previous:
+        directory.remove(PREVIOUS_AUTHORITY_FILE)

@@ -23,6 +23,7 @@ from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId
 from cluster.state.authority_files import (
     forget_authorities,
+    read_intact_authority,
     read_next_authority,
     write_next_authority,
 )
@@ -63,12 +64,12 @@ class Backup:
     @property
     def master_keys(self) -> list[bytes]:
         """The master key, and the next one if there is one."""
-        return [self.master_key, *filter(None, [self.next_key])]
+        return [self.master_key, self.next_key] if self.next_key else [self.master_key]
 
     @property
     def authorities(self) -> list[Authority]:
         """The certificate authority, and the next one if there is one."""
-        return [self.authority, *filter(None, [self.next_authority])]
+        return [self.authority, self.next_authority] if self.next_authority else [self.authority]
 
 
 class _RotatingSecrets(msgspec.Struct, frozen=True, array_like=True):
@@ -144,9 +145,12 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
             f"{state.key_path} holds a different master key than the backup. One of them may be older than the last "
             "rotation. If that key is wrong, move it away and run this command again"
         )
-    is_before = state.read_authority() == (backup.authority.certificate, backup.authority.key)
+    has_same_authority = state.read_authority() == (
+        backup.authority.certificate,
+        backup.authority.key,
+    )
     lacks_next = backup.next_authority is not None and read_next_authority(state.path) is None
-    if is_before and lacks_next and state.is_locked:
+    if has_same_authority and lacks_next and state.is_locked:
         raise ConfigError(
             "the backup has a newer certificate authority than this node, which can take it only at a start. Stop the "
             "node, and run this command again"
@@ -156,8 +160,8 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
     if state.read_authority() is None:
         _write_authority(state, backup.authority)
         written.append(state.path / AUTHORITY_FILE)
-        is_before = True
-    if backup.next_authority is not None and is_before and lacks_next:
+        has_same_authority = True
+    if backup.next_authority is not None and has_same_authority and lacks_next:
         write_next_authority(state.path, backup.next_authority)
         give_to_owner_of(state.path.stat(), state.path / NEXT_AUTHORITY_FILE)
         written.append(state.path / NEXT_AUTHORITY_FILE)
@@ -174,18 +178,13 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
 
 def describe_other_authority(backup: Backup, state: StateDirectory) -> str:
     """Returns a warning if a state directory has a certificate authority that the backup lacks, and otherwise ""."""
-    held = _read_intact_authority(state)
+    held = read_intact_authority(state)
     path = state.path / AUTHORITY_FILE
     if held is None or held in backup.authorities:
         return ""
     if held.created_ms >= backup.authorities[-1].created_ms:
         return f"the backup is older than the certificate authority in {path}, which was kept: make a new backup"
     return f"the certificate authority in {path} is older than the backup, but was kept. {RESTORE_NEWEST}"
-
-
-def _read_intact_authority(state: StateDirectory) -> Authority | None:
-    stored = state.read_authority()
-    return Authority(*stored) if stored is not None and Authority(*stored).is_intact else None
 
 
 def _name_authority(authority: Authority) -> bytes:
@@ -199,7 +198,7 @@ def note_backup(backup: Backup, state: StateDirectory) -> None:
         lines.append(identify_key(backup.next_key).hex().encode())
     if backup.next_authority is not None:
         lines.append(fingerprint(backup.next_authority.certificate).hex().encode())
-    lines += [_name_authority(one) for one in backup.authorities if one.is_intact]
+    lines += [_name_authority(authority) for authority in backup.authorities if authority.is_intact]
     with suppress(OSError):
         write_mirrored(state.path / LAST_BACKUP_FILE, b"\n".join(lines))
         give_to_owner_of(state.path.stat(), state.path / LAST_BACKUP_FILE)
@@ -209,12 +208,14 @@ def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "
     """Returns whether the last backup that this directory knows of holds its master key and its authority."""
     try:
         noted = read_mirrored(state.path / LAST_BACKUP_FILE)
-        marker = state.path / KEY_SERVER_FILE
-        wanted = read_mirrored(marker) if state.has_key_server else _fingerprint(state.read_key())
-        held = _read_intact_authority(state)
+        if state.has_key_server:
+            wanted = read_mirrored(state.path / KEY_SERVER_FILE)
+        else:
+            wanted = _fingerprint(state.read_key())
+        held = read_intact_authority(state)
     except (OSError, SealedError, ConfigError):
         return "none"
-    # Version 1.1 has not noted the authority.
+    # The note names no authority if the backup had no intact one.
     if held is not None and _AUTHORITY_LINE in noted and _name_authority(held) not in noted:
         return "outdated"
     return "current" if wanted in noted.split() else "outdated"
@@ -233,7 +234,7 @@ def is_backed_up(state: StateDirectory, *ids: bytes) -> bool:
         noted = read_mirrored(state.path / LAST_BACKUP_FILE).split()
     except OSError:
         return False
-    return all(one.hex().encode() in noted for one in ids if one)
+    return all(secret_id.hex().encode() in noted for secret_id in ids if secret_id)
 
 
 def _fingerprint(master_key: bytes) -> bytes:
@@ -297,7 +298,8 @@ def decrypt_backup(data: bytes, passphrase: str) -> Backup:
     """Decrypts a backup file. Raises ConfigError if the passphrase is wrong, or the file is corrupt or unknown."""
     try:
         fields = json.loads(data)
-        if (kind := fields["what"]) not in {_KIND, _KIND_OF_A_ROTATION}:
+        kind = fields["what"]
+        if kind not in {_KIND, _KIND_OF_A_ROTATION}:
             raise ConfigError(f"this version cannot read backups of the format {kind!r}")
         cluster, salt, nonce, sealed = (
             bytes.fromhex(fields[name]) for name in ("cluster", "salt", "nonce", "sealed")
@@ -331,14 +333,13 @@ def _unpack(kind: str, cluster: ClusterId, plaintext: bytes) -> Backup:
         authority = Authority(certificate, key)
         return Backup(cluster=cluster, master_key=plaintext[:KEY_BYTES], authority=authority)
     secrets = _ROTATING_SECRETS.decode(plaintext)
+    following = None if secrets.next_authority is None else Authority(*secrets.next_authority)
     return Backup(
         cluster=cluster,
         master_key=secrets.master_key,
         authority=Authority(*secrets.authority),
         next_key=secrets.next_key,
-        next_authority=None
-        if secrets.next_authority is None
-        else Authority(*secrets.next_authority),
+        next_authority=following,
     )
 
 

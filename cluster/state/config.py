@@ -23,6 +23,7 @@ from cluster.state.locations import DriveLocation, is_url, parse_location
 OR_ANY_PORT = ",0"  # may follow the port of admin.listen
 ENVIRONMENT_PREFIX = "STORECTL_"
 _EXTENSION_TABLES = "ext"
+_MAX_RANGE = 1000  # the most names to which one pair of braces expands
 BUFFERS_MIB = 64  # per process, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a 4 MiB chunk with as much parity needs 8; a PUT and a GET must both fit
 # Name prefixes of the settings that a running node reloads on SIGHUP.
@@ -505,10 +506,12 @@ def _check_webhook(text: str) -> None:
 
 
 def _check_origin(name: str, text: str) -> None:
-    found = re.fullmatch(
+    if not text:
+        return
+    origin = re.fullmatch(
         r"https?://(?:[A-Za-z0-9._-]+|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?/?", text
     )
-    if text and (found is None or int(found[1] or 0) > 65535):
+    if origin is None or int(origin[1] or 0) > 65535:
         raise ConfigError(f"{name}: {text!r} is not http://HOST[:PORT] or https://HOST[:PORT]")
 
 
@@ -541,7 +544,7 @@ def load_config(
         text = environment.get(ENVIRONMENT_PREFIX + name.upper().replace(".", "_"))
         if text is not None:
             is_list = get_origin(field.type) is tuple
-            given = [item for item in text.split(",") if item] if is_list else text
+            given = [element for element in text.split(",") if element] if is_list else text
             values[field.name] = _convert(field, given, strict=False)
     values.update({name: value for name, value in flags.items() if value is not None})
     return Config(**values)
@@ -619,7 +622,8 @@ def expand_drives(patterns: tuple[str, ...]) -> list[DriveLocation]:
     """
     paths: list[DriveLocation] = []
     for pattern in patterns:
-        paths += map(parse_location, [pattern] if is_url(pattern) else expand_range(pattern))
+        names = [pattern] if is_url(pattern) else expand_range(pattern)
+        paths += map(parse_location, names)
     if not paths:
         raise ConfigError("specify the drives: --drives 'DIR{1...6}'")
     doubles = sorted({str(path) for path in paths if paths.count(path) > 1})
@@ -641,13 +645,8 @@ def expand_range(pattern: str) -> list[str]:
         return [pattern]
     inner, closing, after = rest.partition("}")
     first, dots, last = inner.partition("...")
-    if not (
-        closing
-        and dots
-        and first.isdecimal()
-        and last.isdecimal()
-        and int(first) <= int(last) < int(first) + 1000
-    ):
+    is_range = closing and dots and first.isdecimal() and last.isdecimal()
+    if not is_range or not 0 <= int(last) - int(first) < _MAX_RANGE:
         raise ConfigError(f"{pattern!r}: braces take a range of numbers, for example {{1...6}}")
     width = len(first) if first.startswith("0") else 0
     return [

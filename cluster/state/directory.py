@@ -101,7 +101,7 @@ class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
     drives: Mapping[DriveId, DriveLocation]  # the path of each drive at the last start
     bootstrapped: bool  # whether --bootstrap formed the cluster
     added: tuple[Path, ...] = ()  # drives that commands have added to those of --drives
-    directory: DirectoryPlace | None = None  # the state directory itself; version 1.0 omits it
+    directory: DirectoryPlace | None = None  # where the state directory itself was
 
 
 class StateDirectory(msgspec.Struct, frozen=True):
@@ -157,12 +157,12 @@ class StateDirectory(msgspec.Struct, frozen=True):
                 cluster=ClusterId(bytes.fromhex(fields["cluster"])),
                 node=NodeId(fields["node"]),
                 drives={
-                    DriveId(bytes.fromhex(d)): parse_location(p)
-                    for d, p in fields["drives"].items()
+                    DriveId(bytes.fromhex(drive)): parse_location(location)
+                    for drive, location in fields["drives"].items()
                 },
                 bootstrapped=fields["bootstrapped"],
                 added=tuple(Path(path) for path in fields["added"]),
-                directory=place and DirectoryPlace(place["path"], place["inode"]),
+                directory=DirectoryPlace(place["path"], place["inode"]) if place else None,
             )
         except FileNotFoundError:
             return None
@@ -226,21 +226,31 @@ class StateDirectory(msgspec.Struct, frozen=True):
         self, current: bytes | None, following: bytes | None, retired: Collection[bytes]
     ) -> None:
         """Stores those keys that are not None, and removes the keys whose ids are `retired`. Any other key is kept."""
-        if current is not None and (held := _find_key(self.key_path)) != current:
-            if held is not None and identify_key(held) in retired:
-                write_mirrored(self.key_path, _encode_key(current))
-            else:
-                self.write_key(current)
+        if current is not None:
+            self._keep_current_key(current, retired)
         if following is not None and _find_key(self.path / NEXT_KEY_FILE) != following:
             self.write_next_key(following)
         if current is not None and _find_key(self.path / NEXT_KEY_FILE) == current:
             self.remove(NEXT_KEY_FILE)
         self.erase_keys(retired)
 
+    def _keep_current_key(self, key: bytes, retired: Collection[bytes]) -> None:
+        held = _find_key(self.key_path)
+        if held == key:
+            return
+        if held is not None and identify_key(held) in retired:
+            # `write_key` would keep the retired key under another name.
+            write_mirrored(self.key_path, _encode_key(key))
+        else:
+            self.write_key(key)
+
     def erase_keys(self, ids: Collection[bytes]) -> None:
         """Removes all files that hold a master key with one of these ids."""
-        for path in self.path.glob(f"{KEY_FILE}*") if ids else ():
-            if (key := _find_key(path)) is not None and identify_key(key) in ids:
+        if not ids:
+            return
+        for path in self.path.glob(f"{KEY_FILE}*"):
+            key = _find_key(path)
+            if key is not None and identify_key(key) in ids:
                 self.remove(path.name)
 
     def remove(self, name: str) -> None:
@@ -282,7 +292,10 @@ class StateDirectory(msgspec.Struct, frozen=True):
     def members_secret(self) -> bytes | None:
         """Returns the secret that only the cluster's members share, or None if this node has no authority file."""
         authority = self.read_authority()
-        return None if authority is None else derive_members_secret(authority[1])
+        if authority is None:
+            return None
+        _, key = authority
+        return derive_members_secret(key)
 
     def archive_former_store(self) -> None:
         """Moves a former store's files into a new subdirectory, which remains usable as its state directory."""
@@ -293,9 +306,8 @@ class StateDirectory(msgspec.Struct, frozen=True):
             aside.mkdir(mode=0o700)
             for path in present:
                 rename_mirrored(path, aside / path.name)
-        shutil.rmtree(
-            self.path / MIRROR, ignore_errors=True
-        )  # the next store may be at a lower level
+        # The next store makes a mirror of its own.
+        shutil.rmtree(self.path / MIRROR, ignore_errors=True)
 
 
 def find_volume(drive: Path) -> Path:

@@ -64,7 +64,7 @@ def give_to_owner_of(like: os.stat_result, path: Path) -> None:
 
 def find_nearest_existing(path: Path) -> Path:
     """Returns an absolute path itself, or its nearest ancestor that this user can see."""
-    return next(one for one in (path, *path.parents) if os.access(one, os.F_OK))
+    return next(ancestor for ancestor in (path, *path.parents) if os.access(ancestor, os.F_OK))
 
 
 def create_directory(
@@ -75,7 +75,7 @@ def create_directory(
     Syncing a file does not make the entries above it durable; see fsync(2). `mode` applies only to `path` itself.
     """
     path = path.absolute()
-    missing = list(takewhile(lambda one: not one.exists(), (path, *path.parents)))
+    missing = list(takewhile(lambda ancestor: not ancestor.exists(), (path, *path.parents)))
     path.mkdir(mode=mode, parents=True, exist_ok=True)
     for created in missing:
         with suppress(PermissionError):  # a parent may be writable without being readable

@@ -42,7 +42,7 @@ def write_fork_identity(path: Path, identity: ForkIdentity) -> None:
     fields = {
         "what": _KIND,
         "cluster": identity.cluster.hex(),
-        "ancestors": [one.hex() for one in identity.ancestors],
+        "ancestors": [ancestor.hex() for ancestor in identity.ancestors],
         "certificate": identity.authority.certificate.decode(),
         "key": identity.authority.key.decode(),
     }
@@ -55,7 +55,7 @@ def read_fork_identity(path: Path) -> ForkIdentity:
         fields = json.loads(read_private(path))
         identity = ForkIdentity(
             cluster=ClusterId(bytes.fromhex(fields["cluster"])),
-            ancestors=tuple(ClusterId(bytes.fromhex(one)) for one in fields["ancestors"]),
+            ancestors=tuple(ClusterId(bytes.fromhex(ancestor)) for ancestor in fields["ancestors"]),
             authority=Authority(fields["certificate"].encode(), fields["key"].encode()),
         )
         is_known = fields["what"] == _KIND and identity.ancestors

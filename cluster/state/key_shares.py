@@ -52,19 +52,20 @@ def choose_threshold(data_shards: int) -> int:
 
 
 def _split(key: bytes, threshold: int, count: int, family: str) -> list[_Share]:
-    first, second = (Shamir.split(threshold, count, key[half], ssss=False) for half in _HALVES)
+    heads, tails = (Shamir.split(threshold, count, key[half], ssss=False) for half in _HALVES)
     return [
-        _Share(family=family, threshold=threshold, number=number, share=one + other).with_checksum()
-        for (number, one), (_, other) in zip(first, second, strict=True)
+        _Share(family=family, threshold=threshold, number=number, share=head + tail).with_checksum()
+        for (number, head), (_, tail) in zip(heads, tails, strict=True)
     ]
 
 
-def _combine(found: Sequence[_Share | None]) -> list[bytes]:
+def _combine(stored_shares: Sequence[_Share | None]) -> list[bytes]:
     """Returns the key of each family that has enough shares."""
     families: dict[tuple[str, int], dict[int, bytes]] = {}
-    for one in found:
-        if one is not None:
-            families.setdefault((one.family, one.threshold), {})[one.number] = one.share
+    for stored in stored_shares:
+        if stored is not None:
+            by_number = families.setdefault((stored.family, stored.threshold), {})
+            by_number[stored.number] = stored.share
     keys = []
     for (_, threshold), shares in families.items():
         if len(shares) >= threshold:
@@ -77,9 +78,9 @@ def _combine(found: Sequence[_Share | None]) -> list[bytes]:
 def _read(directory: Path, name: str = KEY_SHARE_FILE) -> _Share | None:
     """Returns the share of a drive, or None if it is corrupt. Raises OSError."""
     with suppress(msgspec.DecodeError, UnicodeDecodeError):
-        found = msgspec.json.decode((directory / name).read_bytes(), type=_Share)
-        if found == found.with_checksum():
-            return found
+        share = msgspec.json.decode((directory / name).read_bytes(), type=_Share)
+        if share == share.with_checksum():
+            return share
     return None
 
 
@@ -151,12 +152,14 @@ class KeyShares(msgspec.Struct, frozen=True):
         if len(directories) < threshold:
             return True
         current, staged = await _read_all(directories)
-        splits = {(one.family, one.threshold) for one in current if one}
+        splits = {(share.family, share.threshold) for share in current if share}
         is_uniform = all(current) and [needed for _, needed in splits] == [threshold]
         if any(staged):
             # The staged shares of an interrupted commit may be needed, and are about to be overwritten.
             pairs = zip(directories, staged, strict=True)
-            late = [path for path, one in pairs if one and (one.family, one.threshold) in splits]
+            late = [
+                path for path, share in pairs if share and (share.family, share.threshold) in splits
+            ]
             await on_all_drives(late, _commit)
         elif is_uniform and key in await trio.to_thread.run_sync(_combine, current):
             return True

@@ -13,6 +13,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import crc32c
 import msgspec
@@ -46,16 +47,28 @@ class FileDamage(msgspec.Struct, frozen=True):
     obstacle: str = ""
 
 
+class _Copy(NamedTuple):
+    """The content of a file's copy, and the stamp that the file had when the copy was made."""
+
+    stamp: bytes
+    data: bytes
+
+
 def read_mirrored(path: Path) -> bytes:
     """Returns the content of a file, or that of its copy if the file is damaged. It writes nothing."""
     try:
         stamp, data = _read(path)
     except OSError as error:
-        if not is_disk_error(error) or (copy := _find_copy(path)) is None:
+        copy = _find_copy(path) if is_disk_error(error) else None
+        if copy is None:
             raise
-        return copy[1]
+        return copy.data
     copy = _find_copy(path)
-    return copy[1] if copy and (copy[0] == stamp or _is_garbage(path, data)) else data
+    if copy is None:
+        return data
+    # If the stamp is the same, nobody has written the file since, so any difference is damage.
+    prefers_copy = copy.stamp == stamp or _is_garbage(path, data)
+    return copy.data if prefers_copy else data
 
 
 def write_mirrored(path: Path, data: bytes) -> None:
@@ -95,7 +108,7 @@ def scrub_mirrored(state: Path) -> list[FileDamage]:
             return []
         for scratch in (state / MIRROR).glob("*.new"):
             scratch.unlink()
-        names = {entry.name for one in (state, state / MIRROR) for entry in one.iterdir()}
+        names = {file.name for directory in (state, state / MIRROR) for file in directory.iterdir()}
         return [
             damage
             for name in sorted(filter(_MIRRORED.fullmatch, names))
@@ -104,12 +117,13 @@ def scrub_mirrored(state: Path) -> list[FileDamage]:
 
 
 def _scrub(path: Path) -> list[FileDamage]:
-    copy = _copy_of(path)
+    """Verifies and repairs one file and its copy, and returns the damage that it has met."""
+    copy_path = _copy_of(path)
     errors = dict[Path, str]()
     obstacle = ""
     try:
         if not _is_own(path):
-            _remove(copy)
+            _remove(copy_path)
             return []
         # The page cache is asked first, because it may have what the medium has lost.
         stamp = _stamp(path.stat())
@@ -119,18 +133,29 @@ def _scrub(path: Path) -> list[FileDamage]:
             return []  # an operator is replacing it
         if _is_garbage(path, data):
             return [FileDamage(path, _WRONG_BYTES, "it has no intact copy")]
-        packed, copy_error = _read_medium(copy) if copy.exists() else (None, "")
-        if packed is not None and _unpack(packed, path) is None:
-            errors[copy] = copy_error or _WRONG_BYTES
+        copy, copy_error = _verify_copy(path)
+        if copy_error:
+            errors[copy_path] = copy_error
         if error or stored != data:
             errors[path] = error or _WRONG_BYTES
             write_private(path, data)
-        if errors or _unpack(packed or b"", path) != (stamp, data):
+        if errors or copy != _Copy(stamp, data):
             _write_copy(path, data)
     except OSError as failure:
         obstacle = failure.strerror or str(failure)
         errors = errors or {path: "it has no verified copy"}
-    return [FileDamage(one, text, obstacle) for one, text in errors.items()]
+    return [FileDamage(damaged, text, obstacle) for damaged, text in errors.items()]
+
+
+def _verify_copy(path: Path) -> tuple[_Copy | None, str]:
+    """Reads the copy of a file from the medium. Returns it, or None and its damage. A missing copy is no damage."""
+    if not _copy_of(path).exists():
+        return None, ""
+    packed, error = _read_medium(_copy_of(path))
+    copy = _unpack(packed, path)
+    if copy is None:
+        return None, error or _WRONG_BYTES
+    return copy, ""
 
 
 def _is_own(path: Path) -> bool:
@@ -156,7 +181,7 @@ def _copy_of(path: Path) -> Path:
     return path.parent / MIRROR / path.name
 
 
-def _find_copy(path: Path) -> tuple[bytes, bytes] | None:
+def _find_copy(path: Path) -> _Copy | None:
     with suppress(OSError):
         return _unpack(_copy_of(path).read_bytes(), path) if _is_own(path) else None
     return None
@@ -176,11 +201,12 @@ def _write_copy(path: Path, data: bytes) -> None:
     give_to_owner_of(copy.parent.stat(), copy)  # as in `sudo storectl cluster backup`
 
 
-def _unpack(packed: bytes, path: Path) -> tuple[bytes, bytes] | None:
-    """Returns the stamp and the content in the copy of a file, or None if the copy is damaged."""
+def _unpack(packed: bytes, path: Path) -> _Copy | None:
+    """Decodes the copy of a file, or returns None if the copy is damaged."""
     body = packed[_CRC_BYTES:]
-    is_intact = packed[:_CRC_BYTES] == _checksum(body, path)
-    return (body[: _STAMP.size], body[_STAMP.size :]) if is_intact else None
+    if packed[:_CRC_BYTES] != _checksum(body, path):
+        return None
+    return _Copy(body[: _STAMP.size], body[_STAMP.size :])
 
 
 def _checksum(body: bytes, path: Path) -> bytes:

@@ -12,7 +12,8 @@ def require_own_directory(path: Path) -> None:
     A directory of root suffices if it is writable, as a volume with the `fsGroup` of a pod is. Root can use any file.
     """
     owner = path.stat().st_uid
-    if owner != os.geteuid() and not (owner == 0 and os.access(path, os.W_OK)):
+    is_usable = owner == os.geteuid() or (owner == 0 and os.access(path, os.W_OK))
+    if not is_usable:
         raise ConfigError(
             f"{path} belongs to user {owner}, who could not use the files that this command writes: run it as "
             "that user"

@@ -58,7 +58,8 @@ def move_state(old: Path, new: Path) -> None:
     Both paths must be absolute and free of symbolic links. Raises ConfigError before anything is changed, and OSError.
     """
     is_resumed = _read_mark(new / _INCOMPLETE_FILE) == old
-    if not (is_resumed and _read_mark(old / MOVED_FILE) == new):
+    is_copied = is_resumed and _read_mark(old / MOVED_FILE) == new
+    if not is_copied:
         _check(old, new, is_resumed=is_resumed)
         _copy_state(old, new)
         _write_mark(old / MOVED_FILE, new)
@@ -70,7 +71,8 @@ def refuse_moved(state: Path) -> None:
     """Raises ConfigError if the state directory has been moved away, or has not arrived completely."""
     target = _read_mark(state / MOVED_FILE)
     new = target or state
-    if old := _read_mark(new / _INCOMPLETE_FILE):
+    old = _read_mark(new / _INCOMPLETE_FILE)
+    if old:
         command = shlex.join(["storectl", "node", "move-state", str(new), "--state", str(old)])
         raise ConfigError(f"the move of the state directory was interrupted: run `{command}` again")
     if target:

@@ -126,14 +126,15 @@ def describe_exposure(path: Path) -> str:
     secrets to a service.
     """
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return ""
-    is_own_group = found.st_gid in {os.getegid(), *os.getgroups()}
-    if not found.st_mode & (stat.S_IROTH if is_own_group else stat.S_IROTH | stat.S_IRGRP):
+    is_own_group = status.st_gid in {os.getegid(), *os.getgroups()}
+    exposing = stat.S_IROTH if is_own_group else stat.S_IROTH | stat.S_IRGRP
+    if not status.st_mode & exposing:
         return ""
     return (
-        f"other users can read the secret in {path} (mode {stat.S_IMODE(found.st_mode):04o}). "
+        f"other users can read the secret in {path} (mode {stat.S_IMODE(status.st_mode):04o}). "
         "Change its mode to 0600, or to 0440 with a group of this process if it is a mounted secret"
     )
 
