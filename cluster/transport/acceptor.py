@@ -106,9 +106,8 @@ class PeerAcceptor:
                 await link.wait_established()
             if link.is_established:
                 with trio.move_on_after(MAX_GREETING_SECONDS):
-                    hello, holder = await self._answer_greeting(
-                        link, self._identify(link.core.peer_certificate), link.address[0]
-                    )
+                    verified = self._identify(link.core.peer_certificate)
+                    hello, holder = await self._answer_greeting(link, verified, link.address[0])
         except _CLIENT_ERRORS as error:
             link.close(str(error))
         if hello is None:
@@ -133,14 +132,14 @@ class PeerAcceptor:
         protocol = hello = holder = None
         with _in_slot(self._handshakes, host, MAX_GREETING_SECONDS):
             async with move_on_after_waiting(GREETING_SECONDS):  # the client may be a stranger
-                if self.gateways and await announces_dedicated(tcp) and self._hand_over(tcp):
+                is_for_gateway = self.gateways and await announces_dedicated(tcp)
+                if is_for_gateway and self._hand_over(tcp):
                     return
                 await stream.do_handshake()
                 protocol = stream.protocol
             if protocol == PEER_ALPN:
-                hello, holder = await self._answer_greeting(
-                    stream, self._identify(stream.peer_certificate), host
-                )
+                verified = self._identify(stream.peer_certificate)
+                hello, holder = await self._answer_greeting(stream, verified, host)
         if hello is not None and hello.is_dedicated:
             self._dedicated += 1
             try:
@@ -155,6 +154,7 @@ class PeerAcceptor:
                 await serve_joining(stream, self._keyring.credentials.issuer, self.join_handler)
 
     def _hand_over(self, tcp: trio.SocketStream) -> bool:
+        """Passes the connection to the next gateway that can take it, and returns whether there was one."""
         self.gateways.rotate()
         return any(gateway.send(tcp) for gateway in self.gateways)
 
@@ -203,7 +203,8 @@ class PeerAcceptor:
         A dedicated connection is exempt, because it lasts only as long as the client's connection for shards.
         """
         judge = self.judge
-        if judge is None or not judge.is_on or hello.is_dedicated or hello.question is not None:
+        is_exempt = hello.is_dedicated or hello.question is not None
+        if judge is None or not judge.is_on or is_exempt:
             return None
         if isinstance(stream, QuicLink):
             stream.max_greeting += CLAIMS.max_bytes

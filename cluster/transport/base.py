@@ -135,10 +135,12 @@ def fill_buffers(buffers: list[memoryview], data: memoryview) -> memoryview:
     """Copies `data` into `buffers`, last one first, and removes what is filled. Returns the rest of `data`."""
     while buffers and len(buffers[-1]) <= len(data):
         buffer = buffers.pop()
-        buffer[:], data = data[: len(buffer)], data[len(buffer) :]
+        buffer[:] = data[: len(buffer)]
+        data = data[len(buffer) :]
     if buffers:
         buffers[-1][: len(data)] = data
-        buffers[-1], data = buffers[-1][len(data) :], memoryview(b"")
+        buffers[-1] = buffers[-1][len(data) :]
+        return memoryview(b"")
     return data
 
 

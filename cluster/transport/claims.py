@@ -18,7 +18,7 @@ from cluster.base.wire import Bytes16, StrictCodec, Text, Uint63, Wire, WireErro
 from cluster.transport.base import PeerDownError
 from cluster.transport.greeting import answer, receive_exactly
 
-# A version that knows no claims takes this answer for a refusal, and logs it.
+# The client recognizes a challenge by this exact text in the place of a refusal, so the text must never change.
 MUST_CLAIM = "the cluster is at a feature level at which it has to answer a challenge"
 A_COPY = "it is a copy"  # the beginning of every refusal of a copy
 _CHALLENGE = struct.Struct(">Q")

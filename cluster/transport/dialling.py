@@ -61,12 +61,12 @@ class Dialler:
         self._timeouts: dict[NodeId, float] = {}  # of peers whose last handshake took too long
         # For each address at which a member has answered, the result of its last lookup.
         self._numeric_addresses: dict[str, str] = {}
-        self._protocols: list[tuple[Medium, _Dial]] = []
+        self._protocols: dict[Medium, _Dial] = {}
         if prefer != "tcp":
-            self._protocols.append((Medium.QUIC, self._dial_quic))
+            self._protocols[Medium.QUIC] = self._dial_quic
         self.may_use_tcp = prefer != "quic"
         if self.may_use_tcp:
-            self._protocols.append((Medium.TCP, self._dial_tcp))
+            self._protocols[Medium.TCP] = self._dial_tcp
 
     async def dial(
         self,
@@ -82,13 +82,15 @@ class Dialler:
         A handshake that times out doubles the time for the next call, so that even a very slow peer completes one.
         """
         hello = Hello(self._keyring.name, peer, traffic, self._gateway)
-        protocols = [one for one in self._protocols if one[0] is PREFERRED_MEDIUM[traffic]]
+        preferred = PREFERRED_MEDIUM[traffic]
+        media = [preferred] if preferred in self._protocols else []
         if may_fall_back:
-            protocols += [one for one in self._protocols if one not in protocols]
+            media += [medium for medium in self._protocols if medium is not preferred]
         errors = []
         is_certain = False
         seconds = self._timeouts.pop(peer, GREETING_SECONDS)
-        for medium, dial in protocols:
+        for medium in media:
+            dial = self._protocols[medium]
             try:
                 async with move_on_after_waiting(seconds):
                     return await dial(hello, address, on_stream), medium
@@ -103,7 +105,8 @@ class Dialler:
             # mypy does not know that the timeout can end its block.
             errors.append(f"{medium.value}: no handshake in {seconds:.0f} s")  # type: ignore[unreachable]
             self._timeouts[peer] = min(2 * seconds, MAX_GREETING_SECONDS)
-        raise (PeerDownError if is_certain else NoAnswerError)("; ".join(errors))
+        kind = PeerDownError if is_certain else NoAnswerError
+        raise kind("; ".join(errors))
 
     def reset_timeout(self, peer: NodeId) -> None:
         """Forgets the handshakes that have timed out, because the peer is down rather than slow."""
@@ -117,7 +120,8 @@ class Dialler:
         # Uploads wait for this connection, so it goes to the address that the last lookup has given.
         numeric = self._numeric_addresses.get(address, address)
         with trio.move_on_after(MAX_GREETING_SECONDS), suppress(PeerDownError):
-            return DedicatedStream(*await self._connect_tcp(hello, address, via=numeric), on_end)
+            tcp, tls = await self._connect_tcp(hello, address, via=numeric)
+            return DedicatedStream(tcp, tls, on_end)
         self._numeric_addresses.pop(address, None)
         return None
 
@@ -144,8 +148,8 @@ class Dialler:
         return ""
 
     async def _dial_tcp(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
-        pipe = SocketPipe(*await self._connect_tcp(hello, address))
-        return MuxLink(pipe, on_stream, dialled=True)
+        tcp, tls = await self._connect_tcp(hello, address)
+        return MuxLink(SocketPipe(tcp, tls), on_stream, dialled=True)
 
     async def _connect_tcp(
         self, hello: Hello, address: str, make_claim: MakeClaim | None = None, *, via: str = ""
@@ -255,6 +259,6 @@ async def _closing_on_error(stream: Stream) -> AsyncIterator[None]:
 def split_address(address: str) -> tuple[str, int]:
     """Parses `host:port`, where an IPv6 host is in brackets. Raises PeerDownError if the address is malformed."""
     host, colon, port = address.rpartition(":")
-    if not colon or not port.isdecimal() or int(port) >> 16:
+    if not colon or not port.isdecimal() or int(port) > 65535:
         raise PeerDownError(f"{address!r} is not an address of the form host:port")
     return host.removeprefix("[").removesuffix("]"), int(port)

@@ -47,16 +47,15 @@ class Hello(msgspec.Struct, frozen=True):
 
     def pack(self) -> bytes:
         """Encodes the Hello."""
-        name = self.caller
-        traffic = _TRAFFIC_CODES[self.traffic, self.is_dedicated]
+        if self.question is None:
+            code = _TRAFFIC_CODES[self.traffic, self.is_dedicated]
+            last_field = self.gateway
+        else:
+            code = _QUESTION
+            last_field = self.question
+        caller = self.caller
         return _HELLO.pack(
-            _MAGIC,
-            _VERSION,
-            traffic if self.question is None else _QUESTION,
-            name.cluster,
-            name.node,
-            self.called,
-            self.gateway if self.question is None else self.question,
+            _MAGIC, _VERSION, code, caller.cluster, caller.node, self.called, last_field
         )
 
 
@@ -95,7 +94,8 @@ async def send_hello(stream: Stream, hello: Hello) -> HelloAnswer:
 async def receive_answer(stream: ReceiveStream) -> HelloAnswer:
     """Receives the server's answer."""
     wall_ms, length = _ANSWER.unpack(await receive_exactly(stream, _ANSWER.size))
-    return HelloAnswer(wall_ms, (await receive_exactly(stream, length)).decode(errors="replace"))
+    refusal = await receive_exactly(stream, length)
+    return HelloAnswer(wall_ms, refusal.decode(errors="replace"))
 
 
 async def read_hello(stream: ReceiveStream) -> Hello:

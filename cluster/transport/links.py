@@ -113,7 +113,7 @@ class Links:
             self._displace(entry.peer, entry.holder)
         entries = self._entries.setdefault(entry.key, [])
         entries.insert(0, entry)
-        entries.sort(key=lambda one: (one.is_fallback, one.dialler))
+        entries.sort(key=lambda other: (other.is_fallback, other.dialler))
 
     def _displace(self, peer: NodeId, holder: Claimant) -> None:
         """Closes the connections of any other process that has been accepted as this peer (I30)."""
@@ -157,7 +157,8 @@ class Links:
         """
         alive_at = -math.inf
         for traffic in Traffic:
-            if (link := self.find((peer, traffic))) is not None:
+            link = self.find((peer, traffic))
+            if link is not None:
                 alive_at = max(alive_at, link.poll_progress(now))
                 if not self._is_gateway:
                     link.ping()
@@ -180,33 +181,47 @@ class Links:
         """
         idle: dict[NodeId, list[LinkEntry]] = {}
         for entry in self:
-            link = entry.link
-            is_superseded = not entry.gateway and link is not self.find((entry.peer, entry.traffic))
-            if is_superseded:
-                link.supersede()
-            is_redundant = is_superseded and not link.open_streams and entry.dialler == self._me
-            entry.unused_sweeps = entry.unused_sweeps + 1 if is_redundant else 0
+            self._note_redundancy(entry)
             if entry.silent_sweeps and entry.has_answered(now):
-                entry.silent_sweeps = entry.overtaken_sweeps = 0
+                entry.silent_sweeps = 0
+                entry.overtaken_sweeps = 0
+            is_quiet = now - entry.link.heard_at >= self._keepalive_seconds
             if not self._is_member(entry.peer):
-                link.close(f"node {entry.peer} {NOT_A_MEMBER}")
+                entry.link.close(f"node {entry.peer} {NOT_A_MEMBER}")
             elif entry.unused_sweeps > _REDUNDANT_SWEEPS:
-                link.close("there is another connection")
-            elif entry.silent_sweeps or now - link.heard_at >= self._keepalive_seconds:
-                is_of_gateway = entry.gateway or self._is_gateway
-                if not is_of_gateway or link.open_streams or entry.silent_sweeps:
-                    self._keep_alive(entry, now)
-                elif entry.gateway:
-                    idle.setdefault(entry.peer, []).append(entry)
+                entry.link.close("there is another connection")
+            elif entry.silent_sweeps or (is_quiet and self._needs_own_keepalive(entry)):
+                self._keep_alive(entry, now)
+            elif is_quiet and entry.gateway:
+                idle.setdefault(entry.peer, []).append(entry)
         for entries in idle.values():
-            self._keep_alive(min(entries, key=lambda one: one.link.heard_at), now)
+            self._keep_alive(min(entries, key=lambda entry: entry.link.heard_at), now)
         self._swept_at = now
 
+    def _note_redundancy(self, entry: LinkEntry) -> None:
+        """Counts the sweeps for which a connection has been replaced and unused. Only its dialler closes it."""
+        link = entry.link
+        is_superseded = not entry.gateway and link is not self.find((entry.peer, entry.traffic))
+        if is_superseded:
+            link.supersede()
+        if is_superseded and not link.open_streams and entry.dialler == self._me:
+            entry.unused_sweeps += 1
+        else:
+            entry.unused_sweeps = 0
+
+    def _needs_own_keepalive(self, entry: LinkEntry) -> bool:
+        """Returns whether a quiet connection is pinged at once, which it is unless it is an idle one of a gateway."""
+        is_of_gateway = entry.gateway or self._is_gateway
+        return not is_of_gateway or entry.link.open_streams > 0
+
     def _keep_alive(self, entry: LinkEntry, now: float) -> None:
+        """Pings a silent connection, or closes it if it has been silent for too long."""
+        # Shards can keep a TCP connection silent for long. QUIC has no resets that would reveal a lost connection.
+        must_keep_up = entry.traffic is Traffic.CALLS or entry.medium is Medium.QUIC
         if not entry.silent_sweeps:
             entry.pinged_at = now
-        elif entry.traffic is Traffic.CALLS or entry.medium is Medium.QUIC:  # which has no resets
-            entry.overtaken_sweeps += self._is_overtaken(entry)
+        elif must_keep_up and self._is_overtaken(entry):
+            entry.overtaken_sweeps += 1
         entry.silent_sweeps += 1
         if entry.silent_sweeps > _SILENT_SWEEPS or entry.overtaken_sweeps >= _LOST_SWEEPS:
             entry.link.close("the connection has timed out")

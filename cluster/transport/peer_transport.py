@@ -57,13 +57,13 @@ class _Dial:
     link: MuxLink | None = None
     error: PeerDownError = attrs.field(factory=lambda: PeerDownError("the node is stopping"))
 
-    def finish(self, found: MuxLink | PeerDownError) -> None:
+    def finish(self, result: MuxLink | PeerDownError) -> None:
         if self.done.is_set():
             return
-        if isinstance(found, PeerDownError):
-            self.error = found
+        if isinstance(result, PeerDownError):
+            self.error = result
         else:
-            self.link = found
+            self.link = result
         self.done.set()
 
 
@@ -205,16 +205,17 @@ class PeerTransport:
         return dial.link
 
     async def _run_dial(self, key: Key) -> None:
+        peer, traffic = key
         dial = self._dials[key]
         entry = None
         try:
-            entry = await self._connect(*key, self._peers.address_of(key[0]))
+            entry = await self._connect(peer, traffic, self._peers.address_of(peer))
             dial.finish(entry.link)
         except PeerDownError as error:
             dial.finish(error)
-            if key[0] not in self._searching:
-                self._searching.add(key[0])
-                self._background.start_soon(self._try_alternatives, key[0])
+            if peer not in self._searching:
+                self._searching.add(peer)
+                self._background.start_soon(self._try_alternatives, peer)
         finally:
             del self._dials[key]
             dial.done.set()
@@ -478,9 +479,11 @@ async def open_peer_transport(
     if not is_gateway:  # the storage process has checked the same installation
         check_quic(credentials)
     keyring = Keyring(credentials, runtime.wall_ms, peers)
-    with closing(await open_sockets(listen) if listen else NetworkSockets([], [])) as sockets:
+    sockets = await open_sockets(listen) if listen else NetworkSockets([], [])
+    with closing(sockets):
         async with trio.open_nursery() as nursery:
-            gateway = runtime.rng.getrandbits(64) | 1 if is_gateway else 0
+            # The id of a gateway is odd, so that it is never 0, which stands for a storage process.
+            gateway = (runtime.rng.getrandbits(64) | 1) if is_gateway else 0
             transport = PeerTransport(
                 keyring, nursery, runtime.emit, peers, prefer, gateway, timeout_seconds
             )

@@ -39,7 +39,7 @@ class FairSlots(Generic[_Holder]):
     def acquire(self, host: str, holder: _Holder) -> None:
         """Takes a slot for a client that `admits` has just allowed."""
         if len(self) >= self._total:
-            victim = max(self._groups, key=lambda one: self._held[self._groups[one]])
+            victim = max(self._groups, key=lambda other: self._held[self._groups[other]])
             self.release(victim)
             self._evict(victim)
         group = self._groups[holder] = address_group(host)

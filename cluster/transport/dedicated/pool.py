@@ -67,7 +67,7 @@ class DedicatedPool:
     def begin_dial(self, node: NodeId) -> bool:
         """Returns whether the limits allow another connection to the peer. If so, `end_dial` must follow."""
         peer = self._peers.setdefault(node, _Peer())
-        total = sum(len(one.streams) + one.dials for one in self._peers.values())
+        total = sum(len(other.streams) + other.dials for other in self._peers.values())
         is_full = total >= MAX_DIALLED or len(peer.streams) + peer.dials >= MAX_PER_PEER
         if is_full or peer.dials >= MAX_DIALS or trio.current_time() < peer.retry_at:
             return False
@@ -116,12 +116,13 @@ class DedicatedPool:
             peer.streams = {stream for stream in peer.streams if not stream.broken}
             peer.idle = [stream for stream in peer.idle if not stream.broken]
         for stream, process in self.accepted.items():
+            reason = "" if self._is_gateway else why_unlinked(*process)
             # Normally the dialling side closes first, so that it never starts an RPC on a closing connection.
-            _expire(
-                stream, "" if self._is_gateway else why_unlinked(*process), now - 3 * IDLE_SECONDS
-            )
+            _expire(stream, reason, now - 3 * IDLE_SECONDS)
 
 
 def _expire(stream: DedicatedStream, reason: str, used_since: float) -> None:
-    if reason or (not stream.is_in_use and stream.idle_since < used_since):
-        stream.disconnect(reason or "the connection is idle")
+    if reason:
+        stream.disconnect(reason)
+    elif not stream.is_in_use and stream.idle_since < used_since:
+        stream.disconnect("the connection is idle")

@@ -82,13 +82,18 @@ class DedicatedStream(CallStream):
     async def send_pieces(self, pieces: Sequence[Blob], *, close: bool = False) -> None:
         """See CallStream. After an error, what the peer has sent can still be received."""
         self._check_open()
-        is_kept, self._is_kept = self._is_kept, False  # an interrupted message ends the connection
+        is_kept = self._is_kept
+        self._is_kept = False  # an interrupted message ends the connection
         try:
             for number, piece in enumerate(pieces, 1):
                 self._tls.write(piece)
                 if self._outgoing.pending >= _PIECE_BYTES or number == len(pieces):
                     unsent = memoryview(self._outgoing.read())
-                    while unsent := unsent[self._write(unsent) :]:
+                    while True:
+                        written = self._write(unsent)
+                        unsent = unsent[written:]
+                        if not unsent:
+                            break
                         await trio.lowlevel.wait_writable(self._socket)
         except (OSError, trio.ClosedResourceError) as error:
             raise self._lost(error) from error
@@ -141,12 +146,12 @@ class DedicatedStream(CallStream):
                     # The type stubs do not know that read() returns a count when it is given a buffer.
                     count: int = read(RECORD_BYTES, buffer)  # type: ignore[assignment]
                 except ssl.SSLWantReadError:
-                    count = -1
+                    count = -1  # the next record is incomplete
                 except ssl.SSLError as error:
                     raise self._lost(error) from error
                 if count > 0:
                     buffer = buffer[count:]
-                    left = left - count
+                    left -= count
                     held = 0
                 elif count < 0:
                     await self._receive_records(wait=False, expected=left - held)

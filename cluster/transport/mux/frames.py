@@ -83,7 +83,7 @@ class _Numbering:
         while True:
             number = self.next
             self.next = (self.next + 2) % _NUMBERS
-            if number % _HALF < 2:
+            if number % _HALF < 2:  # this is the first number of a half
                 self._skipped = self._lingering
                 self._lingering = frozenset(open_streams)
             if number != _LINK and number not in self._skipped:
@@ -106,7 +106,7 @@ class Mux:
         self._link = _Flow(LINK_WINDOW, LINK_WINDOW)
         self._ours = self._theirs = 0  # open streams, by the side that opened them
         self._partial = b""  # an incomplete header or control frame
-        # the remaining length and the stream of a partial DATA frame
+        # The remaining length and the stream of a DATA frame that has arrived in part.
         self._data_left = 0
         self._data_stream = 0
 
@@ -212,35 +212,35 @@ class Mux:
         The payload of a DATA frame is not buffered: each fragment is yielded as a frame of its own.
         """
         data = self._partial + data_untrusted
-        at = 0
+        offset = 0
         view = memoryview(data)
         size = len(data)
-        while at < size:
+        while offset < size:
             if self._data_left:
                 kind = Kind.DATA
                 stream = self._data_stream
-                end = min(size, at + self._data_left)
-                self._data_left -= end - at
-            elif size - at < MUX_HEADER_BYTES:
+                end = min(size, offset + self._data_left)
+                self._data_left -= end - offset
+            elif size - offset < MUX_HEADER_BYTES:
                 break
             else:
-                word, stream = _HEADER.unpack_from(data, at)
+                word, stream = _HEADER.unpack_from(data, offset)
                 kind, length = _check_header(word, stream)
-                at += MUX_HEADER_BYTES
+                offset += MUX_HEADER_BYTES
                 if kind is Kind.DATA:
                     self._data_left = length
                     self._data_stream = stream
                     continue
-                end = at + length
+                end = offset + length
                 if end > size:
-                    at -= MUX_HEADER_BYTES
+                    offset -= MUX_HEADER_BYTES
                     break
             # Small payloads are copied, because a view would keep all of `data` in memory.
-            payload = view[at:end] if end - at > size // 2 else data[at:end]
-            at = end
+            payload = view[offset:end] if end - offset > size // 2 else data[offset:end]
+            offset = end
             if self._apply_frame(kind, stream, payload):
                 yield Frame(kind, stream, payload)
-        self._partial = data[at:]
+        self._partial = data[offset:]
 
     def _apply_frame(self, kind: Kind, stream: int, payload: bytes | memoryview) -> bool:
         """Applies a frame to the state. Returns False for a frame that was in flight when we closed its stream."""
@@ -261,9 +261,8 @@ class Mux:
         if flow is None:
             if stream > self._highest[stream & 1]:
                 raise MuxError(f"stream {stream} was never opened")
-            self._return_credit(
-                self._link, _LINK, len(payload) if kind is Kind.DATA else 0, LINK_WINDOW
-            )
+            if kind is Kind.DATA:  # nobody will read these bytes
+                self._return_credit(self._link, _LINK, len(payload), LINK_WINDOW)
             return False
         self._apply_stream_frame(kind, stream, flow, payload)
         return True
@@ -283,7 +282,8 @@ class Mux:
             self._remove_stream(stream)
 
     def _accept(self, stream: int) -> None:
-        is_next = stream > self._latest or stream < _HALF <= self._latest
+        has_wrapped = stream < _HALF <= self._latest
+        is_next = stream > self._latest or has_wrapped
         if self._is_ours(stream) or not is_next or stream in self._flows:
             raise MuxError(f"stream {stream} may not be opened by the peer")
         if self._theirs >= self._max_streams:
@@ -307,7 +307,7 @@ def _check_header(word: int, stream: int) -> tuple[Kind, int]:
     if not is_valid:
         raise MuxError(f"a {kind.name} of {length} bytes is invalid")
     is_link_frame = kind in {Kind.PING, Kind.PONG} or (kind is Kind.CREDIT and stream == _LINK)
-    if is_link_frame is not (stream == _LINK):
+    if is_link_frame != (stream == _LINK):
         raise MuxError(f"a {kind.name} of stream {stream} is invalid")
     return kind, length
 

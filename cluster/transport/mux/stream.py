@@ -83,7 +83,7 @@ class PeerStream(CallStream, HalfCloseableStream):
         self.broken = ""  # why the stream was aborted; empty if it was not
         self.peer_has_ended = False
         self.has_ended = False
-        self.peer_stopped_reading = False  # the peer has stopped reading
+        self.peer_stopped_reading = False
         self.is_closed = False
         self._is_sending = self._is_receiving = False
         self._sender = Waiter()
@@ -138,12 +138,12 @@ class PeerStream(CallStream, HalfCloseableStream):
         try:
             self._check_sender()
             view = memoryview(data).cast("B")
-            at = 0
-            while at < len(view):
+            sent = 0
+            while sent < len(view):
                 capacity = self._carrier.capacity(self)
                 if capacity > 0:
-                    self._carrier.send(self, view[at : at + capacity], end=False)
-                    at += capacity
+                    self._carrier.send(self, view[sent : sent + capacity], end=False)
+                    sent += capacity
                 else:
                     await self._sender.sleep()
                 self._check_sender()

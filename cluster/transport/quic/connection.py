@@ -70,7 +70,7 @@ class MutualTlsConnection(QuicConnection):
         """
         if not self.is_closing():
             return None
-        return (self._close_event and self._close_event.reason_phrase) or ""
+        return "" if self._close_event is None else self._close_event.reason_phrase
 
     @property
     def buffered(self) -> int:

@@ -70,7 +70,7 @@ async def dial_quic(
 async def find_path(host: str, port: int) -> ProbedPath:
     """Probes all addresses of the host concurrently, and returns the first that answers. Raises PeerDownError."""
     try:
-        found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+        addresses = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     except OSError as error:
         kind = NoAnswerError if is_temporary_lookup_failure(error) else PeerDownError
         raise kind(f"{host}:{port}: {error}") from error
@@ -97,7 +97,7 @@ async def find_path(host: str, port: int) -> ProbedPath:
 
     try:
         async with trio.open_nursery() as nursery:
-            for family, *_, address in found[:_MAX_ADDRESSES]:
+            for family, *_, address in addresses[:_MAX_ADDRESSES]:
                 peer = str(address[0]), int(address[1])
                 nursery.start_soon(probe, family, peer, nursery.cancel_scope)
     except BaseException:

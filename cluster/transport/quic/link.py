@@ -39,7 +39,7 @@ class QuicLink(Stream):
         self.timer: float | None = None  # when `handle_timer` is to be called
         self.is_established = False  # the handshake is complete
         self.reason = ""  # why the connection has ended; empty while it is open
-        # called with each new local connection id
+        # This is called with each new local connection id.
         self.on_id: Callable[[bytes], None] | None = None
         self._flush = flush
         self._has_failed = False  # aioquic has raised an error, and is not used any more
@@ -195,7 +195,9 @@ class QuicLink(Stream):
         self.timer = None
         if not self._has_failed:
             with self._isolated():
-                datagrams, self.timer = self.core.datagrams_to_send(now), self.core.get_timer()
+                pending = self.core.datagrams_to_send(now)
+                self.timer = self.core.get_timer()
+                datagrams = pending  # nothing is sent if either call has failed
         if datagrams:
             self._unacknowledged = 0
         if self._written:
@@ -221,7 +223,8 @@ class QuicLink(Stream):
         while (event := self.core.next_event()) is not None:
             self._unreachable_at = None
             self._handle_event(event, arrived)
-        if data := b"".join(arrived):
+        data = b"".join(arrived)
+        if data:
             self._total_received += len(data)
             self._deliver(data)
         reason = self.core.end_reason

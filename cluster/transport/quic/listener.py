@@ -13,6 +13,8 @@ from cluster.transport.slots import MAX_HANDSHAKES, FairSlots
 from cluster.transport.tls.keyring import Keyring
 
 _ID_BYTES = 8  # of the connection ids that aioquic issues
+_LONG_HEADER_BIT = 0x80  # in the first byte of a packet
+_PACKET_TYPE_BITS = 0x30  # likewise; they are 0 in an Initial packet
 
 
 class QuicListener:
@@ -60,15 +62,16 @@ class QuicListener:
         return link if link is not None and link.address == address else None
 
     def _route(self, data_untrusted: bytes, address: Address) -> QuicLink | None:
-        """The packet formats are those of RFC 9000, sections 17.2 and 17.3."""
+        """Finds or accepts the connection of a packet by its destination id (RFC 9000, sections 17.2 and 17.3)."""
         first = data_untrusted[0]
-        if not first & 0x80:
+        if not first & _LONG_HEADER_BIT:
             return self._by_id.get(data_untrusted[1 : 1 + _ID_BYTES])
+        # A long header continues with the version (4 bytes), the length of the id (1 byte), and the id.
         if len(data_untrusted) < 7:
             return None
         destination = data_untrusted[6 : 6 + data_untrusted[5]]
         link = self._by_id.get(destination)
-        is_initial = not first & 0x30 and len(data_untrusted) >= MIN_DATAGRAM
+        is_initial = not first & _PACKET_TYPE_BITS and len(data_untrusted) >= MIN_DATAGRAM
         if link is None and is_initial and len(destination) >= _ID_BYTES:
             link = self._accept(destination, address)
         return link

@@ -47,10 +47,11 @@ class Pump:
         """Sends what a connection has queued, and schedules its next timer."""
         for data, address in link.take_datagrams(trio.current_time()):
             self.udp.send(data, address)
-        # A closed connection with nothing left to send is removed at once.
-        wake_at = -math.inf if link.reason and link.timer is None else link.timer
-        if wake_at is not None:
-            self._set_alarm(wake_at)
+        if link.timer is not None:
+            self._set_alarm(link.timer)
+        elif link.reason:
+            # A closed connection with nothing left to send is removed at once.
+            self._set_alarm(-math.inf)
         link.wake_sender()
 
     def _set_alarm(self, wake_at: float) -> None:
@@ -79,10 +80,10 @@ class Pump:
                     link.handle_timer(now)
                     link.take_events()
                     self.flush(link)
-                if link.timer is None and link.reason:
-                    router.forget(link)
-                elif link.timer is not None:
+                if link.timer is not None:
                     deadline = min(deadline, link.timer)
+                elif link.reason:
+                    router.forget(link)
             with trio.CancelScope(deadline=max(deadline, self._earliest_alarm)) as self._alarm:
                 await trio.sleep_forever()
 

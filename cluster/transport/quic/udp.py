@@ -14,6 +14,9 @@ Datagrams = list[tuple[bytes, Address]]
 BUFFER_BYTES: Final = 8 << 20  # the default of 208 KiB drops datagrams under load
 _MAX_QUEUED = 1024  # datagrams queued while the socket buffer is full; further ones are dropped
 _MAX_REPLIES = 4096
+# The IP header and the UDP header of a datagram.
+_IPV4_HEADERS_BYTES = 20 + 8
+_IPV6_HEADERS_BYTES = 40 + 8
 # Linux constants that Python's socket module lacks.
 _SO_SNDBUFFORCE = 32
 _SO_RCVBUFFORCE = 33
@@ -78,9 +81,9 @@ class UdpSocket:
     @property
     def path_limit(self) -> int:
         """The largest UDP payload that the MTU of the local route to the peer allows, in bytes."""
-        is_v6 = self._socket.family == socket.AF_INET6
-        level, option = (socket.IPPROTO_IPV6, _IPV6_MTU) if is_v6 else (socket.IPPROTO_IP, _IP_MTU)
-        return self._socket.getsockopt(level, option) - (48 if is_v6 else 28)
+        if self._socket.family == socket.AF_INET6:
+            return self._socket.getsockopt(socket.IPPROTO_IPV6, _IPV6_MTU) - _IPV6_HEADERS_BYTES
+        return self._socket.getsockopt(socket.IPPROTO_IP, _IP_MTU) - _IPV4_HEADERS_BYTES
 
     def close(self) -> None:
         """Closes the socket. Waiting tasks get trio.ClosedResourceError."""

@@ -122,7 +122,9 @@ class PeerCredentials:
         leaf = _load_certificate(self.certificate)
         now = _EPOCH + dt.timedelta(milliseconds=now_ms)
         signed = leaf.not_valid_after_utc - dt.timedelta(days=NODE_DAYS)
-        return not signed - SLACK / 2 <= now < signed + dt.timedelta(days=NODE_DAYS) * 2 / 3
+        is_from_future = now < signed - SLACK / 2
+        is_old = now >= signed + dt.timedelta(days=NODE_DAYS) * 2 / 3
+        return is_from_future or is_old
 
 
 def make_authority(cluster: ClusterId, now_ms: int) -> Authority:
@@ -291,7 +293,7 @@ def _read_name(leaf: x509.Certificate) -> PeerName:
     except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError) as error:
         raise IdentityError("the certificate names no node") from error
     match = _URI.fullmatch(uris[0]) if len(uris) == 1 else None
-    if match is None or int(match[2]) >> 32:
+    if match is None or int(match[2]) >= 1 << 32:
         raise IdentityError("the certificate names no node")
     return PeerName(ClusterId(bytes.fromhex(match[1])), NodeId(int(match[2])))
 
