@@ -48,7 +48,8 @@ class Activation(msgspec.Struct, frozen=True):
         try:
             await self._finish()
         except UnavailableError as error:
-            if node.plan.forming and len(node.layout.nodes) == 1 and isinstance(error, QuorumError):
+            is_new_single_node = node.plan.forming and len(node.layout.nodes) == 1
+            if is_new_single_node and isinstance(error, QuorumError):
                 raise
             node.set_waiting(error)
             return False
@@ -108,7 +109,7 @@ class Activation(msgspec.Struct, frozen=True):
         rebalancer lists them later on purpose.
         """
         node = self.node
-        core = self.node.core
+        core = node.core
         node.is_registering = True
         with trio.move_on_after(_REGISTER_SECONDS) as limit:
             while not (

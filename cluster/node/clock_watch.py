@@ -174,7 +174,8 @@ class ClockWatch:
                 await trio.sleep(_POLL_SECONDS)
                 self._accept_if_confirmed()
                 await self._store()
-                if (doubt := self.verdict().doubt) != logged:
+                doubt = self.verdict().doubt
+                if doubt != logged:
                     logged = doubt
                     self._runtime.emit(ClockInDoubt(doubt) if doubt else ClockTrusted())
         finally:

@@ -104,7 +104,8 @@ class Coordinator(abc.ABC):
         self.runtime = runtime
         self._transport = transport
         self._settings = settings
-        host = None if own is None else me
+        # The node whose drives this process reaches without RPC.
+        self._host = None if own is None else me
         no_drives = dict[DriveId, HostedDrive]()
         self._own = own or (lambda: no_drives)
         background = Background(nursery, runtime.emit)
@@ -114,32 +115,45 @@ class Coordinator(abc.ABC):
         self.excluded = trio.Event()
         self.addresses = addresses or AddressBook(me, lambda: layout)
         self.addresses.layout = lambda: self.layout
-        self.peers = Peers(host, lambda: self.layout, self._make_peer)
+        self._create_rpc_clients()
+        self._create_store(background, writes)
+        self.queries = QueryAnswers()
+        self.outbound = OutboundWork(lambda: self.layout)
+        self._create_access_control(background)
+
+    def _create_rpc_clients(self) -> None:
+        """Creates the components by which this process reaches other nodes and their drives."""
+        self.peers = Peers(self._host, lambda: self.layout, self._make_peer)
         self.gossip = Gossip(
             self.agreement,
             self.addresses,
             self.peers.ping_now,
             self.peers.list_suspects,
-            runtime.emit,
+            self.runtime.emit,
         )
         # One sequence for each peer, so that RPCs to others do not advance its replay window. It outlives the client.
         self._call_numbers: defaultdict[NodeId, count[int]] = defaultdict(count)
         self._identity = CallerIdentity(
-            cluster=layout.cluster,
-            node=me,
+            cluster=self.layout.cluster,
+            node=self.me,
             epoch=lambda: self.layout.epoch,
-            start=runtime.rng.getrandbits(63),
+            start=self.runtime.rng.getrandbits(63),
             on_newer=self.gossip.fetch_layout,
             on_rumors=self.gossip.receive,
-            is_gateway=own is None,
+            is_gateway=self._host is None,
             name_of=lambda node: name_of(self.layout, node),
             on_excluded=self.excluded.set,
             is_told=self._is_told,
             on_news=self._on_peer_news,
         )
         self.layout_drives = LayoutDrives(
-            host, lambda: self.layout, self._own, self.peers.node, self._make_drive
+            self._host, lambda: self.layout, self._own, self.peers.node, self._make_drive
         )
+
+    def _create_store(self, background: Background, writes: WriteCounts | None) -> None:
+        """Creates the client of the registers, and the object store on top of it."""
+        settings = self._settings
+        runtime = self.runtime
         round_seconds = (settings.registers or RegisterSettings()).round_seconds
         self.registers = RegisterClient(
             drives_of=self.layout_drives.members_of,
@@ -156,16 +170,21 @@ class Coordinator(abc.ABC):
             layout=lambda: self.layout,
             clock=self.clock,
             runtime=runtime,
-            node_id=me,
+            node_id=self.me,
             nursery=background,
             settings=settings.objects,
             writes=writes,
         )
-        self.queries = QueryAnswers()
-        self.outbound = OutboundWork(lambda: self.layout)
+
+    def _create_access_control(self, background: Background) -> None:
+        """Creates the components for the keys, the users and the sessions, which are kept in system registers."""
+        runtime = self.runtime
         self.vault = Vault()
         self.credentials = AccessKeyLookup(
-            registers=self.registers, vault=self.vault, nursery=background, settings=settings.access
+            registers=self.registers,
+            vault=self.vault,
+            nursery=background,
+            settings=self._settings.access,
         )
         self.key_encryption_keys = KeyEncryptionKeys(self.registers, self.vault, runtime)
         self.directory = Directory(
@@ -200,7 +219,9 @@ class Coordinator(abc.ABC):
     def describe_lost_quorum(self, *partitions: PartitionId) -> str:
         """Describes the first of these partitions (by default, of all) that has lost a quorum. Empty if none has."""
         layout = self.layout
-        for partition in partitions or (*(one.id for one in layout.representatives), SYSTEM):
+        if not partitions:
+            partitions = (*(partition.id for partition in layout.representatives), SYSTEM)
+        for partition in partitions:
             members = self.registers.members_of(partition)
             unable = members.unable()
             electorate = members.electorate

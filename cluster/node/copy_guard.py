@@ -134,10 +134,10 @@ class CopyGuard:
         number = self._runtime.rng.getrandbits(63) | 1
         claim = await challenge(number)
         address = self._addresses.address_of(node)
-        found = await ask(node, address, number) if address else None
-        is_at_address = found is not None and found.challenge == number
+        answer = await ask(node, address, number) if address else None
+        is_at_address = answer is not None and answer.challenge == number
         if not is_at_address:
-            self._check_newcomer(node, host, claim, seen, is_running=found is not None)
+            self._check_newcomer(node, host, claim, seen, is_running=answer is not None)
         return None if claim.is_inquiry else Claimant(claim.process, host, is_at_address)
 
     async def may_dial(self, node: NodeId, address: str, ask: AskNode) -> bool:

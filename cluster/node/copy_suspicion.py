@@ -57,12 +57,17 @@ class CopySuspicion:
         if not is_enabled:
             return
         roots = self._slots.find_open_directories() + self._slots.find_without_index()
-        found = await on_all_drives(
+        observations = await on_all_drives(
             roots, lambda root: (observe_drive(root, self._hardware), read_whereabouts(root))
         )
-        seen = {root: one for root, one in zip(roots, found, strict=True) if one is not None}
-        present = {root: now for root, (now, _) in seen.items()}
-        recorded = {root: then for root, (_, then) in seen.items() if then is not None}
+        present: dict[Path, Whereabouts] = {}
+        recorded: dict[Path, Whereabouts] = {}
+        for root, observation in zip(roots, observations, strict=True):
+            if observation is None:  # the disk fails or hangs
+                continue
+            present[root], record = observation
+            if record is not None:
+                recorded[root] = record
         known = recorded or self._infer_records(last_paths, present)
         self._core.outbound.sign_of_copy = find_move(known, present)
         if self._core.outbound.sign_of_copy and not recorded:  # this start overwrites `last_paths`

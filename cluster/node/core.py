@@ -114,23 +114,20 @@ class Core(Coordinator):
 
     def _create_guards(self) -> None:
         """Creates the components that ask the peers whether this node is a copy, and whether its clock is right."""
-        me = self.me
-        own = self._own
-        runtime = self.runtime
         self.copies = CopyGuard(
-            me,
+            self.me,
             self.addresses,
-            own,
+            self._own,
             lambda node: self.peers.node(node).watermarks,
-            runtime,
+            self.runtime,
             process=self._identity.start,
         )
         self.clock_watch = ClockWatch(
-            me,
+            self.me,
             lambda: self.layout,
             lambda node: self.peers.node(node).wall_clock,
             self.clock,
-            runtime,
+            self.runtime,
         )
 
     def _make_background_control(self, switch: BackgroundSwitch) -> BackgroundControl:
@@ -232,7 +229,7 @@ class Core(Coordinator):
         own = self._own()
         dropped = self.layout_drives.find_dropped()
         # The health of a retired drive that holds nothing does not matter.
-        idle = {one.drive for one in layout.drives if one.state == "retiring"} | dropped
+        idle = {entry.drive for entry in layout.drives if entry.state == "retiring"} | dropped
         idle -= {ref.drive for ref in layout.all_drives()} - dropped
         listed = (entry.ref for entry in layout.drives if entry.drive not in idle)
         drives = list(map(self.layout_drives.drive, dict.fromkeys((*layout.holders, *listed))))
@@ -299,7 +296,7 @@ class Core(Coordinator):
             await self.agreement.wait_changed()
 
     async def wait_quorum(self, seconds: float) -> None:
-        """Waits at most `seconds` until enough peers are up for every set to have a quorum.
+        """Waits at most `seconds` until enough peers are up for every partition to have a quorum.
 
         This is needed at startup, when no peer has answered a ping yet.
         """
@@ -352,8 +349,8 @@ class Core(Coordinator):
     def _on_peer_news(self) -> None:
         self.gateways.wake()
 
-    def _on_heard(self, peer: NodeId, at: float) -> None:
-        self.peers.node(peer).monitor.detector.reset_silence(at)
+    def _on_heard(self, peer: NodeId, heard_at: float) -> None:
+        self.peers.node(peer).monitor.detector.reset_silence(heard_at)
 
     def _on_ping(self, peer: NodeId) -> None:
         if not self.is_up(peer):

@@ -1,4 +1,4 @@
-"""Policies for drives that are out of service: whether startup waits for them, and whether their sets need them."""
+"""Policies for drives that are out of service: whether startup waits for them, and whether the store needs them."""
 
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
@@ -24,12 +24,13 @@ def is_needed(layout: Layout, down: Collection[DriveId], drive: DriveId) -> bool
     """
     if tolerates(layout, down).drives < 0:
         return True
-    partitions = (layout.partition(one.partition) for one in find_positions(layout, drive))
-    return any(
-        any(one.drive != drive and one.drive in down for one in partition.positions)
-        and partition_tolerates(layout, partition.id, down).drives < 1
-        for partition in partitions
-    )
+    for held in find_positions(layout, drive):
+        partition = layout.partition(held.partition)
+        others = (position.drive for position in partition.positions if position.drive != drive)
+        is_degraded = any(other in down for other in others)
+        if is_degraded and partition_tolerates(layout, partition.id, down).drives < 1:
+            return True
+    return False
 
 
 async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) -> None:
@@ -49,9 +50,10 @@ async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) 
                 return
             if slots.by_id is not before:
                 continue
-        causes = _explain_wait([one for one in slots.drives if isinstance(one, AbsentDrive)])
+        causes = _explain_wait([drive for drive in slots.drives if isinstance(drive, AbsentDrive)])
         if causes != reported:
-            report(reported := causes)
+            reported = causes
+            report(causes)
         await slots.wait_changed()
 
 

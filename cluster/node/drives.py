@@ -59,7 +59,8 @@ class NodeDrives:
 
         def looks_unmounted() -> bool:
             mounts = call_for_directories(Path.is_mount, volumes)
-            return mounts.pop(volume, None) is False and bool(mounts) and all(mounts.values())
+            is_plain_directory = mounts.pop(volume, None) is False  # None if its disk hangs
+            return is_plain_directory and bool(mounts) and all(mounts.values())
 
         if await self._runtime.offload(looks_unmounted):
             raise ConfigError(
@@ -70,9 +71,11 @@ class NodeDrives:
     async def check_index_disks(self, path: Path) -> None:
         """Raises ConfigError if a new drive would be on a disk with external indexes, which the planner cannot know."""
         indexes = (
-            one.directory.external for one in self._slots.drives if isinstance(one, LocalDrive)
+            drive.directory.external
+            for drive in self._slots.drives
+            if isinstance(drive, LocalDrive)
         )
-        disks = {one.disk for one in indexes if one is not None}
+        disks = {index.disk for index in indexes if index is not None}
         find_disk = partial(self._slots.files.disk_id, find_volume(path))
         if disks and await self._runtime.offload(find_disk) in disks:
             raise ConfigError(

@@ -13,7 +13,9 @@ from cluster.layout.document import describe_partition
 from cluster.layout.partitions import SYSTEM
 from cluster.node.running import Node
 
-_YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # how long a result of the stop gate is cached
+# How long a positive and a negative result of the stop gate are cached.
+_YES_SECONDS = 1.0
+_NO_SECONDS = 5.0
 _PAUSE_FACTOR = 3
 
 
@@ -37,7 +39,7 @@ class NodeHealth:
 
     async def can_read(self) -> tuple[bool, str]:
         """See Health."""
-        why = self._node.describe_absence() or self._describe_unreadable_set()
+        why = self._node.describe_absence() or self._describe_unreadable_partition()
         return not why, why or "all data can be read"
 
     async def can_stop(self) -> tuple[bool, str]:
@@ -68,18 +70,21 @@ class NodeHealth:
         """See Health."""
         return self._node.core.describe_faults()
 
-    def _describe_unreadable_set(self) -> str:
+    def _describe_unreadable_partition(self) -> str:
         layout = self._node.layout
         core = self._node.core
-        for partition in (*(one.id for one in layout.representatives), SYSTEM):
+        for partition in (
+            *(representative.id for representative in layout.representatives),
+            SYSTEM,
+        ):
             members = self._node.registers.members_of(partition)
             if members.electorate.read.is_lost(members.unable()):
                 return core.describe_lost_quorum(partition)
+            if partition == SYSTEM:
+                continue  # it has no shards
             drives = core.layout_drives.drives_of(partition)
-            for code in (
-                () if partition == SYSTEM else layout.stored_codes(layout.partition(partition))
-            ):
-                answering = sum(one.state in ANSWERING for one in drives[: code.n])
+            for code in layout.stored_codes(layout.partition(partition)):
+                answering = sum(drive.state in ANSWERING for drive in drives[: code.n])
                 if answering < code.k:
                     name = describe_partition(layout, partition)
                     return f"{name}: {answering} drives answer, and object data needs {code.k}"

@@ -1,6 +1,6 @@
 """Finds the layout with which a node starts, and then compares it with the layout register."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -38,8 +38,8 @@ def find_layout(
     Raises ConfigError if there is none and a new one cannot be made, or if `config` asks for another code.
     """
     copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
-    held = [found for copy in copies if (found := agreement.read_copy(copy)) is not None]
-    if held := held or read_noted_layouts(slots.find_without_index()):
+    held = _decode_copies(copies) or read_noted_layouts(slots.find_without_index())
+    if held:
         newest = max(held, key=lambda layout: layout.epoch)
         check_requested_code(newest, config.erasure)
         return inherit_layout(newest, plan.cluster, plan.ancestors)
@@ -69,7 +69,12 @@ def find_layout(
 def read_noted_layouts(roots: Sequence[Path]) -> list[Layout]:
     """Returns the layouts that drives without their external indexes have noted. Blocking."""
     notes = call_for_directories(partial(read_note, name=LAYOUT_NOTE), roots)
-    return [found for note in notes.values() if (found := agreement.read_copy(note)) is not None]
+    return _decode_copies(notes.values())
+
+
+def _decode_copies(copies: Iterable[bytes]) -> list[Layout]:
+    """Leaves out the copies that are damaged."""
+    return [layout for layout in map(agreement.read_copy, copies) if layout is not None]
 
 
 async def agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:

@@ -28,7 +28,8 @@ async def delete_due_keys(core: Core, is_assigned: Callable[[int], bool]) -> Non
         await core.wait_until_expiry_runs()
         if core.layout.feature_level < SECOND_LEVEL or not is_assigned(0):
             continue
-        if (now_ms := _find_waited_date_ms(core)) is not None:
+        now_ms = _find_waited_date_ms(core)
+        if now_ms is not None:
             with suppress(UnavailableError):
                 for name in await core.key_encryption_keys.delete_due(now_ms):
                     core.runtime.emit(EncryptionKeyDeleted(name))

@@ -39,9 +39,8 @@ class Maintenance:
     @property
     def is_on(self) -> bool:
         """Whether this node is in maintenance. It then still serves requests, but reports itself as not ready."""
-        notices = self._context.stop_notices
-        me = self._context.node_id
-        return notices.is_in_maintenance(me, trio.current_time())
+        context = self._context
+        return context.stop_notices.is_in_maintenance(context.node_id, trio.current_time())
 
     async def enter(self, *, force: bool = False) -> Obstacle | None:
         """Makes one attempt, of up to a minute, to enter maintenance. Returns the obstacle if it fails.
@@ -76,12 +75,13 @@ class Maintenance:
             if intent is StopIntent.PREPARE:
                 await self._announce(StopIntent.WITHDRAW)
             return obstacle
-        if uploads := sum(one.uploads for one in outlooks.values()):
+        if uploads := sum(outlook.uploads for outlook in outlooks.values()):
             return Obstacle(f"uploads that may use its drives are still in flight ({uploads})")
+        obstacle = await gate.find_exposure(nodes, outlooks)
+        if obstacle is not None:
+            return obstacle
         # A drive may have failed during the search.
-        return await gate.find_exposure(nodes, outlooks) or gate.find_shortfall(
-            nodes, await self._announce(intent)
-        )
+        return gate.find_shortfall(nodes, await self._announce(intent))
 
     async def release_drive(self, drive: DriveId) -> Obstacle | None:
         """Returns why one drive cannot leave service now, or None. Retry within a few seconds.
@@ -93,15 +93,17 @@ class Maintenance:
             if self._intent is not StopIntent.WITHDRAW:
                 return Obstacle("its node is in maintenance, or about to stop")
             gate = self._gate
-            (draining, until) = self._draining
+            draining, until = self._draining
             is_checked = draining == drive and trio.current_time() < until
-            if not is_checked and (obstacle := await gate.check_drive(drive)):
-                return obstacle
+            if not is_checked:
+                obstacle = await gate.check_drive(drive)
+                if obstacle is not None:
+                    return obstacle
             with trio.move_on_after(NOTICE_SECONDS) as waiting:
                 while True:
                     self._draining = drive, trio.current_time() + NOTICE_SECONDS
                     outlooks = await gate.announce((), StopIntent.PREPARE)
-                    if not any(one.uploads for one in outlooks.values()):
+                    if not any(outlook.uploads for outlook in outlooks.values()):
                         break
                     await trio.sleep(_POLL_SECONDS)
             if waiting.cancelled_caught:
@@ -127,7 +129,7 @@ class Maintenance:
                 nodes = self._nodes
                 intent = StopIntent.MAINTAIN if self.is_on else StopIntent.PREPARE
                 outlooks = await self._announce(intent)
-                while any(one.uploads for one in outlooks.values()):
+                while any(outlook.uploads for outlook in outlooks.values()):
                     await trio.sleep(_POLL_SECONDS)
                     outlooks = await self._announce(intent)
                 if self._gate.find_shortfall(nodes, outlooks) is None:

@@ -35,7 +35,9 @@ class OutboundWork:
 
     def describe_suspicion(self) -> str:
         """Returns why this node may be a copy and what to do, or an empty string if nothing suggests that."""
-        return self.sign_of_copy and (
+        if not self.sign_of_copy:
+            return ""
+        return (
             "replication, notifications and changes on tiers are off, because this store may be a copy: "
             f"{self.sign_of_copy}. If it was only moved, or its original is gone for good, run "
             "`storectl cluster promote --all`. Otherwise stop it, and run `storectl cluster fork`"

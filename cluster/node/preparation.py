@@ -102,7 +102,7 @@ def open_state_directory(path: Path) -> StateDirectory:
 def are_drives_unused(paths: Sequence[DriveLocation]) -> bool:
     """Returns whether all these directories are empty or absent. Blocking."""
     unused = {DirectoryContent.EMPTY, DirectoryContent.ABSENT}
-    return all(found.content in unused for found in inspect_directories(paths))
+    return all(directory.content in unused for directory in inspect_directories(paths))
 
 
 def find_clusters(config: Config, state: StateDirectory, bootstrap: int) -> frozenset[ClusterId]:
@@ -112,7 +112,9 @@ def find_clusters(config: Config, state: StateDirectory, bootstrap: int) -> froz
     new but it may not.
     """
     inspected = inspect_directories(list_locations(state, expand_drives(config.drives)))
-    clusters = frozenset(found.format.cluster for found in inspected if found.format is not None)
+    clusters = frozenset(
+        directory.format.cluster for directory in inspected if directory.format is not None
+    )
     if not clusters:
         _check_may_form(config, inspected, state, bootstrap)
         refuse_used_directories(inspected)
@@ -135,7 +137,7 @@ def prepare_drives(
     """
     record = state.read_record()
     inspected = inspect_directories(list_locations(state, paths))
-    if not any(found.format for found in inspected):
+    if not any(directory.format for directory in inspected):
         _check_may_form(config, inspected, state, bootstrap)
     plan = plan_drives(
         inspected,
@@ -145,7 +147,8 @@ def prepare_drives(
         last_paths=record.drives if record is not None else None,
         names=names,
     )
-    if bootstrap and not plan.forming and not (record is not None and record.bootstrapped):
+    was_bootstrapped = record is not None and record.bootstrapped
+    if bootstrap and not plan.forming and not was_bootstrapped:
         raise ConfigError(
             f"these drives hold cluster {plan.cluster.hex()[:8]} already: to use it, start without --bootstrap; "
             "for a new store, specify empty directories"
@@ -173,7 +176,9 @@ def write_node_record(
     """
     before = read_own_record(state, plan.directories)
     paths = {slot.member.drive: slot.path for slot in plan.slots if slot.path in plan.directories}
-    added = [*(before.added if before is not None else ()), *([adding] if adding else [])]
+    added = [] if before is None else list(before.added)
+    if adding is not None:
+        added.append(adding)
     if before is not None:  # a drive that is out of service keeps its old path
         out = {slot.member.drive for slot in plan.slots if slot.state is not DriveState.ACTIVE}
         paths |= {drive: path for drive, path in before.drives.items() if drive in out}
@@ -202,12 +207,13 @@ def _check_may_form(
     record = state.read_record()
     if record is None and (state.is_joining or not state.has_key):
         return
-    if bootstrap and not config.peer_listen and not (record is not None and record.bootstrapped):
+    was_bootstrapped = record is not None and record.bootstrapped
+    if bootstrap and not config.peer_listen and not was_bootstrapped:
         return
     store = f"cluster {record.cluster.hex()[:8]}" if record is not None else "a store"
-    missing = ", ".join(_describe(found) for found in inspected)
+    missing = ", ".join(_describe(directory) for directory in inspected)
     before = {str(path) for path in record.drives.values()} if record is not None else set()
-    elsewhere = sorted(before - {str(found.path) for found in inspected})
+    elsewhere = sorted(before - {str(directory.path) for directory in inspected})
     were = f" (its drives were at {', '.join(elsewhere)})" if elsewhere else ""
     if config.peer_listen:
         remedy = (
@@ -230,5 +236,5 @@ def _check_may_form(
     )
 
 
-def _describe(found: FoundDirectory) -> str:
-    return f"{found.path} {'is empty' if found.content is DirectoryContent.EMPTY else found.detail}"
+def _describe(directory: FoundDirectory) -> str:
+    return f"{directory.path} {'is empty' if directory.content is DirectoryContent.EMPTY else directory.detail}"

@@ -57,12 +57,12 @@ class RecentWrites:
         ages = merge_left_out(age for view in outlooks.values() for age in view.left_out.items())
         have_all_answered = all(node in outlooks for node in core.layout.members)
         return WriteLag(
-            slow={DriveId(drive) for one in outlooks.values() for drive in one.slow},
+            slow={DriveId(drive) for outlook in outlooks.values() for drive in outlook.slow},
             unaware={DriveId(drive) for drive, age in ages.items() if age < 1000 * SETTLE_SECONDS},
             left_out_ms={DriveId(drive): now_ms - age for drive, age in ages.items()},
             known_since_ms=now_ms - (int(1000 * REMEMBERED_SECONDS) if have_all_answered else 0),
             warnings={node: outlook.warnings for node, outlook in outlooks.items()},
-            queued=sum(one.queued for one in outlooks.values()),
+            queued=sum(outlook.queued for outlook in outlooks.values()),
         )
 
     def apply(self, lag: WriteLag, drives: Sequence[DriveStatus]) -> tuple[list[DriveStatus], int]:
@@ -76,14 +76,18 @@ class RecentWrites:
             missed_ms = max(self._out_at.get(drive, now_ms), lag.left_out_ms.get(drive, 0))
             return max(missed_ms + _NOTICE_MS, lag.known_since_ms)
 
-        def correct(one: DriveStatus) -> DriveStatus:
-            is_passed_over = one.drive in lag.unaware or one.drive in lag.slow
-            if is_passed_over and one.state in STAGING and one.missing_shards == one.backlog.moving:
-                return replace(one, missing_shards=None)
-            return one
+        def correct(status: DriveStatus) -> DriveStatus:
+            is_passed_over = status.drive in lag.unaware or status.drive in lag.slow
+            if (
+                is_passed_over
+                and status.state in STAGING
+                and status.missing_shards == status.backlog.moving
+            ):
+                return replace(status, missing_shards=None)
+            return status
 
         sets = [
-            list({position.drive for one in partitions for position in one.positions})
+            list({position.drive for partition in partitions for position in partition.positions})
             for partitions in self._core.layout.by_set.values()
         ]
         return discount_late_records(list(map(correct, drives)), sets, complete_since)
@@ -114,8 +118,9 @@ def discount_late_records(
     by_id = {drive.drive: drive for drive in drives}
     catching_up = 0
     for members in sets:
-        hints_after, hints = max(map(complete_since, members)), 0  # a hint may be for any of them
-        for drive in [by_id[one] for one in members if one in by_id]:
+        hints_after = max(map(complete_since, members))  # a hint may be for any of them
+        hints = 0
+        for drive in [by_id[member] for member in members if member in by_id]:
             backlog = drive.backlog
             discounted = drive
             if drive.holds_hints and backlog.oldest_hint_ms > hints_after:

@@ -25,7 +25,7 @@ class TwoNodeCluster(msgspec.Struct, frozen=True):
 
 
 def list_recovery_warnings(layout: Layout, lost_quorum: str) -> list[str]:
-    """Returns the warnings for the status. `lost_quorum` describes a set without a quorum, if there is one."""
+    """Returns the warnings for the status. `lost_quorum` describes a partition without a quorum, if there is one."""
     first = f"{lost_quorum}. {LAST_RESORT}" if lost_quorum else warn_of_two_machines(layout)
     return [text for text in (first, *list_remaining_steps(layout)) if text]
 
@@ -33,11 +33,11 @@ def list_recovery_warnings(layout: Layout, lost_quorum: str) -> list[str]:
 def list_stall_warnings(
     layout: Layout, down: Collection[DriveId], gone: Collection[DriveId]
 ) -> list[str]:
-    """Returns a warning for each set whose change cannot end while the drives in `down` do not respond."""
+    """Returns a warning for each partition whose change cannot end while the drives in `down` do not respond."""
     answering = {ref.drive for ref in layout.all_drives()}.difference(down)
     changes = dict.fromkeys(
-        f"the {'change of' if one == SYSTEM else 'rebuild in'} {describe_partition(layout, one)}"
-        for one in find_stalled_partitions(layout, answering, gone)
+        f"the {'change of' if partition == SYSTEM else 'rebuild in'} {describe_partition(layout, partition)}"
+        for partition in find_stalled_partitions(layout, answering, gone)
     )
     return [
         f"{change} cannot end, because too few of the drives that it began with respond: {STALL_REMEDY}"
@@ -61,7 +61,12 @@ def list_remaining_steps(layout: Layout) -> list[str]:
     """Returns the steps that the operator still has to take after a forced recovery, in order."""
     names = node_names(layout.nodes)
     excluded = layout.excluded
-    lost = {p.ref for one in layout.partitions for p in one.positions if p.recovery == "lost"}
+    lost = {
+        position.ref
+        for partition in layout.partitions
+        for position in partition.positions
+        if position.recovery == "lost"
+    }
     used = {ref.node for ref in layout.all_drives()}
     steps = []
     if count := sum(ref.node not in excluded for ref in lost):
@@ -69,7 +74,8 @@ def list_remaining_steps(layout: Layout) -> list[str]:
             f"{count} {'drive was' if count == 1 else 'drives were'} given up in a forced recovery: put in "
             "empty disks, and run `storectl drive replace` on their nodes"
         )
-    for node in (entry.node for entry in layout.nodes if entry.node in layout.given_up_nodes):
+    given_up = [entry.node for entry in layout.nodes if entry.node in layout.given_up_nodes]
+    for node in given_up:
         name = names[node]
         todo = f"run `storectl node remove {name}`"
         if node in used:

@@ -65,8 +65,9 @@ class RecoveredFromCopy(msgspec.Struct, frozen=True):
 async def finish_restore(core: Core, slots: DriveSlots) -> RecoveredFromCopy | None:
     """Does nothing unless the node's drive is a live copy. It can be repeated. Raises UnavailableError."""
     drive = slots.drives[0] if len(slots.drives) == 1 else None
-    if not isinstance(drive, LocalDrive) or not (as_of_ms := drive.directory.restored_ms):
+    if not isinstance(drive, LocalDrive) or not drive.directory.restored_ms:
         return None
+    as_of_ms = drive.directory.restored_ms
     root = drive.directory.root
     try:
         buckets = {bucket.bucket_id: bucket for bucket in await core.store.list_buckets()}
@@ -122,8 +123,8 @@ async def _delete_without_data(
     spilled: list[RowKey] = []
 
     async def delete(lost: tuple[HeadRow, Version]) -> None:
-        (head, version) = lost
-        bucket = buckets.get(bucket_of(lost[0].row))
+        head, version = lost
+        bucket = buckets.get(bucket_of(head.row))
         same = (
             AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),
         )
@@ -147,9 +148,11 @@ async def _delete_without_data(
     cursor: RowKey | None = RowKey(b"")
     while cursor is not None:
         find = partial(CopiedShards.find_without_data, start=cursor)
-        found, cursor = await drive.examine_copy(find)
-        changed = [(head, version) for head, version in found if not version.is_imported_in_place]
-        has_kept |= len(changed) < len(found)
+        without_data, cursor = await drive.examine_copy(find)
+        changed = [
+            (head, version) for head, version in without_data if not version.is_imported_in_place
+        ]
+        has_kept |= len(changed) < len(without_data)
         count += await _report(core, drive, buckets, changed)
         await run_for_each(changed, delete, _DELETIONS_AT_ONCE)
         if spilled:
@@ -159,13 +162,16 @@ async def _delete_without_data(
 
 
 async def _report_kept(core: Core, drive: LocalDrive, buckets: Mapping[BucketId, Bucket]) -> int:
-    """This is a scan of its own, because the one that deletes may pass a row several times."""
+    """Reports the versions without data that were not deleted, and returns their number.
+
+    This is a scan of its own, because the one that deletes may pass a row several times.
+    """
     count = 0
     cursor: RowKey | None = RowKey(b"")
     while cursor is not None:
         find = partial(CopiedShards.find_without_data, start=cursor)
-        found, cursor = await drive.examine_copy(find)
-        count += await _report(core, drive, buckets, found)
+        without_data, cursor = await drive.examine_copy(find)
+        count += await _report(core, drive, buckets, without_data)
     return count
 
 
@@ -173,9 +179,13 @@ async def _report(
     core: Core,
     drive: LocalDrive,
     buckets: Mapping[BucketId, Bucket],
-    found: Sequence[tuple[HeadRow, Version]],
+    missing: Sequence[tuple[HeadRow, Version]],
 ) -> int:
-    if lines := [_name(buckets, *lost) for lost in found if bucket_of(lost[0].row) in buckets]:
+    """Appends those of the versions whose buckets exist to the report, and returns their number."""
+    lines = [
+        _name(buckets, head, version) for head, version in missing if bucket_of(head.row) in buckets
+    ]
+    if lines:
         await core.runtime.offload(
             partial(_append, drive.directory.root / MISSING_OBJECTS_FILE, lines)
         )

@@ -80,9 +80,8 @@ class SecretRotation:
         self._document = rotation_document(core.registers)
         self.record = RotationRecord()  # as last read
         self.has_read = False  # whether `record` is from the register
-        self.rollback = (
-            ""  # the warning that this node's authority is from before the last rotation
-        )
+        # The warning that this node's authority is from before the last rotation.
+        self.rollback = ""
         self._done: tuple[object, ...] | None = None  # the position whose step this node has done
         self._problem = ""
         self._check_at = 0.0
@@ -131,7 +130,8 @@ class SecretRotation:
                     rotation, key, wrapped = await self._master_key.begin(
                         rotation, on_server=was_on_server if on_server is None else on_server
                     )
-                    wrapped_keys += ((rotation.new_key, wrapped),) if wrapped else ()
+                    if wrapped:
+                        wrapped_keys += ((rotation.new_key, wrapped),)
                     await core.key_encryption_keys.prepare_for(key)
             except OSError as error:
                 raise ConfigError(f"the new secrets cannot be stored: {error}") from error
@@ -241,7 +241,10 @@ class SecretRotation:
         """Ends the step if that is due and falls to this node, and returns whether it has tried to."""
         core = self._core
         others = set(core.layout.members) - {core.me}
-        if not rotation.may_advance(others) or any(n < core.me and core.is_up(n) for n in others):
+        if not rotation.may_advance(others):
+            return False
+        # The task falls to the node with the lowest id that is up.
+        if any(node < core.me and core.is_up(node) for node in others):
             return False
         if rotation.step in {"rewrap", "confirm"}:
             # The second time, it finds what was being written during the first.
@@ -260,7 +263,7 @@ class SecretRotation:
         return True
 
     async def _share_secrets(self) -> rpc.Secrets:
-        authorities = [(one.certificate, one.key) for one in await self.authority.list_held()]
+        authorities = [(held.certificate, held.key) for held in await self.authority.list_held()]
         return rpc.Secrets(tuple(await self._master_key.list_for_peers()), tuple(authorities))
 
 
@@ -271,23 +274,24 @@ async def fetch_master_keys(core: Core) -> Sequence[bytes]:
 
 async def _fetch_authorities(core: Core) -> Sequence[Authority]:
     return [
-        Authority(*one) for secrets in await _fetch_secrets(core) for one in secrets.authorities
+        Authority(*pair) for secrets in await _fetch_secrets(core) for pair in secrets.authorities
     ]
 
 
 async def _fetch_secrets(core: Core) -> list[rpc.Secrets]:
-    found = []
+    replies = []
 
     async def ask(peer: RemoteNode) -> None:
         with suppress(*CALL_ERRORS):
-            if isinstance(reply := await peer.ask(rpc.FetchSecrets()), rpc.Secrets):
-                found.append(reply)
+            reply = await peer.ask(rpc.FetchSecrets())
+            if isinstance(reply, rpc.Secrets):
+                replies.append(reply)
 
     async with trio.open_nursery() as nursery:
         for peer in core.peers.known():
             if peer.is_up:
                 nursery.start_soon(ask, peer)
-    return found
+    return replies
 
 
 def _require(record: RotationRecord) -> Rotation:

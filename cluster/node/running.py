@@ -92,8 +92,10 @@ class Node:
         self.rotation = SecretRotation(core, keyring, member, self._update_joining)
         self._emit = emit
         self._has_retired_key = False
-        slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
-        slots.is_given_up = lambda one: one in core.layout.given_up
+        slots.is_needed = lambda drive: is_needed(
+            core.layout, core.layout_drives.find_down(), drive
+        )
+        slots.is_given_up = lambda drive: drive in core.layout.given_up
 
     @property
     def plan(self) -> Plan:
@@ -176,9 +178,10 @@ class Node:
     def note_declaration(self, name: str, refusal: str) -> None:
         """Records the outcome of an attempt to apply a declaration. `refusal` is empty after a success."""
         self.declarations[name] = "refused" if refusal else "applied"
-        self.core.local_warnings[f"declaration {name}"] = refusal and (
+        warning = (
             f"the declaration in {name} is refused, and is tried again every minute: {refusal}"
         )
+        self.core.local_warnings[f"declaration {name}"] = warning if refusal else ""
 
     def set_waiting(self, error: Exception) -> None:
         """Records why the start cannot finish. Clients get 503 until it does."""
@@ -231,11 +234,9 @@ class Node:
         """Returns why all requests get 503, for the log, or an empty string if they are served."""
         if self.copy_refusal:
             return self.copy_refusal
-        return (
-            ""
-            if self.waits is None
-            else f"the node waits for {self.waits.what}: {self.waits.reason}"
-        )
+        if self.waits is not None:
+            return f"the node waits for {self.waits.what}: {self.waits.reason}"
+        return ""
 
     def describe_absence(self) -> str:
         """Returns why this node itself serves nothing, or an empty string if it serves. The text is public."""
@@ -264,15 +265,16 @@ class Node:
 
     async def ready(self) -> tuple[bool, str]:
         """Returns whether the node is ready for requests, and a one-line explanation, which is public."""
-        lost = self.describe_absence() or self.core.describe_lost_quorum()
-        if self.is_registering and not lost:
-            lost = "recording its address and drives in the layout"
-        if not (lost or self.core.gateways.are_ready):
-            lost = "a gateway of this node does not reach a quorum of drives yet"
-        if self.core.maintenance.is_on and not lost:
-            return (
-                False,
-                "in maintenance: requests are served, and new ones should go to other nodes",
-            )
-        lost = lost or self.readiness_veto
-        return not lost, lost or "ready"
+        reason = self._describe_unreadiness()
+        return not reason, reason or "ready"
+
+    def _describe_unreadiness(self) -> str:
+        if reason := self.describe_absence() or self.core.describe_lost_quorum():
+            return reason
+        if self.is_registering:
+            return "recording its address and drives in the layout"
+        if not self.core.gateways.are_ready:
+            return "a gateway of this node does not reach a quorum of drives yet"
+        if self.core.maintenance.is_on:
+            return "in maintenance: requests are served, and new ones should go to other nodes"
+        return self.readiness_veto

@@ -19,10 +19,8 @@ from cluster.rpc.node import PeerSettings
 from cluster.state.config import BUFFERS_MIB, Config, expand_directories
 from cluster.state.locations import only_directories
 
-_MIN_SLOW_SECONDS, _MAX_SLOW_SECONDS = (
-    30.0,
-    24 * 3600.0,
-)  # the latter fits into the header of an RPC
+_MIN_SLOW_SECONDS = 30.0
+_MAX_SLOW_SECONDS = 24 * 3600.0  # it must fit into the header of an RPC
 
 
 def core_settings(

@@ -18,9 +18,11 @@ from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
 from cluster.drive_lifecycle.slots import DriveSlots, open_slots
 from cluster.drive_lifecycle.spare_record import SpareRecord
+from cluster.drive_lifecycle.start_plan import Plan
 from cluster.drives.throttle import BackgroundSwitch
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.erasure.codec import codec_for
+from cluster.layout.document import Layout
 from cluster.membership.addresses import AddressBook
 from cluster.metadata.write_locks import ProcessLocks
 from cluster.node.activation import Activation
@@ -29,7 +31,7 @@ from cluster.node.core import Core
 from cluster.node.drive_return import wait_for_open_drive
 from cluster.node.drives import NodeDrives
 from cluster.node.initial_layout import find_layout
-from cluster.node.join.admission import StartOptions
+from cluster.node.join.admission import Admission, StartOptions
 from cluster.node.join.copy_refusal import inquire_of_peers
 from cluster.node.join.first_start import enter_cluster
 from cluster.node.join.lost_volumes import LostVolumes
@@ -51,7 +53,7 @@ from cluster.objects.write_counts import WriteCounts
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory
 from cluster.state.key_shares import KeyShares
-from cluster.state.secrets import read_root_key_pair
+from cluster.state.secrets import KeyPair, read_root_key_pair
 from cluster.transport.base import NoTransport
 
 
@@ -60,6 +62,22 @@ class DirectoryLeftOut(msgspec.Struct, frozen=True):
 
     path: str
     reason: str
+
+
+@attrs.frozen(kw_only=True)
+class _Start:
+    """The inputs of a start, and what it has found out before it opens the drives."""
+
+    config: Config
+    runtime: Runtime
+    options: StartOptions
+    state: StateDirectory
+    scrub: StateScrub
+    spare: SpareRecord
+    files: FileOps
+    given_root: KeyPair | None  # the root key pair from the environment
+    admission: Admission | None  # None for a restart or a single node
+    plan: Plan
 
 
 @asynccontextmanager
@@ -81,54 +99,20 @@ async def open_node(
         ConfigError: The configuration or the drives need the operator's attention.
         QuorumError: A new single-node store has too few working drives.
     """
-    options = options if options is not None else StartOptions()
-    paths = expand_drives(config.drives)
-    state = open_state_directory(find_state_directory(config, paths))
-    scrub = StateScrub(state.path, runtime)
-    await scrub.scrub()
-    given = read_root_key_pair(environment, allow_well_known=config.allow_well_known_keys)
-    files = FileOps()
-    zone = config.zone if options.find_zone is None else await options.find_zone()
-    spare = SpareRecord.locate(paths, environment, config.peer_listen)
-    admission = await enter_cluster(
-        attrs.evolve(config, zone=zone), options, paths, state, spare, runtime
-    )
-    names = admission.names if admission is not None else None
-    plan = await runtime.offload(
-        partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)
-    )
-    for found in plan.left_out:
-        runtime.emit(DirectoryLeftOut(str(found.path), found.detail))
+    start = await _prepare(config, runtime, environment, options or StartOptions())
+    plan = start.plan
+    background = BackgroundSwitch()
+    writes = WriteCounts(plan.node, write_counters)
+    peer_watermarks = await runtime.offload(partial(PeerWatermarks, start.state.path))
     async with AsyncExitStack() as stack:
-        background = BackgroundSwitch()
-        counted = WriteCounts(plan.node, write_counters)
-        peer_watermarks = await runtime.offload(partial(PeerWatermarks, state.path))
-        settings = await runtime.offload(
-            partial(
-                drive_settings,
-                config,
-                plan,
-                background,
-                counted,
-                had_peers=peer_watermarks.has_peers,
-            )
+        slots = await _open_drives(
+            start, stack, background, writes, had_peers=peer_watermarks.has_peers
         )
-        slots = await stack.enter_async_context(
-            open_slots(plan, runtime, settings=settings, files=files, state=state.path)
-        )
-        await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
-        layout = await runtime.offload(
-            partial(find_layout, plan, slots, admission, config, has_seeds=bool(options.seeds))
-        )
-        codec_for(layout.k, layout.m)
-        if options.secret is not None:
-            volumes = LostVolumes(config, options.seeds, options.secret, state, runtime)
-            await volumes.fetch_state(plan, layout)
-        addresses = AddressBook(plan.node, lambda: layout, options.seeds)
+        layout = await _load_layout(start, slots)
+        addresses = AddressBook(plan.node, lambda: layout, start.options.seeds)
+        roots = slots.find_open_directories()
         port = await stack.enter_async_context(
-            open_peer_port(
-                config, state, plan.node, addresses, runtime, slots.find_open_directories()
-            )
+            open_peer_port(config, start.state, plan.node, addresses, runtime, roots)
         )
         nursery = await stack.enter_async_context(trio.open_nursery())
         stack.callback(nursery.cancel_scope.cancel)
@@ -142,46 +126,153 @@ async def open_node(
             nursery=nursery,
             settings=core_settings(config, write_locks, is_restart=not plan.is_new),
             background=background,
-            writes=counted,
+            writes=writes,
         )
         # No task has run since the port was opened, so no peer has connected without a challenge.
-        await _guard_port(core, port, peer_watermarks, options.take_over_from)
-        suspicion = await _start_core(core, config, state, slots, nursery)
-        shares = KeyShares(
-            slots.find_open_directories, slots.count_directories, lambda: core.layout.k, runtime.rng
-        )
-        keyring = ClusterKeys(
-            state,
-            given,
-            core.registers,
-            core.vault,
-            core.credentials,
-            core.directory,
-            runtime,
-            shares,
-            state.members_secret,
-            adopts_given=options.adopts_root,
-            allows_well_known=config.allow_well_known_keys,
-            ask_peers=partial(fetch_master_keys, core),
-            key_server=options.key_server,
-            follows_changes=options.secret is not None,
-        )
-        await keyring.recall()
-        member = await _make_member(port, config, state, core, options)
-        node_drives = NodeDrives(slots, state, core.agreement, runtime)
-        state_disk = await runtime.offload(partial(StateDisk, state, spare, slots, core, scrub))
-        node = Node(slots, node_drives, state_disk, core, keyring, member, suspicion, runtime.emit)
-        if member is not None and admission is not None and state.has_key:
-            # The first nodes of a cluster need each other to finish their starts.
-            member.open(await runtime.offload(state.read_key))
-        services = list_services(node, config, peer_watermarks)
-        activation = Activation(node, state, runtime, files, options.bootstrap, admission)
-        if not await activation.attempt():
-            services["start"] = activation.retry
-        nursery.start_soon(keep_all_running, services, runtime.emit)
-        if node.waits is None:
-            await activation.wait_registered()
+        await _guard_port(core, port, peer_watermarks, start.options.take_over_from)
+        suspicion = await _start_core(core, config, start.state, slots, nursery)
+        node = await _make_node(start, core, slots, port, suspicion)
+        await _activate(start, node, peer_watermarks, nursery)
         yield node
+
+
+async def _prepare(
+    config: Config, runtime: Runtime, environment: Mapping[str, str], options: StartOptions
+) -> _Start:
+    """Opens the state directory, forms or joins a cluster if the node is new, and formats new drives."""
+    paths = expand_drives(config.drives)
+    state = open_state_directory(find_state_directory(config, paths))
+    scrub = StateScrub(state.path, runtime)
+    await scrub.scrub()
+    given_root = read_root_key_pair(environment, allow_well_known=config.allow_well_known_keys)
+    files = FileOps()
+    zone = config.zone if options.find_zone is None else await options.find_zone()
+    spare = SpareRecord.locate(paths, environment, config.peer_listen)
+    admission = await enter_cluster(
+        attrs.evolve(config, zone=zone), options, paths, state, spare, runtime
+    )
+    names = admission.names if admission is not None else None
+    plan = await runtime.offload(
+        partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)
+    )
+    for directory in plan.left_out:
+        runtime.emit(DirectoryLeftOut(str(directory.path), directory.detail))
+    return _Start(
+        config=config,
+        runtime=runtime,
+        options=options,
+        state=state,
+        scrub=scrub,
+        spare=spare,
+        files=files,
+        given_root=given_root,
+        admission=admission,
+        plan=plan,
+    )
+
+
+async def _open_drives(
+    start: _Start,
+    stack: AsyncExitStack,
+    background: BackgroundSwitch,
+    writes: WriteCounts,
+    *,
+    had_peers: bool,
+) -> DriveSlots:
+    """Opens the drives for as long as `stack` lasts, and waits until one of them can tell the layout."""
+    runtime = start.runtime
+    settings = await runtime.offload(
+        partial(drive_settings, start.config, start.plan, background, writes, had_peers=had_peers)
+    )
+    slots = await stack.enter_async_context(
+        open_slots(
+            start.plan, runtime, settings=settings, files=start.files, state=start.state.path
+        )
+    )
+    await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
+    return slots
+
+
+async def _load_layout(start: _Start, slots: DriveSlots) -> Layout:
+    """Returns the layout to start with. A node that has lost its state directory refills that from the peers in it."""
+    options = start.options
+    layout = await start.runtime.offload(
+        partial(
+            find_layout,
+            start.plan,
+            slots,
+            start.admission,
+            start.config,
+            has_seeds=bool(options.seeds),
+        )
+    )
+    codec_for(layout.k, layout.m)
+    if options.secret is not None:
+        volumes = LostVolumes(
+            start.config, options.seeds, options.secret, start.state, start.runtime
+        )
+        await volumes.fetch_state(start.plan, layout)
+    return layout
+
+
+async def _make_node(
+    start: _Start, core: Core, slots: DriveSlots, port: PeerPort | None, suspicion: CopySuspicion
+) -> Node:
+    """Adds to a running core what the simulator does without: the secrets, the membership and the state directory."""
+    runtime = start.runtime
+    state = start.state
+    keyring = _make_keyring(start, core, slots)
+    await keyring.recall()
+    member = await _make_member(port, start.config, state, core, start.options)
+    node_drives = NodeDrives(slots, state, core.agreement, runtime)
+    state_disk = await runtime.offload(
+        partial(StateDisk, state, start.spare, slots, core, start.scrub)
+    )
+    node = Node(slots, node_drives, state_disk, core, keyring, member, suspicion, runtime.emit)
+    if member is not None and start.admission is not None and state.has_key:
+        # The first nodes of a cluster need each other to finish their starts.
+        member.open(await runtime.offload(state.read_key))
+    return node
+
+
+def _make_keyring(start: _Start, core: Core, slots: DriveSlots) -> ClusterKeys:
+    shares = KeyShares(
+        slots.find_open_directories,
+        slots.count_directories,
+        lambda: core.layout.k,
+        start.runtime.rng,
+    )
+    return ClusterKeys(
+        start.state,
+        start.given_root,
+        core.registers,
+        core.vault,
+        core.credentials,
+        core.directory,
+        start.runtime,
+        shares,
+        start.state.members_secret,
+        adopts_given=start.options.adopts_root,
+        allows_well_known=start.config.allow_well_known_keys,
+        ask_peers=partial(fetch_master_keys, core),
+        key_server=start.options.key_server,
+        follows_changes=start.options.secret is not None,
+    )
+
+
+async def _activate(
+    start: _Start, node: Node, peer_watermarks: PeerWatermarks, nursery: trio.Nursery
+) -> None:
+    """Tries once to finish the start, and starts the node's services. One of them retries if that was too early."""
+    services = list_services(node, start.config, peer_watermarks)
+    activation = Activation(
+        node, start.state, start.runtime, start.files, start.options.bootstrap, start.admission
+    )
+    if not await activation.attempt():
+        services["start"] = activation.retry
+    nursery.start_soon(keep_all_running, services, start.runtime.emit)
+    if node.waits is None:
+        await activation.wait_registered()
 
 
 async def _make_member(

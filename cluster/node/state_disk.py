@@ -70,9 +70,9 @@ class StateDisk:
     @property
     def is_only_trace(self) -> bool:
         """Whether the start command would find no sign of the store after the loss of this disk."""
-        return self.sharers.issuperset(self._spare.named) and not (
-            self._can_keep_spare or self.is_system_disk
-        )
+        if self._can_keep_spare or self.is_system_disk:
+            return False
+        return self.sharers.issuperset(self._spare.named)
 
     def describe_fault(self) -> str:
         """Returns what cannot be written or repaired in the state directory, or an empty string."""
@@ -92,8 +92,8 @@ class StateDisk:
         self._mark_drives()
         closed = set(self._slots.plan.directories).difference(self._slots.find_open_roots())
         search = partial(call_for_directories, self._holds_drive, only_directories(closed))
-        found = await self._core.runtime.offload(search)
-        self.sharers.update(path for path, is_here in found.items() if is_here)
+        is_on_disk = await self._core.runtime.offload(search)
+        self.sharers.update(path for path, is_here in is_on_disk.items() if is_here)
         while True:
             drives = self._slots.by_id
             layout = self._core.layout
@@ -106,11 +106,8 @@ class StateDisk:
         """Makes the drives on this disk say so in their status, and updates the spare record."""
         self._mark_drives()
         async with self._lock:
-            if (
-                self._can_keep_spare
-                and not self._needs_spare
-                and self.sharers.intersection(self._spare.named)
-            ):
+            has_named_drive = bool(self.sharers.intersection(self._spare.named))
+            if self._can_keep_spare and has_named_drive and not self._needs_spare:
                 self._needs_spare = await self._has_other_disks()
             try:
                 await self._core.runtime.offload(self._keep_spare)
@@ -132,7 +129,7 @@ class StateDisk:
         if disks <= {0, self._disk} and len(self._core.layout.nodes) > 1:
             core = self._core
             drives = [core.layout_drives.drive(ref) for ref in core.rebalancer.known_drives()]
-            disks |= {one.usage.disk for one in await ask_statuses(drives) if one.usage}
+            disks |= {status.usage.disk for status in await ask_statuses(drives) if status.usage}
         return bool(disks - {0, self._disk})
 
     def _keep_spare(self) -> None:
@@ -157,7 +154,8 @@ class StateDisk:
         return self._record
 
     def _holds(self, directory: Path) -> bool:
-        return _find_disk(directory) == self._disk != 0
+        disk = _find_disk(directory)
+        return disk != 0 and disk == self._disk
 
     def _holds_drive(self, directory: Path) -> bool:
         # An empty mount point is on another disk than its drive.
@@ -165,6 +163,7 @@ class StateDisk:
 
 
 def _find_disk(path: Path) -> int:
+    """Returns the id of the disk that holds a path, or 0 if that is unknown."""
     with suppress(OSError):
         return FileOps().disk_id(path)
     return 0

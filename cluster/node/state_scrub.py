@@ -47,27 +47,31 @@ class StateScrub:
                 while switch.scrub_request == request:
                     await switch.wait_changed()
             while switch.scrub_request == request and not self.unrepaired:
-                if not (seconds := switch.closed_seconds(self._runtime.wall_ms())):
+                seconds = switch.closed_seconds(self._runtime.wall_ms())
+                if not seconds:
                     break
                 await switch.sleep(seconds)
 
     async def scrub(self, *, creates_mirror: bool = False) -> None:
         """Makes one pass, and logs what it finds."""
         work = partial(self._scrub, creates_mirror=creates_mirror)
-        found, device = await trio.to_thread.run_sync(work, abandon_on_cancel=True)
-        for one in found:
-            if one not in self.unrepaired:
+        damages, device = await trio.to_thread.run_sync(work, abandon_on_cancel=True)
+        for damage in damages:
+            if damage not in self.unrepaired:
                 self._runtime.emit(
-                    StateFileDamaged(str(one.path), device or None, one.error, one.obstacle or None)
+                    StateFileDamaged(
+                        str(damage.path), device or None, damage.error, damage.obstacle or None
+                    )
                 )
-        self.unrepaired = [one for one in found if one.obstacle]
+        self.unrepaired = [damage for damage in damages if damage.obstacle]
 
     def _scrub(self, *, creates_mirror: bool) -> tuple[list[FileDamage], str]:
         try:
             # A state directory that has been unmounted or removed must not be created again.
             if creates_mirror and any(self._state.iterdir()):
                 create_directory(self._state / MIRROR, 0o700)
-            found = scrub_mirrored(self._state)
+            damages = scrub_mirrored(self._state)
         except OSError as error:
-            found = [FileDamage(self._state, "it cannot be scrubbed", str(error.strerror))]
-        return found, name_device(self._state) if found else ""
+            damages = [FileDamage(self._state, "it cannot be scrubbed", str(error.strerror))]
+        device = name_device(self._state) if damages else ""
+        return damages, device

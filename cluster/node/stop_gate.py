@@ -140,15 +140,14 @@ class StopGate:
         shortfall = describe_shortfall(layout, stopping, absences.keys(), full)
         if not shortfall:
             return None
-        if whole and all(
-            p.voting and p.data_complete for s in layout.partitions for p in s.positions
-        ):
+        positions = [
+            position for partition in layout.partitions for position in partition.positions
+        ]
+        if whole and all(position.voting and position.data_complete for position in positions):
             return Obstacle(f"{whole}, even with all other drives in service", is_permanent=True)
         causes = list(dict.fromkeys(absences.values()))[:3]
         if any(
-            not p.data_complete and p.recovery != "lost"
-            for s in layout.partitions
-            for p in s.positions
+            not position.data_complete and position.recovery != "lost" for position in positions
         ):
             causes.append("a new drive is still being filled")
         return Obstacle(f"{shortfall} ({'; '.join(causes)})" if causes else shortfall)
@@ -166,7 +165,7 @@ class StopGate:
         now_ms = self._context.clock.tick().hlc
         ignored = range(now_ms + 1 - spared_ms, now_ms + _CHECK_MS)
         if not spared_ms:
-            await trio.sleep(max(one.settle_ms for one in outlooks.values()) / 1000)
+            await trio.sleep(max(outlook.settle_ms for outlook in outlooks.values()) / 1000)
         retry_until = trio.current_time() + _CATCH_UP_SECONDS
         reason = "the repair queues are too long to be checked in time"
         with trio.move_on_after(_SEARCH_SECONDS):
@@ -191,12 +190,12 @@ class StopGate:
     ) -> str:
         """Checks each stage by which a drive learns of a missing shard: hints, reference checks, its repair queue."""
         context = self._context
-        layout = self._context.layout()
+        layout = context.layout()
         absent = self._list_absences(nodes, outlooks).keys()
         stopping = drives_on(layout, nodes).union(drives) - absent
         gone = stopping | absent
         sets = dict.fromkeys(map(set_of, partitions_with(layout, stopping)))
-        copiers = [Copier(context.registers, one, self._settings) for one in sets]
+        copiers = [Copier(context.registers, set_id, self._settings) for set_id in sets]
         for copier in copiers:
             lagging = await find_lagging_drive(copier, gone, ignored)
             if lagging is not None:
@@ -205,7 +204,9 @@ class StopGate:
         # A check that moves from one node to another during the first round is found in the second.
         for _ in range(2 if copiers and len(layout.by_set) > 1 else 0):
             again = await self.announce(nodes, StopIntent.ASK)
-            if again.keys() != outlooks.keys() or any(one.has_checks for one in again.values()):
+            if again.keys() != outlooks.keys() or any(
+                set_id.has_checks for set_id in again.values()
+            ):
                 return "drives are still finding out which shards they have missed"
         for copier in copiers:
             if await has_exposed_body(copier, context.drives_of, gone, stopping, ignored):
@@ -218,9 +219,9 @@ class StopGate:
         """Returns the drives that some node cannot use, with reasons. Those of `nodes` count only if no node can."""
         layout = self._context.layout()
         names = node_names(layout.nodes)
-        leaving = {node for one in outlooks.values() for node in one.leaving}
-        downs = [set(one.down) for one in outlooks.values()]
-        slow = {drive for one in outlooks.values() for drive in one.slow}
+        leaving = {node for outlook in outlooks.values() for node in outlook.leaving}
+        downs = [set(outlook.down) for outlook in outlooks.values()]
+        slow = {drive for outlook in outlooks.values() for drive in outlook.slow}
         absences = {}
         for ref in layout.all_drives():
             is_down = [ref.drive in down for down in downs]

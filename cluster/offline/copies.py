@@ -32,7 +32,7 @@ class OfflineCopies:
         tiered = version.tiered
         if name is None or tiered is None:
             return []
-        paths = (one / name for one in self._directories)
+        paths = (directory / name for directory in self._directories)
         frames = Frames(tiered, version.size)
         # Unlike Path.is_file, this raises no error for a directory that cannot be searched.
         return [_read_frames(path, frames) for path in filter(os.path.isfile, paths)]

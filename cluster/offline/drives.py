@@ -2,7 +2,7 @@
 
 import fcntl
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,7 +17,7 @@ from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.engine.local.directory_lock import LOCK_FILE
 from cluster.engine.local.external.location import IndexUnavailableError, find_index
 from cluster.engine.local.file_system.file_ops import FileOps
-from cluster.engine.local.format import DirectoryContent
+from cluster.engine.local.format import DirectoryContent, FoundDirectory
 from cluster.engine.local.index_damage.former_indexes import find_former_indexes
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, DamagedJournalError
 from cluster.engine.local.index_damage.journal.replay import build_index
@@ -53,7 +53,8 @@ class OfflineDrives:
     def find_layout(self) -> Layout | None:
         """Returns the newest layout of which any drive has a readable copy, or None."""
         indexes = [drive.index for drive in self.drives if drive.index is not None]
-        copies = [copy for index in indexes if (copy := read_copy(index.value("layout") or b""))]
+        decoded = (read_copy(index.value("layout") or b"") for index in indexes)
+        copies = [layout for layout in decoded if layout is not None]
         return max(copies, key=lambda layout: layout.epoch, default=None)
 
 
@@ -68,51 +69,74 @@ def open_offline_drives(
     """
     paths = list(dict.fromkeys(paths))
     inspected = inspect_directories(paths)
-    clusters = {found.format.cluster: found.path for found in inspected if found.format is not None}
     problems = [
-        f"{found.path} is not a readable drive: {found.detail or 'it is empty'}"
-        for found in inspected
-        if found.format is None
+        f"{directory.path} is not a readable drive: {directory.detail or 'it is empty'}"
+        for directory in inspected
+        if directory.format is None
     ]
-    if not clusters:
+    formats = [directory.format for directory in inspected if directory.format is not None]
+    if not formats:
         raise ConfigError(f"no drive was found. {'; '.join(problems)}")
+    _require_one_cluster(inspected)
+    marked = {member.drive for form in formats for member in form.members if member.faulty}
+    with ExitStack() as stack:
+        opener = _DriveOpener(index_directories, marked, stack, problems)
+        for path, directory in zip(paths, inspected, strict=True):
+            if directory.format is not None:
+                opener.open(path, directory.format.drive)
+            elif directory.content is DirectoryContent.DAMAGED:
+                opener.open(path, None)
+        yield OfflineDrives(
+            cluster=formats[0].cluster,
+            drives=opener.drives,
+            problems=problems,
+            ancestors=formats[0].ancestors,
+        )
+
+
+def _require_one_cluster(inspected: Sequence[FoundDirectory]) -> None:
+    clusters = {
+        directory.format.cluster: directory.path for directory in inspected if directory.format
+    }
     if len(clusters) > 1:
         listed = ", ".join(f"{path} ({cluster.hex()[:8]})" for cluster, path in clusters.items())
         raise ConfigError(
             f"these drives belong to different clusters: {listed}. List the drives of only one"
         )
-    marked = {
-        m.drive for found in inspected if found.format for m in found.format.members if m.faulty
-    }
-    with ExitStack() as stack:
-        drives = []
-        for path, found in zip(paths, inspected, strict=True):
-            if found.format is None and found.content is not DirectoryContent.DAMAGED:
-                continue
-            _lock(path, stack)
-            index = None
-            try:
-                index = _open_index(path, index_directories, stack)
-            except (UnreadableIndexError, IndexUnavailableError, OSError) as error:
-                problems.append(f"the index of {found.path} cannot be read: {error}")
-            drive = found.format.drive if found.format is not None else None
-            drives.append(
-                OfflineDrive(path=path, drive=drive, index=index, is_marked=drive in marked)
-            )
-            try:
-                drives += replay_journal(drives[-1], stack)
-            except UnreadableIndexError as error:
-                problems.append(str(error))
-            for former, place in find_former_indexes(path).items():
-                with suppress(UnreadableIndexError, IndexUnavailableError, OSError):
-                    index = _open_index(place, index_directories, stack)
-                    drives.append(
-                        OfflineDrive(path=place, drive=former, index=index, is_marked=True)
-                    )
-        form = next(found.format for found in inspected if found.format)
-        yield OfflineDrives(
-            cluster=form.cluster, drives=drives, problems=problems, ancestors=form.ancestors
+
+
+@attrs.frozen
+class _DriveOpener:
+    """Collects the drives of several directories, and appends to `problems` what it cannot read."""
+
+    _index_directories: Sequence[Path]
+    _marked: Collection[DriveId]
+    _stack: ExitStack
+    _problems: list[str]
+    drives: list[OfflineDrive] = attrs.field(factory=list, init=False)
+
+    def open(self, path: Path, drive_id: DriveId | None) -> None:
+        """Adds the drive in a directory. Its journal and its former indexes count as further, outdated drives."""
+        _lock(path, self._stack)
+        index = None
+        try:
+            index = _open_index(path, self._index_directories, self._stack)
+        except (UnreadableIndexError, IndexUnavailableError, OSError) as error:
+            self._problems.append(f"the index of {path} cannot be read: {error}")
+        drive = OfflineDrive(
+            path=path, drive=drive_id, index=index, is_marked=drive_id in self._marked
         )
+        self.drives.append(drive)
+        try:
+            self.drives.extend(replay_journal(drive, self._stack))
+        except UnreadableIndexError as error:
+            self._problems.append(str(error))
+        for former, place in find_former_indexes(path).items():
+            with suppress(UnreadableIndexError, IndexUnavailableError, OSError):
+                index = _open_index(place, self._index_directories, self._stack)
+                self.drives.append(
+                    OfflineDrive(path=place, drive=former, index=index, is_marked=True)
+                )
 
 
 def replay_journal(drive: OfflineDrive, stack: ExitStack) -> list[OfflineDrive]:
@@ -136,7 +160,8 @@ def replay_journal(drive: OfflineDrive, stack: ExitStack) -> list[OfflineDrive]:
 
 
 def _open_index(root: Path, directories: Sequence[Path], stack: ExitStack) -> ReadOnlyIndex:
-    if (place := find_index(root, directories)) != root:
+    place = find_index(root, directories)
+    if place != root:
         _lock(place, stack)
     return stack.enter_context(closing(ReadOnlyIndex(place)))
 

@@ -149,19 +149,29 @@ class CopiedNode:
     def is_forked(self, identity: ForkIdentity) -> bool:
         """Returns whether nothing is left to do for this identity."""
         clusters = {form.cluster for form in self.formats.values()}
-        is_whole = clusters == {identity.cluster} and self.find_own_identity() == identity
-        return (
-            is_whole
-            and (self.state.has_key or self.state.has_key_server)
-            and (
-                self.state.has_key_server
-                or not self.evidence.describe_mismatch(self.state.list_keys())
-            )
-            and self.find_interrupted() is None
-        )
+        if clusters != {identity.cluster} or self.find_own_identity() != identity:
+            return False
+        return self._has_usable_key() and self.find_interrupted() is None
+
+    def _has_usable_key(self) -> bool:
+        state = self.state
+        if state.has_key_server:
+            return True
+        return state.has_key and not self.evidence.describe_mismatch(state.list_keys())
 
     def check(self, identity: ForkIdentity, backup: Backup | None) -> None:
         """Raises ConfigError unless all parts belong to the fork or to its parent, and the master key is at hand."""
+        self._check_clusters(identity, backup)
+        if backup is not None:
+            self._check_state_accepts(backup, identity)
+        elif not (self.state.has_key or self.state.has_key_server):
+            raise ConfigError(
+                f"{self.state.path} does not hold the master key: name a copy of the node's state directory, or the "
+                "file of `storectl cluster backup` with --backup"
+            )
+
+    def _check_clusters(self, identity: ForkIdentity, backup: Backup | None) -> None:
+        """Raises ConfigError if a drive, the state directory or the backup is of an unrelated cluster."""
         related = {identity.parent, identity.cluster}
         state = self.state
         fork = f"the fork is one of cluster {identity.parent.hex()[:8]}"
@@ -177,23 +187,18 @@ class CopiedNode:
             )
         if backup is not None and backup.cluster not in {*identity.ancestors, identity.cluster}:
             raise ConfigError(f"the backup is of cluster {backup.cluster.hex()[:8]}, but {fork}")
-        if backup is None and not (state.has_key or state.has_key_server):
-            raise ConfigError(
-                f"{state.path} does not hold the master key: name a copy of the node's state directory, or the file "
-                "of `storectl cluster backup` with --backup"
-            )
-        if state.has_key and backup is not None and state.read_key() not in backup.master_keys:
+
+    def _check_state_accepts(self, backup: Backup, identity: ForkIdentity) -> None:
+        """Raises ConfigError if the state directory has a key of its own, so that no backup should be needed."""
+        state = self.state
+        if state.has_key and state.read_key() not in backup.master_keys:
             raise ConfigError(
                 f"{state.key_path} holds a different master key than the backup: leave out --backup, or name a new "
                 "state directory"
             )
         is_parents = self.record is not None and self.record.cluster == identity.parent
-        if (
-            backup is not None
-            and is_parents
-            and (state.has_key or state.has_key_server)
-            and not self.find_interrupted()
-        ):
+        has_key = state.has_key or state.has_key_server
+        if is_parents and has_key and not self.find_interrupted():
             raise ConfigError(
                 f"{state.path} may be the state directory of the original, which could not start afterwards. Name a "
                 "new directory. If this one is a copy, leave out --backup"
@@ -207,7 +212,8 @@ class CopiedNode:
         if backup is None and self.state.has_key_server:
             return ""
         keys = self.state.list_keys() if backup is None else backup.master_keys
-        if not (mismatch := self.evidence.describe_mismatch(keys)):
+        mismatch = self.evidence.describe_mismatch(keys)
+        if not mismatch:
             return ""
         problem = f"{self.state.path if backup is None else 'the backup'} {mismatch}"
         shared = trio.run(combine_shares, list(self.formats))
@@ -222,8 +228,10 @@ class CopiedNode:
         if self.record is not None:
             return self.record.cluster in clusters and self.record.node == self.newest.node
         stored = self.state.read_authority()
-        authority = None if stored is None else Authority(*stored)
-        return not (authority and authority.is_intact) or any(map(authority.is_of, clusters))
+        if stored is None:
+            return True
+        authority = Authority(*stored)
+        return not authority.is_intact or any(map(authority.is_of, clusters))
 
     def fork(
         self, identity: ForkIdentity, backup: Backup | None, identity_file: Path | None
@@ -248,7 +256,8 @@ class CopiedNode:
         self._fork_state(identity, paths)
         for path, form in self.formats.items():
             members = tuple(
-                replace(one, path=str(paths.get(one.drive, one.path))) for one in form.members
+                replace(member, path=str(paths.get(member.drive, member.path)))
+                for member in form.members
             )
             forked = replace(
                 form, cluster=identity.cluster, ancestors=identity.ancestors, members=members
@@ -295,8 +304,10 @@ def open_copied_node(
         OSError: A directory cannot be read.
     """
     formats = _read_formats(paths)
-    for path in (*paths, *([state.path] if state.path.exists() else [])):
+    for path in paths:
         require_own_directory(path)
+    if state.path.exists():
+        require_own_directory(state.path)
     with ExitStack() as stack:
         indexes = {path: _find_own_index(path, index_directories) for path in paths}
         for path in dict.fromkeys((*paths, *indexes.values())):
@@ -327,23 +338,24 @@ def open_copied_node(
 
 def _read_formats(paths: Sequence[Path]) -> dict[Path, Format]:
     formats: dict[Path, Format] = {}
-    for path, found in zip(paths, inspect_directories(paths), strict=True):
-        if found.format is None:
-            raise ConfigError(f"{path} is not a drive: it {found.detail or 'is empty'}")
+    for path, directory in zip(paths, inspect_directories(paths), strict=True):
+        if directory.format is None:
+            raise ConfigError(f"{path} is not a drive: it {directory.detail or 'is empty'}")
         for other, form in formats.items():
-            if form.drive == found.format.drive:
+            if form.drive == directory.format.drive:
                 raise ConfigError(f"{other} and {path} hold the same drive: name only the copy")
-            if form.node != found.format.node:
+            if form.node != directory.format.node:
                 raise ConfigError(
                     f"{other} and {path} belong to different nodes: run the command once for each node"
                 )
-        formats[path] = found.format
+        formats[path] = directory.format
     return formats
 
 
 def _find_own_index(root: Path, directories: Sequence[Path]) -> Path:
     try:
-        if (place := find_index(root, directories)) != root:
+        place = find_index(root, directories)
+        if place != root:
             check_owner(root, place)
     except IndexUnavailableError as error:
         raise ConfigError(f"{root}: {error}. See --index-directories") from error

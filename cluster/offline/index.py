@@ -112,11 +112,13 @@ class ReadOnlyIndex:
         for columns in self._trees["head"].scan(
             PageBounds((start,), (stop,) if stop else None), lost
         ):
-            if (head := _check_head(columns)) is None:
+            head = _check_head(columns)
+            if head is None:
                 self._lacks_rows = True
-            else:
-                size += _read_integer(columns, 7) if _read_integer(columns, 6) else 0
-                yield head
+                continue
+            if _read_integer(columns, 6):
+                size += _read_integer(columns, 7)
+            yield head
         # A page whose last write was lost may be valid in every other respect.
         if (start, stop) == (AFTER_SYSTEM, None) and self._losses.miscounted is None:
             totals = self._trees["usage"].scan(PageBounds((start,)))
@@ -129,8 +131,10 @@ class ReadOnlyIndex:
             yield from self._trees[table].scan(wanted, [wanted])
 
 
-def _read_integer(columns: Sequence[Column], at: int) -> int:
-    return next((value for value in columns[at : at + 1] if isinstance(value, int)), 0)
+def _read_integer(columns: Sequence[Column], index: int) -> int:
+    """Returns a column of a row that may be damaged, or 0 if it is missing or has another type."""
+    value = columns[index] if index < len(columns) else None
+    return value if isinstance(value, int) else 0
 
 
 def _check_head(columns: Sequence[Column]) -> HeadRow | None:

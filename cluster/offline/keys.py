@@ -43,14 +43,16 @@ def read_key_evidence(layout: Layout | None, drives: Sequence[OfflineDrive]) -> 
     """Reads the registers that name the master key."""
     system = OfflineRegisters(layout, SYSTEM, drives)
     registers = (system.find(system_row(name)) for name in (ROTATION_DOCUMENT, ROOT))
-    stored, root = (None if one is None else one.read_document() for one in registers)
+    stored, root = (
+        None if register is None else register.read_document() for register in registers
+    )
     record = ROTATION_DECODER.decode(stored) if stored else RotationRecord()
     return KeyEvidence(record, root if system.has_read_quorum else None)
 
 
 def find_data_secrets(
     store: OfflineStore,
-    found: OfflineDrives,
+    drives: OfflineDrives,
     master_keys: Sequence[bytes],
     authority_keys: Sequence[bytes],
 ) -> dict[bytes, bytes]:
@@ -60,13 +62,14 @@ def find_data_secrets(
     on the drives, and the escrowed key, which is decrypted with a secret derived from the CA's private key. During
     a rotation, the new key also yields the old one.
     """
-    keys = [*master_keys, *trio.run(combine_shares, [drive.path for drive in found.drives])]
+    keys = [*master_keys, *trio.run(combine_shares, [drive.path for drive in drives.drives])]
     if replaced := store.read_document(ESCROW_DOCUMENT):
         for key in authority_keys:
             with suppress(SealedError):
                 keys.append(unseal_key(replaced, derive_members_secret(key)))
     stored = store.read_document(ROTATION_DOCUMENT)
-    if stored and (rotation := ROTATION_DECODER.decode(stored).rotation) is not None:
+    rotation = ROTATION_DECODER.decode(stored).rotation if stored else None
+    if rotation is not None:
         for key in list(keys):
             with suppress(SealedError):
                 keys.append(unseal_key(rotation.sealed_old_key, key))

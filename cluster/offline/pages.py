@@ -56,9 +56,8 @@ class RawPages:
         content = file.read_cached(offset, PAGE_BYTES)
         if content is None:  # the page cache also fails the neighbours of a bad sector
             before = offset % PAGE_BYTES
-            content = file.read(offset - before, 2 * PAGE_BYTES if before else PAGE_BYTES).data[
-                before:
-            ]
+            length = 2 * PAGE_BYTES if before else PAGE_BYTES
+            content = file.read(offset - before, length).data[before:]
         return content[:PAGE_BYTES].ljust(PAGE_BYTES, b"\0")
 
     def is_intact(self, page: int, content: bytes) -> bool:

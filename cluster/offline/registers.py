@@ -94,20 +94,28 @@ class OfflineRegisters:
         self._voters: dict[PartitionId, Voters] = {}
         holders: dict[PartitionId, set[DriveId]] = {}
         if layout is not None:
-            if set_id != SYSTEM:
-                holders = {one.id: _row_holders(one) for one in layout.by_set[set_id]}
-            self._voters = {one: voters_of(layout, one) for one in holders or [SYSTEM]}
+            if set_id == SYSTEM:
+                self._voters = {SYSTEM: voters_of(layout, SYSTEM)}
+            else:
+                holders = {
+                    partition.id: _row_holders(partition) for partition in layout.by_set[set_id]
+                }
+                self._voters = {partition: voters_of(layout, partition) for partition in holders}
         self._sources: list[_Source] = []
-        for one in drives:
-            if one.drive is None or one.index is None:
+        for offline in drives:
+            if offline.drive is None or offline.index is None:
                 continue
-            holdings = _read_holdings(one.drive, one.index, layout)
-            held = {key for key, wanted in holders.items() if one.drive in wanted} - holdings.stale
+            holdings = _read_holdings(offline.drive, offline.index, layout)
+            held = {
+                key for key, wanted in holders.items() if offline.drive in wanted
+            } - holdings.stale
             if partitions := frozenset([SYSTEM] if set_id == SYSTEM else held):
-                is_rolled_back = one.is_marked or bool(one.index.value(ROLLBACK))
-                floor = _read_floor(one.index)
+                is_rolled_back = offline.is_marked or bool(offline.index.value(ROLLBACK))
+                floor = _read_floor(offline.index)
                 self._sources.append(
-                    _Source(one.drive, one.index, floor, is_rolled_back, holdings, partitions)
+                    _Source(
+                        offline.drive, offline.index, floor, is_rolled_back, holdings, partitions
+                    )
                 )
 
     @property
@@ -118,8 +126,10 @@ class OfflineRegisters:
     @property
     def has_read_quorum(self) -> bool:
         """Whether the intact drives form a read quorum of every partition, so that all that was read is current."""
-        intact = [one for one in self._sources if one.is_intact]
-        return bool(self._voters) and all(self._is_read_quorum(one, intact) for one in self._voters)
+        intact = [source for source in self._sources if source.is_intact]
+        return bool(self._voters) and all(
+            self._is_read_quorum(partition, intact) for partition in self._voters
+        )
 
     def is_bucket_deleted(self, bucket: bytes) -> bool:
         """Returns whether any drive has recorded that the bucket with this id is deleted."""
@@ -158,13 +168,15 @@ class OfflineRegisters:
         """
         ballot = copies[0][0].ballot
         holders = {source.drive for _, source in copies}
-        others = [one for one in self._sources if one.drive not in holders and one.is_intact]
-        purgers = [one for one in others if one.gc_floor >= ballot]
+        others = [
+            source for source in self._sources if source.drive not in holders and source.is_intact
+        ]
+        purgers = [source for source in others if source.gc_floor >= ballot]
         return self._is_read_quorum(self._locate(copies[0][0].row), purgers)
 
     def _is_read_quorum(self, partition: PartitionId, sources: Sequence[_Source]) -> bool:
         voters = self._voters.get(partition)
-        drives = {one.drive for one in sources if partition in one.partitions}
+        drives = {source.drive for source in sources if partition in source.partitions}
         if voters is None or not drives:
             return False
         return voters.electorate.read.is_met(voters.bitmap(drives))
@@ -180,10 +192,12 @@ def _row_holders(partition: Partition) -> set[DriveId]:
     Drives abandoned in a forced recovery are left out, because the survivors continued without their writes.
     """
     positions = partition.positions
-    present = {p.drive for p in positions if p.recovery != "lost"}
-    others = [p.previous for p in positions if not (p.voting or p.recovery)]
-    others += [p.partner for p in positions if p.handover]
-    return present | {one.drive for one in others if one is not None}
+    present = {position.drive for position in positions if position.recovery != "lost"}
+    others = [
+        position.previous for position in positions if not (position.voting or position.recovery)
+    ]
+    others += [position.partner for position in positions if position.handover]
+    return present | {ref.drive for ref in others if ref is not None}
 
 
 def _read_holdings(drive: DriveId, index: ReadOnlyIndex, layout: Layout | None) -> Holdings:

@@ -38,11 +38,11 @@ class OfflineShards:
     A shard from any drive is safe to use, because shard names are never reused (I6) and every block has a checksum.
     """
 
-    def __init__(self, layout: Layout | None, found: OfflineDrives) -> None:
+    def __init__(self, layout: Layout | None, drives: OfflineDrives) -> None:
         self._layout = layout
-        self._drives = found.drives
+        self._drives = drives.drives
         self._files = _WithSetAside()
-        self._origin = found.origin if layout is None else layout.origin
+        self._origin = drives.origin if layout is None else layout.origin
 
     def read_unlisted(self, header: ShardHeader, payload_bytes: int) -> Iterator[memoryview]:
         """Like `read_part`, for a body of which only a file tells. The digest of its last stripe reveals its size."""
@@ -80,17 +80,20 @@ class OfflineShards:
                 last byte, so the caller must not trust any bytes until the iterator is exhausted.
         """
         whole = _whole(part)
-        found = bytearray()
-        listed = (
-            self._list_digests(owner, whole) if len(whole.run) > 1 else ()
-        )  # or the root suffices
-        digests = next((some for some in listed if digest_root(some) == part.digest_root), None)
+        computed = bytearray()
+        digests = None
+        if len(whole.run) > 1:  # for a single stripe, the root suffices
+            listed = self._list_digests(owner, whole)
+            digests = next(
+                (candidate for candidate in listed if digest_root(candidate) == part.digest_root),
+                None,
+            )
         for stripe in whole.run:
             piece = replace(whole, run=range(stripe, stripe + 1))
             plaintext, digest = self._decode(owner, piece, digests)
-            found += digest
+            computed += digest
             yield from plaintext
-        if digest_root(bytes(found)) != part.digest_root:
+        if digest_root(bytes(computed)) != part.digest_root:
             raise CorruptError(f"part {part.number} does not match its checksum")
 
     def _decode(
@@ -138,12 +141,13 @@ class OfflineShards:
 
     def _holders(self, owner: RowKey, part: Part, position: int) -> list[OfflineDrive]:
         """Returns all drives, that of the position first. During a move, the shard may be on another."""
-        if (layout := self._layout) is None or part.set_id == NO_SET:
+        layout = self._layout
+        if layout is None or part.set_id == NO_SET:
             return list(self._drives)
         partition = layout.find_partition(partition_of(layout.masks, part.set_id, owner))
         positions = partition.positions if partition is not None else ()
         placed = positions[position].drive if position < len(positions) else None
-        return sorted(self._drives, key=lambda one: one.drive != placed)
+        return sorted(self._drives, key=lambda drive: drive.drive != placed)
 
 
 def _whole(part: Part) -> Piece:

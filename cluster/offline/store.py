@@ -147,11 +147,15 @@ class OfflineStore:
 
     def objects(self) -> Iterator[OfflineObject]:
         """Yields all versions of all keys, bucket by bucket in key order, with each key's current version first."""
-        scans = [zip(one.scan(AFTER_SYSTEM, None), repeat(one)) for one in self._sets.values()]
+        scans = [
+            zip(registers.scan(AFTER_SYSTEM, None), repeat(registers))
+            for registers in self._sets.values()
+        ]
         for record, registers in heapq.merge(*scans, key=lambda pair: pair[0].row):
             if not is_object(record.row) or is_shared(record.row):
                 continue
-            if not (name := self._name_of(bucket_of(record.row))):
+            name = self._name_of(bucket_of(record.row))
+            if not name:
                 continue
             for register, version in _list_versions(record, registers):
                 yield OfflineObject(
@@ -169,7 +173,9 @@ class OfflineStore:
         """Yields the data in shard files that a finished call of `objects` may have missed. Raises OSError."""
         if all(registers.has_read_quorum for registers in self._sets.values()):
             return
-        listed = (data_id for found in self.objects() for data_id in found.list_data_ids())
+        listed = (
+            data_id for listed_object in self.objects() for data_id in listed_object.list_data_ids()
+        )
         for body in find_unlisted(self._found, listed):
             if body is None:
                 self._nameless_bodies += 1
@@ -193,7 +199,11 @@ class OfflineStore:
     def _is_replaced(self, owner: RowKey, data_id: DataId) -> bool:
         """Returns whether a key has a record that is newer than a body, and whose data is all known."""
         for record in filter(None, (registers.find(owner) for registers in self._sets.values())):
-            lists = [v.body for v in record.state.versions if v.body and v.body.count]
+            lists = [
+                version.body
+                for version in record.state.versions
+                if version.body and version.body.count
+            ]
             is_known = record.state.spilled is None and all(map(record.read_body, lists))
             if is_known and record.ballot.hlc >= data_id_hlc(data_id):
                 return True
@@ -234,7 +244,7 @@ class OfflineStore:
     def describe_damage(self) -> list[str]:
         """Describes the drives that a finished call of `objects` could not read fully. No data need be lost."""
         found = self._found
-        damaged = [one.path for one in found.drives if one.index and one.index.is_damaged]
+        damaged = [drive.path for drive in found.drives if drive.index and drive.index.is_damaged]
         return [*found.problems, *(f"the index of {path} is partly corrupt" for path in damaged)]
 
     @property
@@ -282,7 +292,8 @@ def _find_layout(found: OfflineDrives) -> Layout | None:
     layout = found.find_layout()
     if layout is None:
         register = OfflineRegisters(None, SYSTEM, found.drives).find(system_row(LAYOUT_DOCUMENT))
-        layout = read_copy((register and register.read_document()) or b"")
+        document = None if register is None else register.read_document()
+        layout = read_copy(document or b"")
     return layout
 
 
@@ -298,4 +309,6 @@ def _list_versions(
         for spill in registers.scan(start, stop):
             # The record itself has the versions of a spill register that is being filled or emptied.
             if spill_oldest(spill.row) < spilled.below:
-                yield from ((spill, v) for v in spill.state.versions if v.order not in own)
+                yield from (
+                    (spill, version) for version in spill.state.versions if version.order not in own
+                )

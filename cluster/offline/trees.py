@@ -87,25 +87,26 @@ class RawTree:
         """Yields the trusted pages, the entries and the gaps of the subtree at the end of `path`."""
         node = self._node(path[-1])
         entries = node.entries
-        is_in_place = (
-            all(bounds.includes(entries[at][0]) for at in (0, -1)) if entries else len(path) == 1
-        )
+        if entries:
+            is_in_place = bounds.includes(entries[0][0]) and bounds.includes(entries[-1][0])
+        else:
+            is_in_place = len(path) == 1  # only the root may be empty
         if not node.is_intact or not is_in_place or path[-1] in path[:-1]:
             yield bounds
             return
         yield path[-1]
-        for at in range(bisect_left(entries, wanted.low, key=itemgetter(0)), len(entries) + 1):
-            is_last = at == len(entries)
+        for index in range(bisect_left(entries, wanted.low, key=itemgetter(0)), len(entries) + 1):
+            is_last = index == len(entries)
             if node.children:
                 below = PageBounds(
-                    entries[at - 1][0] if at else bounds.low,
-                    bounds.high if is_last else entries[at][0],
+                    entries[index - 1][0] if index else bounds.low,
+                    bounds.high if is_last else entries[index][0],
                 )
-                yield from self._walk([*path, node.children[at]], below, wanted)
-            if is_last or not wanted.includes(entries[at][0]):
+                yield from self._walk([*path, node.children[index]], below, wanted)
+            if is_last or not wanted.includes(entries[index][0]):
                 return
             if node.has_rows:
-                yield entries[at]
+                yield entries[index]
 
     def _fill(self, gap: PageBounds) -> Iterator[_Entry]:
         pages = (
@@ -142,7 +143,8 @@ class RawTree:
     def _parse(self, page: int) -> _Node:
         content = self._pages.read(page)
         with suppress(ValueError):
-            if fits_tree(self._name, node := btree.parse_node(content)):
+            node = btree.parse_node(content)
+            if fits_tree(self._name, node):
                 entries = [(key, cell) for cell in node.cells if (key := self._read_key(cell))]
                 is_intact = (
                     len(entries) == len(node.cells)
@@ -162,7 +164,8 @@ class RawTree:
         if cell.rowid is not None:
             return (cell.rowid,)
         types = _KEY_TYPES[self._name]
-        if len(key := self._decode(cell.local, len(types))) < len(types):
+        key = self._decode(cell.local, len(types))
+        if len(key) < len(types):  # the key continues on an overflow page
             key = self._decode(self._read_payload(cell), len(types))
         return tuple(key) if tuple(map(type, key)) == types else None
 

@@ -56,7 +56,8 @@ def find_unlisted(found: OfflineDrives, listed: Iterable[DataId]) -> Iterator[Un
             db.executemany("INSERT OR IGNORE INTO listed VALUES (?)", zip(listed))
             for data_id, path in _list_files([drive.path for drive in found.drives]):
                 if not db.execute(_IS_KNOWN, (data_id,)).fetchall():
-                    owner = identity[0].owner if (identity := identify(path)) else None
+                    identity = identify(path)
+                    owner = identity[0].owner if identity else None
                     db.execute(
                         "INSERT OR REPLACE INTO found VALUES (?,?,?)", (data_id, owner, bytes(path))
                     )

@@ -96,7 +96,7 @@ async def take_over(rng, trace):
 
 MUTANTS = {
     "the original is not asked": (
-        start_beside_the_original, copy_guard.CopyGuard.admit, "is_running=found is not None", "is_running=False",
+        start_beside_the_original, copy_guard.CopyGuard.admit, "is_running=answer is not None", "is_running=False",
     ),
     "a refusal is forgotten": (
         start_beside_the_original, copy_guard.CopyGuard._check_newcomer, 'self._refused.get(process, "")', '""',

@@ -46,7 +46,7 @@ class GatewayChannel:
         self._background: Background  # set by `run`
         self._serve_control: _Serve
         self._serve_drives: _Serve = trio.aclose_forcefully
-        self._control, calls, shards = self._links = [
+        self._links = [
             MuxLink(
                 SocketPipe(trio.SocketStream(trio.socket.from_stdlib_socket(sock))),
                 partial(self._accept_stream, is_control=index == 0),
@@ -55,6 +55,7 @@ class GatewayChannel:
             )
             for index, sock in enumerate(sockets[:-1])
         ]
+        self._control, calls, shards = self._links
         # A control stream is used again, because opening and closing one costs more than the RPC of a lease.
         self._idle: list[Call] = []  # at most one
         self.handover = SocketHandover(sockets[-1])
@@ -106,7 +107,8 @@ class GatewayChannel:
         self._background.start_soon(self._serve, stream, is_control)
 
     async def _serve(self, stream: CallStream, is_control: bool) -> None:
-        await (self._serve_control if is_control else self._serve_drives)(stream)
+        serve = self._serve_control if is_control else self._serve_drives
+        await serve(stream)
 
     async def ask(self, request: Any, replies: msgspec.msgpack.Decoder[_T]) -> _T:
         """Sends a control request, and waits for its reply without a deadline. Raises TransportError."""
@@ -114,7 +116,8 @@ class GatewayChannel:
         try:
             await call.send(msgspec.msgpack.encode(request))
             reply = replies.decode(await call.receive_message())
-            self._idle = self._idle or [call]
+            if not self._idle:
+                self._idle = [call]
             return reply
         finally:
             if call not in self._idle:

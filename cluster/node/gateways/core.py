@@ -110,8 +110,8 @@ class GatewayCore(Coordinator):
             await self.agreement.adopt(state.layout)
         if self._files is not None:
             self._files.row_bytes = row_shard_limit(self.layout)
-        for one in self._state.addresses:
-            self.addresses.confirm(one.node, one.address)
+        for known in self._state.addresses:
+            self.addresses.confirm(known.node, known.address)
         for peer in self.peers.known():
             if peer.peer in self._state.peers:
                 peer.follow(self._state.peers[peer.peer])

@@ -24,9 +24,8 @@ from cluster.transport.base import TransportError
 HEARTBEAT_SECONDS = 0.5
 # Equal to the lease on access keys, after which a gateway that has not answered rereads them anyway.
 _SYNC_SECONDS = 2.0
-_HUNG_SECONDS = (
-    12.0  # of silence, at least. It is long, because killing a gateway fails its requests.
-)
+# The shortest silence after which a gateway counts as hung. It is long, because killing a gateway fails its requests.
+_HUNG_SECONDS = 12.0
 _POLLS = 6  # they are counted, so that a pause of the whole machine costs only one
 
 _R = TypeVar("_R")
@@ -99,12 +98,14 @@ class GatewayGroup:
 
     def count_waiting(self) -> float:
         """Returns the average number of waiting requests in the latest reports of the running gateways."""
-        return sum(one.report.waiting for one in self._gateways if one.report is not None)
+        return sum(
+            gateway.report.waiting for gateway in self._gateways if gateway.report is not None
+        )
 
     @property
     def are_ready(self) -> bool:
         """Whether every gateway that has reported so far was ready in its latest report."""
-        return all(one.report is None or one.report.is_ready for one in self._gateways)
+        return all(gateway.report is None or gateway.report.is_ready for gateway in self._gateways)
 
     async def sync(self, invalidated: Sequence[bytes] = ()) -> list[GatewayReport | None]:
         """Updates all gateways, and waits up to 2 s for their reports. A missing report is None."""
@@ -150,7 +151,8 @@ class GatewayGroup:
         queued = own.queued
         for report in await self.sync():
             if report is None:
-                uploads += sender is not None
+                if sender is not None:
+                    uploads += 1
                 continue
             down.update(report.down)
             slow.update(report.slow)

@@ -136,8 +136,10 @@ class LeasedStage:
             self._lease = None
 
     async def _run_step(self, writer: ShardWriter, step: _Step) -> None:
-        if (state := self._node.state(self._drive)) not in _WRITABLE:
-            raise (DriveFullError if state in FULL else DriveError)(f"the drive is {state.value}")
+        state = self._node.state(self._drive)
+        if state not in _WRITABLE:
+            kind = DriveFullError if state in FULL else DriveError
+            raise kind(f"the drive is {state.value}")
         await self._files.threads_of(self._drive).run(partial(self._work, writer, step))
         self._require_open()
         if self._errno == errno.EEXIST and not self._has_file:
@@ -180,7 +182,8 @@ class LeasedStage:
     def _check_reply(self, reply: FileReply) -> FileReply:
         self._node.set_state(self._drive, reply.state)
         if reply.error is not None:
-            raise (DriveFullError if reply.is_full else DriveError)(reply.error)
+            kind = DriveFullError if reply.is_full else DriveError
+            raise kind(reply.error)
         return reply
 
     def _end_lease(self, durable_bytes: int | None = None) -> EndLease:

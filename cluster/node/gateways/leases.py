@@ -34,9 +34,11 @@ class GatewayLeases:
     def revoke_all(self) -> None:
         """Ends the leases of a gateway that has exited."""
         while self._leases:
-            self._leases.popitem()[1].revoke()
+            _, lease = self._leases.popitem()
+            lease.revoke()
         while self._busy:
-            self._busy.popitem()[1].note_activity(self, 0, 0.0)
+            _, drive = self._busy.popitem()
+            drive.note_activity(self, 0, 0.0)
 
     async def _answer(self, request: FileRequest) -> FileReply:
         drive = self._drives().get(request.drive)

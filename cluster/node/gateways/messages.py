@@ -70,7 +70,7 @@ class GatewayReport(msgspec.Struct, frozen=True, kw_only=True):
     """How a gateway sees the cluster after it has applied an update."""
 
     epoch: int  # of its layout
-    is_ready: bool  # it serves clients, and every set has its write quorum
+    is_ready: bool  # it serves clients, and every partition has its write quorum
     waiting: float  # see ClientWaits.average
     down: tuple[DriveId, ...]  # the drives of the layout that it cannot use
     uploads: Mapping[NodeId, int]  # by sender of a stop notice: in-flight uploads that predate it

@@ -154,7 +154,7 @@ class ShardFiles:
     async def ask(self, request: FileRequest) -> FileReply:
         """Sends a request even if this is cancelled, and returns its reply. Raises DriveError if there is none."""
         batch = self._batch
-        index = len(self._batch.requests)
+        index = len(batch.requests)
         self.tell(request)
         await batch.done.wait()
         if not batch.replies:

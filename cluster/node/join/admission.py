@@ -99,9 +99,8 @@ class StartOptions:
     take_over_from: str = ""  # the value of --take-over-from
     adopts_root: bool = False  # whether a single node stores a root key pair that has changed
     key_server: KeyServer | None = None
-    find_zone: Callable[[], Awaitable[str]] | None = (
-        None  # of a new member, in place of the setting
-    )
+    # Returns the zone of a new member, in place of the setting.
+    find_zone: Callable[[], Awaitable[str]] | None = None
 
     @property
     def seeds(self) -> tuple[str, ...]:

@@ -41,13 +41,13 @@ class AuthorityKeeper:
 
     async def read(self) -> Authority | None:
         """Returns the current CA. A store that has had neither peers nor a backup has none."""
-        found = await self._core.runtime.offload(partial(read_authority, self._state))
-        return found if found is not None and found.is_intact else None
+        authority = await self._core.runtime.offload(partial(read_authority, self._state))
+        return authority if authority is not None and authority.is_intact else None
 
     async def list_held(self) -> list[Authority]:
         """Returns the next CA and the current one, as far as they exist."""
         following = await self._core.runtime.offload(partial(read_next_authority, self._state))
-        return [one for one in (following, await self.read()) if one is not None]
+        return [authority for authority in (following, await self.read()) if authority is not None]
 
     async def begin(self, rotation: Rotation) -> Rotation:
         """Makes a new CA and stores it beside the current one. Returns the rotation to it."""
@@ -59,10 +59,14 @@ class AuthorityKeeper:
             )
         old = fingerprint(current.certificate)
         peers = [
-            one for one in core.layout.nodes if one.node not in {core.me, *core.layout.excluded}
+            entry
+            for entry in core.layout.nodes
+            if entry.node not in {core.me, *core.layout.excluded}
         ]
         # While two CAs are trusted, the older one is accepted only with a pinned key.
-        if unpinned := [name_of(core.layout, one.node) for one in peers if not one.pinned_key(old)]:
+        if unpinned := [
+            name_of(core.layout, entry.node) for entry in peers if not entry.pinned_key(old)
+        ]:
             raise UnavailableError(
                 f"these nodes have not run with the current certificate authority yet: {', '.join(unpinned)}. Start "
                 "them, or retire and remove them, or revoke them"
@@ -74,37 +78,52 @@ class AuthorityKeeper:
     async def follow(self, record: RotationRecord) -> None:
         """Does what the step of the rotation asks of this node."""
         rotation = record.rotation
-        offload = self._core.runtime.offload
+        rotates_authority = rotation is not None and bool(rotation.new_authority)
         current = await self.read()
         if current is None:
-            if rotation is not None and rotation.new_authority and self._member is not None:
+            if rotates_authority and self._member is not None:
                 raise ConfigError(
                     f"the certificate authority in {self._state} is missing or damaged"
                 )
             return
-        # With any other CA than these two, the node is of a fork, of `cluster new-authority` or of an outdated backup.
-        is_due = rotation is not None and rotation.old_authority == fingerprint(current.certificate)
-        if rotation is not None and is_due:
+        await self._update_files(record, current)
+        if self._member is not None:
+            await self._reload(self._member)
+            if rotates_authority:
+                await self._wait_for_pin(self._member)
+
+    async def _update_files(self, record: RotationRecord, current: Authority) -> None:
+        """Stores the next CA, makes it the current one, and forgets the others, each as soon as the record says so."""
+        rotation = record.rotation
+        step = None if rotation is None else rotation.step
+        offload = self._core.runtime.offload
+        # A node that has neither the old CA nor the new one is of a fork, of `cluster new-authority` or of an outdated
+        # backup, and must not switch.
+        has_old = rotation is not None and rotation.old_authority == fingerprint(
+            current.certificate
+        )
+        if rotation is not None and has_old:
             await self._store_next(rotation.new_authority)
+
         following = await offload(partial(read_next_authority, self._state))
         is_active = following is not None and fingerprint(following.certificate) == record.authority
         # Outside a rotation, the peers would not switch with this node.
-        if is_active and (is_due or len(self._core.layout.members) == 1):
+        if is_active and (has_old or len(self._core.layout.members) == 1):
             await offload(partial(activate_next_authority, self._state, with_new_key=True))
-        if not (rotation is not None and is_due and rotation.step == "prepare"):
-            keeps = rotation is not None and rotation.step not in {"prepare", "drop"}
-            await offload(partial(forget_authorities, self._state, keeps_previous=keeps))
-        if self._member is not None:
-            await self._reload(self._member)
-            if rotation is not None and rotation.new_authority:
-                await self._wait_for_pin(self._member)
+
+        awaits_activation = has_old and step == "prepare"
+        if not awaits_activation:
+            keeps_previous = step not in {None, "prepare", "drop"}
+            await offload(partial(forget_authorities, self._state, keeps_previous=keeps_previous))
 
     async def _store_next(self, wanted: bytes) -> None:
-        if any(fingerprint(one.certificate) == wanted for one in await self.list_held()):
+        if any(fingerprint(held.certificate) == wanted for held in await self.list_held()):
             return
-        for found in await self._ask_peers():
-            if found.is_intact and fingerprint(found.certificate) == wanted:
-                await self._core.runtime.offload(partial(write_next_authority, self._state, found))
+        for offered in await self._ask_peers():
+            if offered.is_intact and fingerprint(offered.certificate) == wanted:
+                await self._core.runtime.offload(
+                    partial(write_next_authority, self._state, offered)
+                )
                 return
         raise UnavailableError("no node that answers has the new certificate authority")
 

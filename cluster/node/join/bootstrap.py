@@ -65,7 +65,11 @@ class ClusterBootstrap:
         if node not in self._others:
             uses = use_for(joining.token, joining.entry.fingerprint, self.uses, now_ms=0)
             # A node that has lost its state directory meanwhile returns with another id, and must not count twice.
-            others = {n: one for n, one in self._others.items() if one.entry.address != address}
+            others = {
+                other_id: other
+                for other_id, other in self._others.items()
+                if other.entry.address != address
+            }
             if 1 + len(others) >= self.wanted:
                 raise JoinPendingError(
                     f"the first {self.wanted} nodes have joined: this one joins once the cluster is formed"

@@ -70,7 +70,9 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
             reasons = [reply.reason]
             advice = ""
             break
-        reason = ". ".join(filter(None, ["; ".join(reasons), advice]))
+        reason = "; ".join(reasons)
+        if advice:
+            reason += f". {advice}"
         if reason != logged:
             logged = reason
             runtime.emit(JoiningWaits(reason))

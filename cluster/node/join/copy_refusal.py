@@ -24,8 +24,8 @@ async def inquire_of_peers(core: Core, transport: PeerTransport) -> None:
         return
     challenge = core.runtime.rng.getrandbits(63) | 1
     await core.copies.claim(challenge)
-    found = await transport.ask(core.me, core.addresses.address_of(core.me) or "", challenge)
-    if found is not None and found.challenge == challenge:
+    answer = await transport.ask(core.me, core.addresses.address_of(core.me) or "", challenge)
+    if answer is not None and answer.challenge == challenge:
         return
     refusals: list[str] = []
 
@@ -51,7 +51,9 @@ def find_refusal(core: Core, before: str) -> str:
     peers = core.peers.known()
     if any(peer.is_up for peer in peers):
         return ""
-    return before or next((_add_advice(one.refusal) for one in peers if A_COPY in one.refusal), "")
+    return before or next(
+        (_add_advice(peer.refusal) for peer in peers if A_COPY in peer.refusal), ""
+    )
 
 
 def _add_advice(refusal: str) -> str:

@@ -42,28 +42,45 @@ def decide_first_start(
 
     `answers` has an entry for every seed: its state, or the reason why that is unknown.
     """
-    states = {seed: one for seed, one in sorted(answers.items()) if isinstance(one, SeedState)}
-    if members := {seed: one.token for seed, one in states.items() if one.stage == "member"}:
-        if len({decode_token(token).cluster for token in members.values()}) > 1:
-            return WaitForSeeds(
-                f"the seeds {', '.join(members)} are not all in the same cluster: correct the list of seeds"
-            )
-        return JoinThrough(members)
+    states = {
+        seed: answer for seed, answer in sorted(answers.items()) if isinstance(answer, SeedState)
+    }
+    members = {seed: state.token for seed, state in states.items() if state.stage == "member"}
+    if members:
+        return _decide_with_members(members)
+
     digest = digest_seeds(answers)
-    first = min(answers)
-    if others := [seed for seed, one in states.items() if one.seeds != digest]:
+    if others := [seed for seed, state in states.items() if state.seeds != digest]:
         return WaitForSeeds(
             f"the list of seeds differs on {', '.join(others)}: start all nodes with the same list"
         )
-    is_seed = any(one.key == own_key for one in states.values())
+    first = min(answers)
+    is_seed = any(state.key == own_key for state in states.values())
     if is_seed and first in states and states[first].stage == "forming":
         return JoinThrough({first: states[first].token})
-    if silent := [f"{seed}: {one}" for seed, one in answers.items() if isinstance(one, str)]:
+    return _decide_on_forming(own_key, answers, states)
+
+
+def _decide_with_members(tokens: Mapping[str, str]) -> JoinThrough | WaitForSeeds:
+    """Joins the cluster of the seeds that are members, unless their tokens name several clusters."""
+    if len({decode_token(token).cluster for token in tokens.values()}) > 1:
+        return WaitForSeeds(
+            f"the seeds {', '.join(tokens)} are not all in the same cluster: correct the list of seeds"
+        )
+    return JoinThrough(tokens)
+
+
+def _decide_on_forming(
+    own_key: bytes, answers: Mapping[str, SeedState | str], states: Mapping[str, SeedState]
+) -> FormCluster | WaitForSeeds:
+    """Forms a cluster only if all seeds answer, are distinct and new, and this node is the first of them."""
+    if silent := [f"{seed}: {answer}" for seed, answer in answers.items() if seed not in states]:
         return WaitForSeeds(
             f"no seed that answers is a member, and a new cluster needs all seeds. {'; '.join(silent)}"
         )
-    if len({one.key for one in states.values()}) < len(states):
+    if len({state.key for state in states.values()}) < len(states):
         return WaitForSeeds("two seeds lead to the same node: list each node once")
-    if states[first].key == own_key and all(one.stage == "new" for one in states.values()):
+    first = min(answers)
+    if states[first].key == own_key and all(state.stage == "new" for state in states.values()):
         return FormCluster()
     return WaitForSeeds(f"the first seed, {first}, has not formed the cluster yet")

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Sequence, Set as AbstractSet
 from contextlib import asynccontextmanager
 from functools import partial
 
+import attrs
 import msgspec
 import trio
 from msgspec.structs import replace
@@ -190,7 +191,6 @@ async def bootstrap_cluster(
     identity = await runtime.offload(partial(_bootstrap_identity, state, runtime))
     master_key = await runtime.offload(state.read_key)
     name = identity.name
-    complete = trio.Event()
     secrets = ClusterSecrets(
         cluster=name.cluster, authority=identity.authority, master_key=master_key
     )
@@ -200,58 +200,85 @@ async def bootstrap_cluster(
         config.peer_listen,
         NoMembers(),
     ) as transport:
-        port = split_address(transport.address)[1]
-        entry = NodeEntry(
-            node=name.node,
-            address=peer_address(config, port),
-            machine=config.machine,
-            fingerprint=key_fingerprint(identity.credentials.certificate),
-            name=config.node_name,
-            authority=fingerprint(identity.authority.certificate),
-            version=__version__,
-            supported_level=SUPPORTED_LEVEL,
-            zone=config.zone,
-        )
+        entry = _describe_first_node(config, identity, transport.address)
         drives = _drive_ids(identity.credentials.key, paths)
         bootstrap = ClusterBootstrap(
             name.cluster, BootstrapNode(entry, drives), wanted, config.erasure or None
         )
-
-        advice = (
-            f"`storectl node token --uses {wanted - 1} --state {state.path}` prints a token: start the other nodes "
-            "with it (--token-file), and with this address as --seed"
-            if options.secret is None
-            else "the other seeds join by themselves"
-        )
-
-        def log_progress() -> None:
-            runtime.emit(BootstrapWaits(bootstrap.present, wanted, entry.address, advice))
-
-        async def admit(joining: JoiningNode) -> Layout:
-            before = bootstrap.present
-            bootstrap.add(joining)
-            if bootstrap.present > before:
-                log_progress()
-            if bootstrap.present == wanted:
-                complete.set()
-                raise JoinPendingError("all nodes have joined: the cluster is being formed")
-            raise JoinPendingError(
-                f"the cluster is waiting for more nodes: {bootstrap.present} of {wanted} have joined"
-            )
-
+        waiting = _BootstrapWait(bootstrap, entry.address, _advise(options, wanted, state), runtime)
         join_server = JoinServer(
-            secrets, runtime, admit, shared=options.secret, forming=digest_seeds(options.seeds)
+            secrets,
+            runtime,
+            waiting.admit,
+            shared=options.secret,
+            forming=digest_seeds(options.seeds),
         )
         async with options.bootstrap_admin(join_server), trio.open_nursery() as nursery:
-            log_progress()
+            waiting.log_progress()
             nursery.start_soon(transport.serve_joining, join_server.handle)
             nursery.start_soon(renew_certificate, identity, state.path, transport, runtime)
             if wanted > 1:
-                await complete.wait()
+                await waiting.is_complete.wait()
             nursery.cancel_scope.cancel()
     layout = await runtime.offload(bootstrap.layout)
     admission = Admission(name.node, drives, encode_layout(layout), bootstrap.uses)
     return await runtime.offload(partial(keep_admission, state, admission))
+
+
+@attrs.frozen
+class _BootstrapWait:
+    """The first node's wait for the others. `is_complete` is set when the last of them has joined."""
+
+    _bootstrap: ClusterBootstrap
+    _address: str
+    _advice: str
+    _runtime: Runtime
+    is_complete: trio.Event = attrs.field(factory=trio.Event, init=False)
+
+    def log_progress(self) -> None:
+        """Tells the operator how many nodes have joined, and how to start the others."""
+        bootstrap = self._bootstrap
+        event = BootstrapWaits(bootstrap.present, bootstrap.wanted, self._address, self._advice)
+        self._runtime.emit(event)
+
+    async def admit(self, joining: JoiningNode) -> Layout:
+        """Adds a node, and always raises an error: there is no layout yet, so the node has to ask again later."""
+        bootstrap = self._bootstrap
+        before = bootstrap.present
+        bootstrap.add(joining)
+        if bootstrap.present > before:
+            self.log_progress()
+        if bootstrap.present == bootstrap.wanted:
+            self.is_complete.set()
+            raise JoinPendingError("all nodes have joined: the cluster is being formed")
+        raise JoinPendingError(
+            f"the cluster is waiting for more nodes: {bootstrap.present} of {bootstrap.wanted} have joined"
+        )
+
+
+def _describe_first_node(config: Config, identity: PeerIdentity, listen: str) -> NodeEntry:
+    """Returns this node's entry in the first layout. `listen` is the address that its peer port is bound to."""
+    _, port = split_address(listen)
+    return NodeEntry(
+        node=identity.name.node,
+        address=peer_address(config, port),
+        machine=config.machine,
+        fingerprint=key_fingerprint(identity.credentials.certificate),
+        name=config.node_name,
+        authority=fingerprint(identity.authority.certificate),
+        version=__version__,
+        supported_level=SUPPORTED_LEVEL,
+        zone=config.zone,
+    )
+
+
+def _advise(options: StartOptions, wanted: int, state: StateDirectory) -> str:
+    if options.secret is not None:
+        return "the other seeds join by themselves"
+    return (
+        f"`storectl node token --uses {wanted - 1} --state {state.path}` prints a token: start the other nodes "
+        "with it (--token-file), and with this address as --seed"
+    )
 
 
 def _bootstrap_identity(state: StateDirectory, runtime: Runtime) -> PeerIdentity:

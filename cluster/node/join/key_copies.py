@@ -48,12 +48,15 @@ async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: 
     )
 
     def write(root: Path) -> None:
-        is_mounted = (root / COPIES[0]).exists()
-        if is_mounted and (held := _read_copy(secret, root)) != key:
-            if held is None and _is_well_formed(root / KEY_COPY_FILE):
-                # If this node was restored from an outdated backup, that is the last copy of its pinned key.
-                (root / KEY_COPY_FILE).replace(root / _EARLIER_COPY_FILE)
-            write_private(root / KEY_COPY_FILE, encrypted)
+        if not (root / COPIES[0]).exists():  # the disk is not mounted
+            return
+        held = _read_copy(secret, root)
+        if held == key:
+            return
+        if held is None and _is_well_formed(root / KEY_COPY_FILE):
+            # If this node was restored from an outdated backup, that is the last copy of its pinned key.
+            (root / KEY_COPY_FILE).replace(root / _EARLIER_COPY_FILE)
+        write_private(root / KEY_COPY_FILE, encrypted)
 
     await on_all_drives(roots, write)
 

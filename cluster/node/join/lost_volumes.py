@@ -106,7 +106,10 @@ class LostVolumes:
         """
         offload = self._runtime.offload
         peers = self._list_other_seeds()
-        while peers and (record := await offload(self._read_record_without_drives)):
+        while peers:
+            record = await offload(self._read_record_without_drives)
+            if record is None:
+                return
             replies = await self._ask_as(record.cluster, record.node, peers)
             predecessor = await self._choose_predecessor(replies[0]) if replies else None
             if any(not reply.lost_quorum for reply in replies):
@@ -246,9 +249,9 @@ class LostVolumes:
         is_in_volume = state.name == DEFAULT_STATE and drive in expand_drives(self._config.drives)
         if not is_in_volume or self._config.replace_volumes == "empty":
             return
-        (found,) = inspect_directories([drive])
+        (inspected,) = inspect_directories([drive])
         recorded = layout.mount_depths_of(plan.node)
-        if not found.format and describe_unmounted([drive], recorded, measure_depths([drive])):
+        if not inspected.format and describe_unmounted([drive], recorded, measure_depths([drive])):
             raise ConfigError(
                 f"{state.parent} holds neither a drive nor the node's keys, and its disk may not be mounted: check the "
                 "path, and mount the disk. If it is lost for good, start the node with --state NEW from now on, where "
@@ -279,7 +282,11 @@ class LostVolumes:
     def _find_other_owner(self, record: NodeRecord) -> NodeId | None:
         """Returns the node that all drives belong to, if that is another one of the record's cluster. Blocking."""
         inspected = inspect_directories(expand_drives(self._config.drives))
-        owners = {(found.format.cluster, found.format.node) for found in inspected if found.format}
+        owners = {
+            (directory.format.cluster, directory.format.node)
+            for directory in inspected
+            if directory.format
+        }
         if len(owners) != 1:
             return None
         ((cluster, node),) = owners

@@ -130,9 +130,8 @@ class ClusterMember:
     async def replace_identity(self, identity: PeerIdentity) -> None:
         """Uses this identity for new connections, and has the layout pin its key."""
         self.transport.replace_credentials(identity.credentials)
-        await (
-            self._core.gateways.sync()
-        )  # the peers refuse their old key once the new one is pinned
+        # The gateways come first, because the peers refuse their old key once the new one is pinned.
+        await self._core.gateways.sync()
         self.transport.replace_credentials(identity.credentials)  # in case of a renewal meanwhile
         replaced = self._replaced
         self.identity = identity
@@ -150,9 +149,8 @@ class ClusterMember:
 
     async def serve_joining(self) -> None:
         """Runs the join server until cancelled."""
-        if (
-            self._secret is None
-        ):  # otherwise a peer may need its state from here before there is a quorum
+        # With a cluster secret, a peer may need its state from this node before there is a quorum.
+        if self._secret is None:
             await self._opened.wait()
         await self.transport.serve_joining(self._answer)
 
@@ -174,7 +172,9 @@ class ClusterMember:
 
     def _list_authorities(self) -> list[Authority]:
         following = read_next_authority(self._state.path)
-        return [self.identity.authority, *([] if following is None else [following])]
+        if following is None:
+            return [self.identity.authority]
+        return [self.identity.authority, following]
 
     async def _admit(self, joining: JoiningNode) -> Layout:
         """Adds a node to the layout. Raises TokenError or ClusterError."""
@@ -240,7 +240,9 @@ class ClusterMember:
 
         def measure() -> MountDepths:
             depths = measure_depths(paths)
-            present = (found.path for found in inspect_directories(paths) if found.format)
+            present = (
+                directory.path for directory in inspect_directories(paths) if directory.format
+            )
             return select_depths(depths, only_directories(present))
 
         known = self._core.layout.mount_depths_of(self._core.me)
@@ -295,8 +297,10 @@ def _catch_up_with_layout(state: Path, layout: Layout, me: NodeId) -> None:
     """Activates the next CA if the node has done so before, and was then restored from a backup with both. Blocking."""
     finish_activation(state)
     following = read_next_authority(state)
-    wanted = b"" if following is None else fingerprint(following.certificate)
-    if wanted and any(entry.node == me and entry.authority == wanted for entry in layout.nodes):
+    if following is None:
+        return
+    wanted = fingerprint(following.certificate)
+    if any(entry.node == me and entry.authority == wanted for entry in layout.nodes):
         activate_next_authority(state, with_new_key=False)
 
 

@@ -49,7 +49,8 @@ def read_key(state: Path) -> bytes:
             key = read_private(path)
             make_request(key)
             return key
-    write_mirrored(path, key := make_key())
+    key = make_key()
+    write_mirrored(path, key)
     return key
 
 
@@ -73,8 +74,8 @@ def read_identity(state: Path) -> PeerIdentity | None:
 
 def read_authority(state: Path) -> Authority | None:
     """Reads the cluster's CA. Returns None if the file does not exist. Raises ConfigError."""
-    found = StateDirectory(state).read_authority()
-    return None if found is None else Authority(*found)
+    stored = StateDirectory(state).read_authority()
+    return None if stored is None else Authority(*stored)
 
 
 def write_identity(state: Path, authority: Authority, certificate: bytes) -> PeerIdentity:

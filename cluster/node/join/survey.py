@@ -67,9 +67,11 @@ class SeedSurvey:
             trio.open_nursery() as nursery,
         ):
             nursery.start_soon(transport.serve_joining, self._answer)
-            while isinstance(decision := await self._ask_all(), WaitForSeeds):
+            decision = await self._ask_all()
+            while isinstance(decision, WaitForSeeds):
                 report(decision.reason)
                 await trio.sleep(AGAIN_SECONDS)
+                decision = await self._ask_all()
             nursery.cancel_scope.cancel()
         return decision
 

@@ -125,9 +125,9 @@ def use_for(
     return merge_uses([use for use in uses if use.expires_ms > now_ms], [fresh])
 
 
-def merge_uses(some: Sequence[TokenUse], more: Sequence[TokenUse]) -> tuple[TokenUse, ...]:
+def merge_uses(uses: Sequence[TokenUse], more: Sequence[TokenUse]) -> tuple[TokenUse, ...]:
     """Returns the union of two lists of token uses."""
-    merged = {use.token_id: use for use in some}
+    merged = {use.token_id: use for use in uses}
     for use in more:
         before = merged.get(use.token_id, use)
         keys = tuple(dict.fromkeys((*before.keys, *use.keys)))
