@@ -76,7 +76,7 @@ class CopySuspicion:
     def _infer_records(
         self, last_paths: Mapping[DriveId, DriveLocation], present: Mapping[Path, Whereabouts]
     ) -> dict[Path, Whereabouts]:
-        """Returns what is known of drives that are new, or were last used by version 1.0."""
+        """Returns what is known of drives that have no record of their whereabouts, such as new ones."""
         plan = self._slots.plan
         if plan.is_new and self._core.layout.nodes[0].node != plan.node:
             # The node may have joined a copy, which must not be cleared by that.

@@ -34,7 +34,7 @@ class JoinRequest(_JoinMessage, frozen=True):
     version: str = ""  # of its storectl
     supported_level: int = FIRST_LEVEL  # the highest feature level of that version
     zone: str = ""  # an older seed ignores it, and the node then publishes it after its start
-    predecessor: NodeId | None = None  # level 4: the member whose place it takes
+    predecessor: NodeId | None = None  # the member whose place it takes
 
 
 class JoinPending(_JoinMessage, frozen=True):

@@ -57,7 +57,7 @@ def find_predecessor(
 def describe_refusal(predecessor: NodeEntry, node: EmptyNode) -> str:
     """Returns why an empty node must not take the place of this member, and the way out, or "" if it may."""
     member = f"the member {predecessor.name} at {predecessor.address}"
-    recorded = predecessor.mount_depths  # empty below feature level 4
+    recorded = predecessor.mount_depths  # empty if the member has not recorded them
     if (predecessor.name, predecessor.address) != (node.name, node.address):
         return (
             f"this node has no drives, and shares its name or its address with {member}, which does not answer. If it "
