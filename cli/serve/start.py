@@ -48,7 +48,14 @@ from cluster.node.preparation import (
     open_state_directory,
 )
 from cluster.node.running import RETRY_SECONDS, NodeWaits
-from cluster.state.config import Config, expand_drives, expand_range, load_config
+from cluster.offline.level_check import check_store_level
+from cluster.state.config import (
+    Config,
+    expand_directories,
+    expand_drives,
+    expand_range,
+    load_config,
+)
 from cluster.state.directory import NODE_FILE, StateDirectory
 from cluster.state.durable_files import is_disk_error
 from cluster.state.locations import DriveLocation, only_directories
@@ -117,6 +124,7 @@ def start_node(
             raise ConfigError("to join with --token-file, name a node of the cluster with --seed")
         _do_without(config, state, damaged)
         _wait_for_disks(config, drives)
+        check_store_level(only_directories(drives), expand_directories(config.index_directories))
         if launch.directories:
             _log_events(config, *link_state(state, os.environ))
             _log_events(config, *explain_named_state(launch.directories, state, os.environ))

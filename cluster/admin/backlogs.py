@@ -13,7 +13,6 @@ from cluster.base.supervision import run_together
 from cluster.drives.drive import DriveStatus
 from cluster.feed.limit import Overflow, QueueOwner, overflow_counts
 from cluster.feed.sizes import QueueSize, measure_queues
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
 
 _MEASURE_SECONDS = 3.0
@@ -65,7 +64,7 @@ async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
         limit_ratio=max(
             (size / max(limits.get(one, size), 1) for one, size in totals.items()), default=0
         ),
-        is_limited=core.layout.feature_level >= SECOND_LEVEL,
+        is_limited=True,
         backlogs=listed[:_MOST_LISTED],
         unlisted=len(listed[_MOST_LISTED:]),
     )
@@ -115,12 +114,7 @@ def list_queue_warnings(report: QueueReport, *, is_space_short: bool) -> Iterato
                 "delivered"
             )
     if is_near_limit and report.backlogs:
-        effect = (
-            "At the limit, the oldest notifications are dropped, and replication catches up by a scan"
-            if report.is_limited
-            else "It applies after `storectl cluster upgrade`, which then drops the oldest notifications"
-        )
         yield (
             f"the queues are at {report.limit_ratio:.0%} of the limit that feed.max_queue_ratio and feed.max_queue_mib "
-            f"set. {effect}"
+            "set. At the limit, the oldest notifications are dropped, and replication catches up by a scan"
         )

@@ -8,7 +8,6 @@ from cluster.admin.api.status import CodeAdvice, CodeChangeInfo, MoveInfo
 from cluster.drives.drive import ANSWERING, FULL, STAGING, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import RecodingProgress
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import Code
 from cluster.node.core import Core
@@ -76,7 +75,7 @@ def _find_obstacle(core: Core, drives: Sequence[DriveStatus], measured: Recoding
 async def find_code_advice(core: Core, drives: Sequence[DriveStatus]) -> CodeAdvice | None:
     """Returns a code that would be safer or cheaper on the drives in service, including those not in use yet."""
     layout = core.layout
-    if layout.feature_level < SECOND_LEVEL or layout.code_change is not None or not layout.drives:
+    if layout.code_change is not None or not layout.drives:
         return None
     if any(state not in STAGING for state in _find_states(layout, drives)):
         return None  # the change could only wait

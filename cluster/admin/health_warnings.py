@@ -26,7 +26,6 @@ from cluster.drives.disk_errors import RECENT_DAYS
 from cluster.drives.drive import ANSWERING, FULL, DriveState, DriveStatus
 from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import describe_partition
-from cluster.layout.levels import FOURTH_LEVEL
 from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import node_names
 from cluster.node.core import Core
@@ -156,9 +155,6 @@ def _warn_of_secrets(node: Node) -> Iterator[str]:
             "the cluster secret of this node admits no new node, because a revoked node may know it: join with "
             "`storectl node token`, and give all nodes a new secret at their next restart"
         )
-    replaces_volumes = node.member is not None and node.member.replace_volumes != "never"
-    if replaces_volumes and node.layout.feature_level < FOURTH_LEVEL <= node.layout.supported_level:
-        yield "a node that returns with empty volumes is not filled by itself until you run `storectl cluster upgrade`"
     if node.rotation.record.rotation is not None:
         yield "a rotation of the cluster's secrets has not ended: `storectl cluster secrets` shows what it waits for"
 

@@ -14,7 +14,6 @@ from cluster.drives.disk_errors import DiskErrors
 from cluster.drives.drive import DriveState, DriveStatus, IndexStatus
 from cluster.drives.statuses import ask_statuses
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import node_names, with_node_names
 from cluster.layout.partitions import DriveRef
 from cluster.node.running import Node
@@ -131,7 +130,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         path=status.path,
         set=at.set_id if at is not None else None,
         position=at.position if at is not None and len(held) < 2 else None,
-        has_fixed_position=layout.feature_level < SECOND_LEVEL,
+        has_fixed_position=False,
         state=state,
         reason=with_node_names(layout, status.reason) if state != "free" else "",
         votes=bool(held) and all(one.voting for one in held),
@@ -218,13 +217,3 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
         listed = ", ".join(f"{one.ref.drive.hex()[:8]} of node {one.node_name}" for one in matches)
         raise ConfigError(f"{name} matches several drives ({listed}): name one by its id")
     return matches[0]
-
-
-def most_used(drives: Sequence[KnownDrive], set_id: int) -> int:
-    """Returns the used bytes of the fullest drive of a set. A new drive of the set has to be at least as large."""
-    usages = [
-        one.status.usage
-        for one in drives
-        if one.position is not None and one.position.set_id == set_id and one.status.usage
-    ]
-    return max((usage.total - usage.free for usage in usages), default=0)

@@ -8,7 +8,6 @@ from cluster.admin.api.status import MoveInfo
 from cluster.base.errors import ClusterError
 from cluster.healing.rebalance.progress import MoveProgress, progress_document
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
 from cluster.topology.safe_steps import SafeSteps
 
@@ -22,15 +21,14 @@ _OBSTACLES = {
 
 async def read_move_progress(core: Core) -> MoveProgress:
     """Returns the last measurement, or an empty one if none can be read within three seconds."""
-    if core.layout.feature_level >= SECOND_LEVEL:
-        with suppress(ClusterError), trio.move_on_after(_READ_SECONDS):
-            return await progress_document(core.registers).read()
+    with suppress(ClusterError), trio.move_on_after(_READ_SECONDS):
+        return await progress_document(core.registers).read()
     return MoveProgress()
 
 
 def describe_moves(core: Core, progress: MoveProgress) -> MoveInfo | None:
     """Returns None if no data is moving or being rebuilt on other drives."""
-    if core.layout.feature_level < SECOND_LEVEL or not core.layout.has_moves:
+    if not core.layout.has_moves:
         return None
     if not progress.since:
         return MoveInfo(moved_bytes=None, left_bytes=None, seconds_left=None, waits_because="")

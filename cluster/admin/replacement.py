@@ -17,13 +17,11 @@ from cluster.admin.known_drives import (
     KnownDrive,
     find_known_drive,
     known_drives,
-    most_used,
 )
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.node.recovery_advice import LAST_RESORT
@@ -33,9 +31,7 @@ from cluster.state.locations import only_directories
 from cluster.topology.changes.drive_list import replace_everywhere
 from cluster.topology.changes.positions import (
     PositionRef,
-    begin_replacement,
     find_positions,
-    position_at,
 )
 from cluster.topology.index_disks import becomes_dependent
 from cluster.topology.tolerance import tolerates
@@ -79,7 +75,6 @@ async def plan_replacement(
     if lost := node.core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so no drive can be replaced. {LAST_RESORT}")
     at = failed.position
-    has_partitions = node.layout.feature_level >= SECOND_LEVEL
     if not is_replaceable(node.layout, failed):
         raise ConfigError(f"{failed.name} holds no objects, so there is nothing to replace")
     if failed.status.state in ANSWERING and not force:
@@ -89,11 +84,6 @@ async def plan_replacement(
         )
     if failed.status.state is DriveState.MOVING and not force:
         raise ConfigError(f"{failed.name} returns by itself when its index has been moved")
-    learner = None if at is None or has_partitions else position_at(node.layout, at).learner
-    if learner is not None and not new:
-        raise ConfigError(
-            f"drive {learner.drive.hex()[:8]} is about to take over from {failed.name}; to use another drive, name it"
-        )
     candidates = [one for one in drives if one.ref.drive.hex() not in reserved]
     directory, unused = await _choose_new(node, candidates, failed, new)
     change = partial(
@@ -111,7 +101,7 @@ async def plan_replacement(
     renews_index = False
     if directory is not None:
         renews_index = await node.node_drives.check_directory(directory, failed.ref.drive)
-        await _check_size(node, directory, drives, failed)
+        await _check_size(node, directory, failed)
         if not force and not renews_index:
             await node.node_drives.check_index_disks(directory)
             if checks_mount:
@@ -156,7 +146,7 @@ def is_replaceable(layout: Layout, drive: KnownDrive) -> bool:
 def _can_wait_for_return(layout: Layout, old: DriveId) -> bool:
     """Returns whether a drive has data, and is in no change of quorums that could end only when it is gone for good."""
     partitions = [partition for partition, _ in layout.positions_of(old)]
-    if layout.feature_level < SECOND_LEVEL or layout.system_next or layout.system_previous:
+    if layout.system_next or layout.system_previous:
         return False
     return bool(partitions) and not any(partition.has_joint_quorum for partition in partitions)
 
@@ -173,19 +163,15 @@ def _assign_position(
     before = layout.entries.get(old)
     if not held and (before is None or before.state != "failed"):
         raise ConfigError(f"drive {old.hex()[:8]} has been replaced in the meantime")
-    if layout.feature_level >= SECOND_LEVEL:
-        # The new drive is measured soon. Until then, it counts as large as the old one.
-        listed = layout.entries.get(new.drive) or before
-        entry = DriveEntry(
-            new.drive,
-            new.node,
-            listed.capacity if listed is not None else 1,
-            index_disk=layout.index_disks.get(new.drive, 0),
-        )
-        return replace_everywhere(
-            layout, old, entry, force=force, accept_data_loss=accept_data_loss
-        )
-    return begin_replacement(layout, held[0], new, force=force, accept_data_loss=accept_data_loss)
+    # The new drive is measured soon. Until then, it counts as large as the old one.
+    listed = layout.entries.get(new.drive) or before
+    entry = DriveEntry(
+        new.drive,
+        new.node,
+        listed.capacity if listed is not None else 1,
+        index_disk=layout.index_disks.get(new.drive, 0),
+    )
+    return replace_everywhere(layout, old, entry, force=force, accept_data_loss=accept_data_loss)
 
 
 async def _choose_new(
@@ -231,17 +217,12 @@ async def _check_unused(node: Node, unused: KnownDrive) -> None:
         )
 
 
-async def _check_size(
-    node: Node, directory: Path, drives: Sequence[KnownDrive], failed: KnownDrive
-) -> None:
+async def _check_size(node: Node, directory: Path, failed: KnownDrive) -> None:
     """Refuses a file system that cannot hold the data of the failed drive."""
     total = await node.node_drives.measure(directory)
-    if node.layout.feature_level < SECOND_LEVEL and failed.position is not None:
-        least = most_used(drives, failed.position.set_id)
-    else:
-        inventory = await node.core.rebalancer.take_inventory()
-        places = inventory.layout.positions_of(failed.ref.drive)
-        least = sum(inventory.position_bytes(partition) for partition, _ in places)
+    inventory = await node.core.rebalancer.take_inventory()
+    places = inventory.layout.positions_of(failed.ref.drive)
+    least = sum(inventory.position_bytes(partition) for partition, _ in places)
     if 0 < total < least:  # 0: the file system reports no size
         raise ConfigError(
             f"{directory} is too small: it has {total / 1e9:.1f} GB, and the data of {failed.name} needs about "

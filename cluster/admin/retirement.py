@@ -14,7 +14,6 @@ from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.healing.rebalance.removal import find_shortage
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import name_of
 from cluster.layout.partitions import SYSTEM
 from cluster.node.recovery_advice import LAST_RESORT
@@ -32,11 +31,10 @@ async def check_retirement(
     checked, for `as_checked`.
 
     Raises:
-        ConfigError: The other drives lack space or failure domains, or the feature level is too low.
+        ConfigError: The other drives lack space or failure domains.
         UnavailableError: There is no quorum.
     """
     core = node.core
-    require_level(node.layout.feature_level, SECOND_LEVEL, "retiring a drive or a node")
     if lost := core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so nothing can be retired. {LAST_RESORT}")
     await core.peers.refresh_drives()

@@ -7,7 +7,6 @@ import trio
 
 from cluster.admin.api.tiers import LostCopyInfo, TierScrub
 from cluster.base.errors import ClusterError, CorruptError, UnavailableError
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
 from cluster.objects.read.tiered import probe_copy
 from cluster.objects.tier_format import copy_name
@@ -43,9 +42,7 @@ def describe_tier_scrub(core: Core, tier: str, health: TierHealth) -> TierScrub:
     scrub = health.scrub
     problem = health.outage or None
     is_requested = scrub.request < core.background.switch.scrub_request
-    if core.layout.feature_level < SECOND_LEVEL:
-        problem = "tiers are scrubbed only after `storectl cluster upgrade`"
-    elif is_requested:
+    if is_requested:
         problem = None  # the new pass tries again
     return TierScrub(
         tier=tier,

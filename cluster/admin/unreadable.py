@@ -16,7 +16,6 @@ from cluster.healing.repair.lost_data import LostData, find_lost_data, find_lost
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.node.core import Core
 from cluster.register.keys import BUCKET_ID_BYTES, bucket_of, is_part, number_of_part, part_upload
 from cluster.register.version_ids import version_text
@@ -39,7 +38,7 @@ async def find_unreadable(
     with trio.move_on_after(seconds), suppress(ClusterError):
         copiers = [Copier(core.registers, one, HealingSettings()) for one in core.layout.by_set]
         with trio.move_on_after(seconds / 3):  # a hung drive must not use up the time
-            for copier in copiers if core.layout.feature_level >= THIRD_LEVEL else ():
+            for copier in copiers:
                 await find_lost_rows(copier, _MAX_UNREADABLE, lost)
         for copier in copiers if with_shards else ():
             await find_lost_data(copier, core.layout_drives.drives_of, _MAX_UNREADABLE, lost)

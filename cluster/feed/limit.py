@@ -21,7 +21,6 @@ from cluster.feed.model import FeedSettings, ObjectChange
 from cluster.feed.queues import ChangeQueue, QueueSegment, in_order
 from cluster.feed.sizes import SEGMENT_BYTES, QueueSize, measure_queues
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.document import Document
 from cluster.metadata.register_client import RegisterClient
 
@@ -139,9 +138,6 @@ class QueueLimiter:
         """Measures the queues whenever they may have grown by half of the way to their limit. Runs until cancelled."""
         while True:
             await self._is_due.wait()
-            if self.layout().feature_level < SECOND_LEVEL:
-                await trio.sleep(_RETRY_SECONDS)
-                continue
             self._is_due = trio.Event()
             self._bytes_until_due = _LEAST_STEP
             with suppress(ClusterError):

@@ -1,6 +1,5 @@
 """Reads and changes the queues of subscribers in all sets, from any process."""
 
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 
 from cluster.base.ids import RowKey
@@ -8,7 +7,6 @@ from cluster.feed.backlog import read_backlog_of
 from cluster.feed.model import Deliver, FeedBacklog, ObjectChange
 from cluster.feed.queues import ChangeQueue, in_order
 from cluster.layout.document import Layout
-from cluster.layout.version_1_0 import home_set
 from cluster.metadata.register_client import RegisterClient
 
 
@@ -37,12 +35,9 @@ class SubscriberQueues:
 
         With the `placement_sets` of their bucket, they join the other changes of their keys in the same set.
         """
-        by_set: defaultdict[int, list[ObjectChange]] = defaultdict(list)
-        set_ids = placement_sets or self._set_ids()
-        for change in changes:
-            by_set[home_set(change.bucket_id, change.key, set_ids)].append(change)
-        for set_id, some in by_set.items():
-            await ChangeQueue(self._registers, set_id, subscriber).append(some)
+        if changes:
+            set_ids = placement_sets or self._set_ids()
+            await ChangeQueue(self._registers, set_ids[0], subscriber).append(changes)
 
     async def peek(self, subscriber: str, limit: int) -> list[ObjectChange]:
         """Returns up to `limit` of the oldest changes in a subscriber's queue. Raises ClusterError."""

@@ -12,7 +12,6 @@ from cluster.base.errors import ClusterError, CorruptError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.queries import ask_each, ask_one
 from cluster.metadata.register_client import RegisterClient
@@ -138,9 +137,7 @@ class Copier(msgspec.Struct, frozen=True):
         return pages if len(pages) == len(replies) else None
 
     async def is_record_lost(self, row: RowKey) -> bool:
-        """Returns whether every copy of a row is corrupt. Below feature level 3 it is always False."""
-        if self.registers.layout().feature_level < THIRD_LEVEL:
-            return False
+        """Returns whether every copy of a row is corrupt."""
         copies = [one for page in await self.survey(row) or () for one in page.rows]
         return bool(copies) and all(one.ballot is None for one in copies)
 
@@ -160,8 +157,6 @@ class Copier(msgspec.Struct, frozen=True):
 
     async def _find_lost_inline(self, message: Install) -> tuple[BodyId, ...]:
         """Returns the value of `Install.lost`. A part list is never left out, because its shards would not move."""
-        if self.registers.layout().feature_level < THIRD_LEVEL:
-            return ()
         inline = [one.body for one in message.state.versions if one.body and not one.body.count]
         return tuple([one.id for one in inline if await self.is_body_lost(message.row, one)])
 

@@ -10,7 +10,7 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
+from cluster.layout.levels import FIRST_LEVEL
 from cluster.layout.members import DriveEntry, MountDepth, NodeEntry
 from cluster.layout.names import Machines, machines_of
 from cluster.layout.partitions import SYSTEM, Code, CodeChange, DriveRef, Partition
@@ -27,7 +27,7 @@ ImportStage: TypeAlias = Literal["keys", "data", ""]
 
 
 class Pool(msgspec.Struct, frozen=True, array_like=True):
-    """A group of sets that version 1.0 has added together."""
+    """The type of the reserved field `Layout.pools`."""
 
     name: str
     sets: tuple[int, ...]
@@ -58,45 +58,45 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     epoch: int
     cluster: ClusterId
     nodes: tuple[NodeEntry, ...]
-    # Sorted by set and index. Removed sets leave gaps in the ids of sets.
+    # Sorted by set and index.
     partitions: tuple[Partition, ...]
     system_set: PartitionId  # the partition whose drives hold the system registers, or SYSTEM
-    k: int  # with m, the code of the first pool and the default for new ones; see code_of
+    k: int  # with m, the code of the store; see code_of
     m: int
     codec: str  # identity of the code: matrix and word size
     block: int = BLOCK_BYTES
     chunk: int = CHUNK_BYTES
-    pools: tuple[Pool, ...] = ()  # if empty, all sets form one unnamed pool
+    pools: tuple[Pool, ...] = ()  # reserved
     system: tuple[DriveRef, ...] = ()  # the system drives, if `system_set` is SYSTEM
     # While the system set changes, an ACCEPT also needs a majority of these:
     system_next: tuple[DriveRef, ...] = ()  # the drives that take over
     system_previous: tuple[DriveRef, ...] = ()  # the drives that held the registers before
     system_since: int = 0  # the epoch in which the current step of that change began
     history: tuple[LayoutChange, ...] = ()  # the last changes, oldest first
-    last_removed_set: int = 0  # the highest id of a removed set; ids are never reused
-    auto_grow: bool = True  # whether nodes of version 1.0 form new sets automatically
+    last_removed_set: int = 0  # reserved
+    auto_grow: bool = True  # reserved
     recovery: Recovery | None = None
     # Whether `system` lists the survivors of a forced recovery. A row may be on only one of them, so reads need all.
     system_forced: bool = False
     # An input to the key of join tokens. It is regenerated when a node is removed, so that node never learns it.
     token_salt: bytes = b""
     feature_level: int = FIRST_LEVEL  # see cluster.layout.levels
-    # Level 2. Only a fork has these; see cluster.layout.forks.
+    # Only a fork has these; see cluster.layout.forks.
     ancestors: tuple[ClusterId, ...] = ()  # the clusters from which it descends, oldest first
     turned_off: tuple[Outbound, ...] = ()
-    drives: tuple[DriveEntry, ...] = ()  # level 2; a drive is listed soon after its node reports it
-    # Level 2; hybrid time. Drives refuse all ballots up to it, because drives that have lost their votes in a change
+    drives: tuple[DriveEntry, ...] = ()  # a drive is listed soon after its node reports it
+    # In hybrid time. Drives refuse all ballots up to it, because drives that have lost their votes in a change
     # of the voters may have promised them. See cluster.topology.changes.floors.
     floor_ms: int = 0
-    code_change: CodeChange | None = None  # level 2
-    code_since: int = 1  # level 2: the epoch from which new bodies get the present code
-    # Level 3 (ADR 81). The nodes whose membership an operator has ended at once. The list never shrinks.
+    code_change: CodeChange | None = None
+    code_since: int = 1  # the epoch from which new bodies get the present code
+    # The nodes whose membership an operator has ended at once (ADR 81). The list never shrinks.
     revoked: tuple[NodeId, ...] = ()
     revoked_secrets: tuple[bytes, ...] = ()  # the ids of the cluster secrets that they know
-    # Level 3. The fingerprints of the certificate authorities from which a node has moved on to another.
+    # The fingerprints of the certificate authorities from which a node has moved on to another.
     former_authorities: tuple[bytes, ...] = ()
-    formed_level: int = 0  # level 3: the feature level of the first layout, or 0 if it was below 3
-    import_stage: ImportStage = ""  # level 4
+    formed_level: int = 0  # the feature level of the first layout, or 0 if it was below 3
+    import_stage: ImportStage = ""
 
     @property
     def origin(self) -> ClusterId:
@@ -220,7 +220,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @property
     def used_sets(self) -> tuple[int, ...]:
         """The sets in which data may be stored."""
-        return tuple(set_id for set_id, some in self.by_set.items() if some[0].is_used)
+        return tuple(self.by_set)
 
     @cached_property
     def masks(self) -> Mapping[int, int]:
@@ -326,9 +326,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 
 def describe_partition(layout: Layout, partition: PartitionId) -> str:
-    """Returns the name of a partition for operators, who see sets only at feature level 1."""
-    if layout.feature_level < SECOND_LEVEL:
-        return "the system set" if partition == SYSTEM else f"set {partition}"
+    """Returns the name of a partition for operators."""
     if partition == SYSTEM:
         return "the cluster's configuration"
     return "a part of the store" if len(layout.partitions) > 1 else "the store"

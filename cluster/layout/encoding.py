@@ -9,7 +9,7 @@ from functools import lru_cache
 import msgspec
 
 from cluster.layout.document import Layout
-from cluster.layout.levels import check_supported
+from cluster.layout.levels import check_formed_level, check_supported
 from cluster.layout.validation import LayoutError, check_layout
 
 LAYOUT_MAGIC = b"SCLY"
@@ -32,7 +32,8 @@ def decode_layout(data: bytes) -> Layout:
     """Decodes the result of encode_layout.
 
     Raises:
-        FeatureLevelError: This version of storectl is too old for the layout's feature level.
+        FeatureLevelError: This version of storectl is too old for the layout's feature level, or too new for the
+            version that formed the store.
         LayoutError: The data is not a valid layout.
     """
     if len(data) > MAX_LAYOUT_BYTES:
@@ -54,5 +55,7 @@ def _decode(data: bytes) -> Layout:
         layout = _decoder.decode(data)
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError) as error:
         raise LayoutError(f"not a layout: {error}") from error
+    # This comes first, because the layout of such a store must not be taken for a damaged one.
+    check_formed_level(layout.formed_level)
     check_layout(layout)
     return layout

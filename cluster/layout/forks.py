@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId
 from cluster.layout.document import Layout, Outbound
-from cluster.layout.levels import SECOND_LEVEL
 
 # What each kind of outbound work does when it is on.
 OUTBOUND_WORK: Final[Mapping[Outbound, str]] = {
@@ -30,20 +29,12 @@ def inherit_layout(layout: Layout, cluster: ClusterId, ancestors: tuple[ClusterI
     if layout.cluster not in ancestors:
         return layout
     nodes = tuple(
-        replace(
-            one,
-            address="",
-            fingerprint=b"",
-            authority=b"",
-            supported_level=max(one.supported_level, SECOND_LEVEL),
-        )
-        for one in layout.nodes
+        replace(node, address="", fingerprint=b"", authority=b"") for node in layout.nodes
     )
     return replace(
         layout,
         cluster=cluster,
         nodes=nodes,
-        feature_level=max(layout.feature_level, SECOND_LEVEL),
         ancestors=ancestors,
         turned_off=tuple(OUTBOUND_WORK),
     )

@@ -10,15 +10,17 @@ from typing import Final
 from cluster.base.errors import ConfigError
 from cluster.base.version import __version__
 
-FIRST_LEVEL: Final = 1  # the formats of storectl 1.0
-SECOND_LEVEL: Final = 2  # the formats that storectl 1.1 adds
+FIRST_LEVEL: Final = 1  # the level of a layout or a node that names none
 THIRD_LEVEL: Final = 3  # the formats that storectl 1.2 adds
 FOURTH_LEVEL: Final = 4  # the formats that storectl 1.3 adds
-SUPPORTED_LEVEL: Final = 4  # this version supports all levels up to this one
+OLDEST_LEVEL: Final = 4  # the lowest level at which this version serves a store
+SUPPORTED_LEVEL: Final = 4  # the highest one
+# A store that was formed at a lower level may have several erasure sets, which no upgrade merges.
+OLDEST_FORMED_LEVEL: Final = 3
 
 
 class FeatureLevelError(ConfigError):
-    """A version of storectl is too old for a feature level, or the level is too low for a feature."""
+    """A version of storectl is too old or too new for a feature level."""
 
 
 def check_supported(level: int) -> None:
@@ -31,10 +33,24 @@ def check_supported(level: int) -> None:
         )
 
 
-def require_level(level: int, needed: int, feature: str) -> None:
-    """Raises FeatureLevelError if a cluster at `level` may not use `feature` yet, which is named as a noun phrase."""
-    if level < needed:
+def check_formed_level(formed_level: int) -> None:
+    """Raises FeatureLevelError for a store that this version cannot read, however far it has been upgraded."""
+    if formed_level < OLDEST_FORMED_LEVEL:
         raise FeatureLevelError(
-            f"{feature} is not available until the upgrade is finished. Install this version on all nodes, and then "
-            "run `storectl cluster upgrade`"
+            f"this store was formed by storectl 1.0 or 1.1, and storectl {__version__} cannot open it. Run it with "
+            "storectl 1.3, and move it to a new store: its configuration with `storectl export` and `storectl apply`, "
+            "and its objects with `storectl migrate`. No data was changed"
+        )
+
+
+def check_upgraded(level: int) -> None:
+    """Raises FeatureLevelError if an earlier version must first raise the level of the store.
+
+    Pass the level of the newest layout that is known. A drive that was away during an upgrade still has an older one.
+    """
+    if level < OLDEST_LEVEL:
+        raise FeatureLevelError(
+            f"this store is at feature level {level}, but storectl {__version__} needs level {OLDEST_LEVEL}. Install "
+            "storectl 1.3 on all nodes, and run `storectl cluster upgrade`. If that was done while this node was "
+            "away, start it once with storectl 1.3. No data was changed"
         )

@@ -5,7 +5,7 @@ from typing import Literal
 import msgspec
 
 from cluster.base.ids import DriveId, NodeId
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
+from cluster.layout.levels import FIRST_LEVEL
 from cluster.layout.partitions import DriveRef
 
 # The end of the message with which a node refuses a peer that it does not know.
@@ -40,8 +40,8 @@ class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
     authority: bytes = b""  # SHA-256 of the CA certificate that signed the key
     version: str = ""  # of the storectl that the node last ran
     supported_level: int = FIRST_LEVEL  # the highest feature level of that version
-    zone: str = ""  # level 2: the failure domain above the machine, such as a rack
-    in_maintenance: bool = False  # level 2: its drives are not rebuilt, however long it is away
+    zone: str = ""  # the failure domain above the machine, such as a rack
+    in_maintenance: bool = False  # its drives are not rebuilt, however long it is away
     successor: NodeId | None = None  # level 4: the node that has joined in its place (ADR 112)
     mounts: tuple[tuple[str, MountDepth], ...] = ()  # level 4: by path, if it has a cluster secret
 
@@ -49,10 +49,6 @@ class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
     def mount_depths(self) -> dict[str, MountDepth]:
         """The field `mounts`, as a mapping."""
         return dict(self.mounts)
-
-    def at_level(self, level: int) -> "NodeEntry":
-        """Returns the entry of a new member, as a layout of this feature level may store it."""
-        return self if level >= SECOND_LEVEL else msgspec.structs.replace(self, zone="")
 
     def pinned_key(self, authority: bytes) -> bytes:
         """Returns the fingerprint of the only key accepted for the node under this CA, or b"" if any key is.
@@ -64,7 +60,7 @@ class NodeEntry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DriveEntry(msgspec.Struct, frozen=True, array_like=True):
-    """A drive over which partitions are placed, or from which they are taken (level 2)."""
+    """A drive over which partitions are placed, or from which they are taken."""
 
     drive: DriveId
     node: NodeId
@@ -72,7 +68,7 @@ class DriveEntry(msgspec.Struct, frozen=True, array_like=True):
     # A "retiring" drive is emptied, and then removed from its node. A "failed" one has been out of service for so long
     # that it is rebuilt on the others, and becomes active again if it returns.
     state: Literal["active", "retiring", "failed"] = "active"
-    # Equal for drives whose indexes are on one other disk, or are about to move there; otherwise 0 (level 3).
+    # Equal for drives whose indexes are on one other disk, or are about to move there; otherwise 0.
     index_disk: int = 0
 
     @property

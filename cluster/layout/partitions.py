@@ -1,7 +1,7 @@
 """The partitions of the layout, their positions and their erasure codes.
 
 An erasure set is a key space with one erasure code. It is cut into partitions by a hash of the key, and each partition
-has its own ordered list of n drives (ADR 55). At feature level 1, a set has one partition, and a drive one position.
+has its own ordered list of n drives (ADR 55).
 """
 
 from typing import Literal
@@ -43,7 +43,7 @@ class Position(msgspec.Struct, frozen=True, array_like=True):
     # "refilling" means that its drive counts in quorums but may lack any row; `previous` is then only a source of
     # shards.
     recovery: Literal["", "lost", "refilling"] = ""
-    # Level 2; see cluster.topology.changes.handover. An ACCEPT also needs a majority with `learner` ("copying") or with
+    # See cluster.topology.changes.handover. An ACCEPT also needs a majority with `learner` ("copying") or with
     # `previous` ("switched") in this position.
     handover: Literal["", "copying", "switched"] = ""
     handover_since: int = 0  # the epoch in which that step began
@@ -99,7 +99,7 @@ class Code(msgspec.Struct, frozen=True, array_like=True):
 
 
 class CodeChange(msgspec.Struct, frozen=True, array_like=True):
-    """A change of the store's erasure code that is in progress (level 2). See cluster.topology.changes.code."""
+    """A change of the store's erasure code that is in progress. See cluster.topology.changes.code."""
 
     target: Code
     former: tuple[Code, ...]  # the other codes that stored bodies may still have
@@ -107,7 +107,7 @@ class CodeChange(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Resize(msgspec.Struct, frozen=True, array_like=True):
-    """A change of the number of a partition's positions (level 2). See cluster.topology.changes.resize.
+    """A change of the number of a partition's positions. See cluster.topology.changes.resize.
 
     An ACCEPT needs a majority of the first `old` positions, and one of the first `new`.
     """
@@ -130,8 +130,7 @@ class Partition(msgspec.Struct, frozen=True, array_like=True):
     positions: tuple[Position, ...]
     code: Code | None = None  # None means the first pool's code; use Layout.code_of
     # An unused set is empty and can be removed. Nothing is stored in a set until a layout marks it as used.
-    is_used: bool = True
-    # Level 2.
+    is_used: bool = True  # reserved
     index: int = 0
     bits: int = 0  # the same in all partitions of a set
     resize: Resize | None = None

@@ -1,26 +1,25 @@
 """The limits of a layout, and the rules that every consistent layout obeys."""
 
 from collections import Counter
-from collections.abc import Sequence
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.layout.document import Layout
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL
+from cluster.layout.levels import FIRST_LEVEL
 from cluster.layout.partitions import SET_BITS, SYSTEM, Code, Partition, Position, Resize
 
 # The first read of a PUT, which decides whether the object is stored inline, must fit into one stripe.
 MIN_BLOCK_BYTES = 8 * 1024
 MAX_NODES = 1024
 MAX_PARTITIONS = 16_384  # of all sets together
-MAX_SYSTEM_DRIVES = 11  # from level 2 on; with the drives of a partition, they fit into 32 bits
+MAX_SYSTEM_DRIVES = 11  # with the drives of a partition, they fit into 32 bits
 _MAX_TEXT = 255  # maximum length of an address, a name or a codec
 MAX_NODE_ID = (1 << 32) - 1
 MAX_EPOCH = (1 << 48) - 1
 MAX_HISTORY = 100  # changes kept in the layout; older ones are only in the log
 DRIVE_ID_BYTES = 16
 FINGERPRINT_BYTES = 32
-SYSTEM_SIZES = (1, 3, 5, 7)
+SYSTEM_SIZES = range(1, MAX_SYSTEM_DRIVES + 1)  # the most survive five failures
 
 
 class LayoutError(ClusterError):
@@ -41,13 +40,7 @@ def check_layout(layout: Layout) -> None:
     _check_nodes(layout)
     _check_sets(layout)
     _check_positions(layout)
-    _check_pools(layout)
     _check_system(layout)
-
-
-def system_sizes(layout: Layout) -> Sequence[int]:
-    """Returns how many drives a system set may list. From level 2 on, it can survive five failures."""
-    return range(1, MAX_SYSTEM_DRIVES + 1) if layout.feature_level >= SECOND_LEVEL else SYSTEM_SIZES
 
 
 def _check(holds: bool, what: str) -> None:
@@ -83,7 +76,7 @@ def _check_sets(layout: Layout) -> None:
     for set_id, partitions in sets.items():
         first = partitions[0]
         code = partitions[0].code or Code(layout.k, layout.m)
-        is_next = before < set_id <= max(before, layout.last_removed_set or -1) + 1
+        is_next = set_id == before + 1
         _check(is_next and not set_id >> SET_BITS, f"partition {first.id} is out of order")
         before = set_id
         _check(code.k >= 1 and 0 <= code.m <= code.k, f"partition {first.id}: no code {code}")
@@ -97,27 +90,20 @@ def _check_sets(layout: Layout) -> None:
             count = len(one.positions)
             fits = count == code.n if layout.code_change is None else one.width >= code.n
             _check(fits, f"partition {one.id} has {count} positions, not {code.n}")
-    has_additions = bool(layout.masks or layout.drives) or any(p.is_handing_over for p in in_order)
-    has_additions |= layout.code_change is not None
-    _check(layout.feature_level >= SECOND_LEVEL or not has_additions, "it needs feature level 2")
-    _check(
-        layout.feature_level >= THIRD_LEVEL or not layout.index_disks, "it needs feature level 3"
-    )
     _check(len(layout.entries) == len(layout.drives), "a drive is listed twice")
 
 
 def _check_positions(layout: Layout) -> None:
-    """Checks the positions. A drive appears once in a partition and, at level 1, once in the layout."""
+    """Checks the positions. A drive appears only once in a partition."""
     taken: Counter[tuple[int, DriveId]] = Counter()
     for partition in layout.partitions:
-        scope = partition.id if layout.feature_level >= SECOND_LEVEL else 0
         for number, position in enumerate(partition.positions):
             if fault := _find_fault(position, layout.epoch):
                 _check(False, f"partition {partition.id} position {number}: {fault}")
             # A drive may be designated to take a position back while it is still a source of shards.
-            is_waiting = position.handover != "copying" and layout.feature_level >= SECOND_LEVEL
+            is_waiting = position.handover != "copying"
             refs = (position, None if is_waiting else position.learner, position.previous)
-            taken.update((scope, ref.drive) for ref in refs if ref is not None)
+            taken.update((partition.id, ref.drive) for ref in refs if ref is not None)
         if partition.is_handing_over:
             others = [one for one in partition.positions if not one.is_settled]
             _check(len(others) == 1, "a handover overlaps with another change of its partition")
@@ -151,20 +137,9 @@ def _find_fault(position: Position, epoch: int) -> str:
     return ""
 
 
-def _check_pools(layout: Layout) -> None:
-    if layout.pools:
-        pooled = sorted(set_id for pool in layout.pools for set_id in pool.sets)
-        _check(pooled == list(layout.by_set), "not every partition is in one pool")
-        names = [pool.name for pool in layout.pools]
-        _check(len(set(names)) == len(names), "two pools have the same name")
-        _check(all(len(name) <= _MAX_TEXT for name in names), "the name of a pool")
-
-
 def _check_system(layout: Layout) -> None:
     if layout.system_set == SYSTEM:
-        is_allowed = len(layout.system) in system_sizes(layout) or (
-            layout.system_forced and layout.system
-        )
+        is_allowed = len(layout.system) in SYSTEM_SIZES or (layout.system_forced and layout.system)
         _check(bool(is_allowed), f"{len(layout.system)} system drives")
     else:
         _check(
@@ -180,9 +155,7 @@ def _check_system(layout: Layout) -> None:
     leaving = layout.system_previous
     changing = bool(following or leaving)
     _check(not (following and leaving), "two changes of the system drives at once")
-    _check(
-        not following or len(following) in system_sizes(layout), "the number of next system drives"
-    )
+    _check(not following or len(following) in SYSTEM_SIZES, "the number of next system drives")
     _check(not leaving or layout.system_set == SYSTEM, "the previous system drives")
     _check(changing == (layout.system_since > 0), "the beginning of the system drives' change")
     _check(layout.system_since <= layout.epoch, f"system drives since epoch {layout.system_since}")

@@ -31,7 +31,6 @@ from cluster.base.runtime import Runtime
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import Drive
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import (
@@ -268,9 +267,8 @@ class RegisterClient:
         return _Newest(query, *query.find_newest())
 
     def _count_data_shards(self, ref: RegisterRef) -> int:
-        """Returns how many drives to ask for small shards, which is none before feature level 2."""
-        layout = self.layout()
-        return layout.code_of(ref.set_id).k if layout.feature_level >= SECOND_LEVEL else 0
+        """Returns how many drives to ask for small shards."""
+        return self.layout().code_of(ref.set_id).k
 
     async def query_set(
         self,

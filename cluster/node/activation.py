@@ -7,7 +7,6 @@ from cluster.base.errors import ConfigError, QuorumError, UnavailableError
 from cluster.base.runtime import Runtime
 from cluster.drive_lifecycle.start_plan import mark_formed
 from cluster.engine.local.file_system.file_ops import FileOps
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import EXCLUDED
 from cluster.node.initial_layout import agree_on_layout
 from cluster.node.join.admission import Admission, forget_admission
@@ -126,5 +125,4 @@ class Activation(msgspec.Struct, frozen=True):
     @property
     def _is_registered(self) -> bool:
         layout = self.node.layout  # all drives with positions are listed in one change
-        has_drives = bool(layout.drives) or layout.feature_level < SECOND_LEVEL
-        return has_drives and self.node.entry_recorded.is_set()
+        return bool(layout.drives) and self.node.entry_recorded.is_set()

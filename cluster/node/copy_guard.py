@@ -15,7 +15,6 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.base.meters import CounterMeter
 from cluster.base.runtime import Runtime
 from cluster.engine.hosted_drive import HostedDrive
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
 from cluster.rpc.messages import Watermarks
@@ -85,11 +84,6 @@ class CopyGuard:
         self._refused = OrderedDict[tuple[NodeId, int, str], str]()
         self._reported = OrderedDict[CopyRefused, float]()  # with the time of the last attempt
 
-    @property
-    def is_on(self) -> bool:
-        """Whether all members understand claims."""
-        return self._addresses.layout().feature_level >= SECOND_LEVEL
-
     # -- this node's claims
 
     async def claim(self, challenge: int) -> Claim:
@@ -142,8 +136,6 @@ class CopyGuard:
 
     async def may_dial(self, node: NodeId, address: str, ask: AskNode) -> bool:
         """Returns whether the server at another address may stand for a node that does not answer at its own."""
-        if not self.is_on:
-            return True
         seen = self._seen(node)
         claim = await ask(node, address, 0)
         if claim is None:

@@ -104,7 +104,6 @@ class Core(Coordinator):
             self.store.context,
             self.peers,
             self.layout_drives,
-            own,
             settings.healing,
             self.gateways,
             self.local_warnings,
@@ -146,7 +145,6 @@ class Core(Coordinator):
         switch = self.background.switch
         self.reference_checks = ReferenceCheckWorker(
             registers=self.registers,
-            drives_of=self.layout_drives.drives_of,
             own=own,
             runtime=self.runtime,
             settings=settings,

@@ -14,14 +14,12 @@ from cluster.drive_lifecycle.slots import DriveSlots
 from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.file_system.file_ops import FileOps
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.preparation import write_node_record
 from cluster.state.directory import StateDirectory, find_volume
 from cluster.state.key_shares import remove_shares
 from cluster.state.locations import only_directories
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import placed_drives
-from cluster.topology.changes.version_1_0 import freed_drives
 
 
 class NodeDrives:
@@ -35,7 +33,6 @@ class NodeDrives:
         self._agreement = agreement
         self._runtime = runtime
         self._record_lock = trio.Lock()
-        self._followed = agreement.current
 
     async def check_directory(self, path: Path, replacing: DriveId | None = None) -> bool:
         """Raises ConfigError unless the directory can become a drive of this node.
@@ -143,21 +140,13 @@ class NodeDrives:
             )
 
     async def follow_layout(self) -> None:
-        """Removes drives that have lost their position in the layout. Runs until cancelled.
-
-        At feature level 1, such drives hold stale rows, which would resurrect deleted data if they got a position
-        again. The drives of a removed set are empty, and stay. From level 2 on, only a retiring drive is removed.
-        """
+        """Removes retiring drives once they hold nothing. Runs until cancelled."""
         while True:
             layout = self._agreement.current
-            if layout.feature_level >= SECOND_LEVEL:
-                leaving = {one.drive for one in layout.drives if one.state == "retiring"}
-            else:
-                leaving = placed_drives(self._followed) - freed_drives(self._followed, layout)
+            leaving = {entry.drive for entry in layout.drives if entry.state == "retiring"}
             for drive in (leaving - placed_drives(layout)).intersection(self._slots.by_id):
                 # If no drive can record the removal, this drive stays, without a position.
                 with suppress(ConfigError):
                     await self.remove(drive)
-            self._followed = layout
             if self._agreement.current is layout:
                 await self._agreement.wait_changed()

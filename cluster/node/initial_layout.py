@@ -14,7 +14,7 @@ from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import parse_profile
 from cluster.layout.document import Layout
 from cluster.layout.forks import inherit_layout
-from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL, check_upgraded
 from cluster.layout.members import NodeEntry as LayoutNode
 from cluster.layout.names import name_of
 from cluster.node.core import Core
@@ -35,12 +35,14 @@ def find_layout(
 ) -> Layout:
     """Returns the newest layout on the drives, or else that of the cluster being joined, or else a new one.
 
-    Raises ConfigError if there is none and a new one cannot be made, or if `config` asks for another code.
+    Raises ConfigError if there is none and a new one cannot be made, if `config` asks for another code, or if
+    its feature level is too low.
     """
     copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
     held = _decode_copies(copies) or read_noted_layouts(slots.find_without_index())
     if held:
         newest = max(held, key=lambda layout: layout.epoch)
+        check_upgraded(newest.feature_level)
         check_requested_code(newest, config.erasure)
         return inherit_layout(newest, plan.cluster, plan.ancestors)
     if admission is not None:

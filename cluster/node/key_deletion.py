@@ -8,7 +8,6 @@ import trio
 
 from cluster.access.key_encryption_keys import MAX_DELETION_DAYS
 from cluster.base.errors import UnavailableError
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.node.core import Core
 
 _POLL_SECONDS = 600.0
@@ -26,7 +25,7 @@ async def delete_due_keys(core: Core, is_assigned: Callable[[int], bool]) -> Non
     while True:
         await trio.sleep(_POLL_SECONDS)
         await core.wait_until_expiry_runs()
-        if core.layout.feature_level < SECOND_LEVEL or not is_assigned(0):
+        if not is_assigned(0):
             continue
         now_ms = _find_waited_date_ms(core)
         if now_ms is not None:

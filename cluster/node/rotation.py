@@ -17,7 +17,6 @@ from cluster.access.rewrap import rewrap_records
 from cluster.access.rotation import Rotation, RotationRecord, rotation_document
 from cluster.base.errors import ClusterError, ConfigError, ExistsError, UnavailableError
 from cluster.base.meters import GaugeMeter
-from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.node.core import Core
 from cluster.node.join.authority import AuthorityKeeper
 from cluster.node.join.member import ClusterMember
@@ -104,9 +103,6 @@ class SecretRotation:
         A move to the server also rotates the certificate authority.
         """
         core = self._core
-        require_level(
-            core.layout.feature_level, SECOND_LEVEL, "a rotation of the cluster's secrets"
-        )
         _refuse_second(await self.read())  # without waiting for a long step
         async with self._working:
             before = await self.read()
@@ -172,7 +168,7 @@ class SecretRotation:
         """Follows the register until cancelled, whenever the node has finished its start."""
         while True:
             self._woken = trio.Event()
-            if self._core.layout.feature_level >= SECOND_LEVEL and is_serving():
+            if is_serving():
                 async with self._working:
                     with suppress(UnavailableError):
                         await self._take_turn()

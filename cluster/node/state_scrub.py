@@ -8,7 +8,6 @@ import trio
 
 from cluster.base.runtime import Runtime
 from cluster.engine.local.file_system.block_devices import name_device
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.node.core import Core
 from cluster.state.durable_files import create_directory
 from cluster.state.mirror import MIRROR, FileDamage, scrub_mirrored
@@ -36,9 +35,6 @@ class StateScrub:
 
     async def run(self, core: Core) -> None:
         """Creates the mirror, and scrubs until cancelled."""
-        # Version 1.1 would leave retired secrets in the mirror, so there is none while the node may return to it.
-        while core.layout.feature_level < THIRD_LEVEL:
-            await core.agreement.wait_changed()
         switch = core.background.switch
         while True:
             request = switch.scrub_request

@@ -1,6 +1,6 @@
 """The stop gate: decides whether nodes can stop now without failing a request, by asking all nodes (ADR 23)."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 import msgspec
@@ -9,11 +9,9 @@ import trio
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import FULL
-from cluster.engine.hosted_drive import HostedDrive
 from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
-from cluster.healing.version_1_0.pending_checks import has_pending_checks
 from cluster.layout.names import node_names
 from cluster.layout.partitions import set_of
 from cluster.node.gateways.group import GatewayGroup
@@ -51,7 +49,6 @@ class StopGate:
         context: StoreContext,
         peers: Peers,
         drives: LayoutDrives,
-        own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
         gateways: GatewayGroup,
         warnings: Mapping[str, str],
@@ -60,7 +57,6 @@ class StopGate:
         self._context = context
         self._peers = peers
         self._drives = drives
-        self._own = own
         self._settings = settings
         self._gateways = gateways
 
@@ -122,8 +118,7 @@ class StopGate:
             down=tuple(sorted(self._drives.find_down())),
             uploads=notices.count_earlier_uploads(sender) if is_notice else 0,
             settle_ms=int(1000 * notices.seconds_to_settle(sender if is_notice else None, now)),
-            has_checks=intent is StopIntent.ASK
-            and await has_pending_checks(self._context, self._drives, self._own().values(), nodes),
+            has_checks=False,
         )
         return await self._gateways.add_outlooks(own, sender if is_notice else None)
 
@@ -201,13 +196,6 @@ class StopGate:
             if lagging is not None:
                 host = next(ref.node for ref in layout.all_drives() if ref.drive == lagging)
                 return f"node {node_names(layout.nodes)[host]} is still catching up on writes that it missed"
-        # A check that moves from one node to another during the first round is found in the second.
-        for _ in range(2 if copiers and len(layout.by_set) > 1 else 0):
-            again = await self.announce(nodes, StopIntent.ASK)
-            if again.keys() != outlooks.keys() or any(
-                set_id.has_checks for set_id in again.values()
-            ):
-                return "drives are still finding out which shards they have missed"
         for copier in copiers:
             if await has_exposed_body(copier, context.drives_of, gone, stopping, ignored):
                 return (

@@ -13,7 +13,6 @@ from cluster.drives.contention import ClientWaits
 from cluster.drives.drive import Drive
 from cluster.feed.model import ObjectChange, address_change
 from cluster.layout.document import Layout
-from cluster.layout.version_1_0 import home_set
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.admission import UploadBudgets
 from cluster.objects.buckets.catalog import Buckets
@@ -67,8 +66,8 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     observers: dict[str, Callable[[ObjectChange], None]] = {}
 
     def key_ref(self, bucket: Bucket, key: bytes) -> RegisterRef:
-        """Returns a reference to the register of an object key, in its home set."""
-        home = home_set(bucket.bucket_id, key, bucket.placement_sets)
+        """Returns a reference to the register of an object key."""
+        home = bucket.placement_sets[0]
         return RegisterRef(object_row(bucket.bucket_id, key), home, bucket.epoch)
 
     def partition_for(self, set_id: int, owner: RowKey) -> PartitionId:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DataId, RowKey
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.metadata.document import Document
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.context import StoreContext
@@ -89,7 +88,7 @@ _decoder = msgspec.msgpack.Decoder(dict[str, TierHealth])
 
 
 def health_of_tiers(registers: RegisterClient) -> Document[dict[str, TierHealth]]:
-    """Returns the document, which must not be written below feature level 2."""
+    """Returns the document that holds the health of a tier."""
     return Document(registers, b"tier-health", _decoder, {})
 
 
@@ -118,7 +117,6 @@ async def report_loss(
     reason: str,
 ) -> None:
     """Lists a loss that a read has found. If that fails, it is left to the next read or scrub."""
-    if context.layout().feature_level >= SECOND_LEVEL:
-        loss = describe_loss(holder, version_id, tiered, reason)
-        with suppress(ClusterError):
-            await change_health(context.registers, tiered.tier, lambda old: old.with_losses([loss]))
+    loss = describe_loss(holder, version_id, tiered, reason)
+    with suppress(ClusterError):
+        await change_health(context.registers, tiered.tier, lambda old: old.with_losses([loss]))

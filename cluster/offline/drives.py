@@ -22,6 +22,7 @@ from cluster.engine.local.index_damage.former_indexes import find_former_indexes
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, DamagedJournalError
 from cluster.engine.local.index_damage.journal.replay import build_index
 from cluster.layout.document import Layout
+from cluster.layout.levels import check_upgraded
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.topology.agreement import read_copy
 
@@ -51,11 +52,15 @@ class OfflineDrives:
         return (*self.ancestors, self.cluster)[0]
 
     def find_layout(self) -> Layout | None:
-        """Returns the newest layout of which any drive has a readable copy, or None."""
+        """Returns the newest layout of which any drive has a readable copy, or None. Raises FeatureLevelError."""
         indexes = [drive.index for drive in self.drives if drive.index is not None]
         decoded = (read_copy(index.value("layout") or b"") for index in indexes)
         copies = [layout for layout in decoded if layout is not None]
-        return max(copies, key=lambda layout: layout.epoch, default=None)
+        if not copies:
+            return None
+        newest = max(copies, key=lambda layout: layout.epoch)
+        check_upgraded(newest.feature_level)
+        return newest
 
 
 @contextmanager

@@ -31,6 +31,7 @@ from cluster.engine.local.format import Format, NodeDrive, write_format
 from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE
 from cluster.engine.local.whereabouts import WHEREABOUTS_FILE, read_whereabouts
 from cluster.layout.document import Layout
+from cluster.layout.levels import check_upgraded
 from cluster.offline.drives import OfflineDrive, replay_journal
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.offline.keys import KeyEvidence, read_key_evidence
@@ -384,4 +385,5 @@ def _read_indexes(
                 "drives of a stopped node, or snapshots of their file systems"
             )
         layout = max(filter(None, copies), key=lambda layout: layout.epoch)
+        check_upgraded(layout.feature_level)
         return layout, read_key_evidence(layout, drives)

@@ -18,7 +18,6 @@ from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.engine.index.group_commit import ROLLBACK
 from cluster.engine.index.rows import HeadRow, unpack_bodies
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.partitions import SYSTEM, Partition
 from cluster.layout.votes import Voters, voters_of
 from cluster.offline.drives import OfflineDrive
@@ -206,7 +205,7 @@ def _read_holdings(drive: DriveId, index: ReadOnlyIndex, layout: Layout | None) 
     with suppress(msgspec.DecodeError):
         record = _holdings_decoder.decode(index.value("holdings") or b"")
     own = read_copy(index.value("layout") or b"")
-    if record is None and own is not None and own.feature_level >= SECOND_LEVEL:
+    if record is None:
         own = None  # the record is damaged, so only the layout tells what the drive holds
     stored = Holdings.stored(drive, own, record)
     return stored if layout is None else stored.under(drive, layout)

@@ -75,7 +75,7 @@ class Control:
 
     epoch: int = 1
     layout: bytes = b""  # the encoded layout of that epoch; empty if the drive has none yet
-    holdings: bytes = b""  # the encoded HoldingsRecord of that layout; empty below level 2
+    holdings: bytes = b""  # the encoded HoldingsRecord of that layout
     ceiling_ms: int = 0  # no promise was ever given for a ballot above this hybrid time
     gc_floor: Ballot = BALLOT_ZERO
     clock_ms: int = 0  # the last stored time of the drive's clock (cluster.engine.rows.drive_clock)

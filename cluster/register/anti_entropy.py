@@ -31,7 +31,6 @@ from cluster.register.fields import (
     WireRow,
 )
 from cluster.register.records import KeyState
-from cluster.register.remote_bodies import ReferenceCheck
 
 FIRST_ROW = RowKey(b"")
 _MAX_SYNC_BYTES = 4 << 20  # per page; an oversized row is sent with the bodies that fit
@@ -84,9 +83,9 @@ class Install(Wire, frozen=True, kw_only=True, eq=False, tag=11):
     chosen: bool
     bodies: WireBodies = msgspec.field(default_factory=dict)
     set_id: WireInt = -1
-    # Level 3: the inline data that no drive has any more. The state is installed without it.
+    # The inline data that no drive has any more. The state is installed without it.
     lost: Sequence[WireBodyId] = ()
-    # Level 3: every copy of the row is corrupt. A drive that lacks the row stores it as corrupt too (I12).
+    # Every copy of the row is corrupt. A drive that lacks the row stores it as corrupt too (I12).
     is_corrupt: bool = False
 
 
@@ -119,7 +118,7 @@ class ListMissing(Wire, frozen=True, kw_only=True, tag=13):
     start: WireRow = FIRST_ROW
     stop: WireRow | None = None
     set_id: WireInt = -1
-    only_corrupt: bool = False  # level 3: for display, which must not postpone undecided rows
+    only_corrupt: bool = False  # for display, which must not postpone undecided rows
 
     def covers(self, row: RowKey, set_id: int) -> bool:
         """Returns whether a row of this set is requested."""
@@ -217,7 +216,7 @@ class ListMissingShards(Wire, frozen=True, kw_only=True, tag=24):
 
 
 class ListShards(Wire, frozen=True, kw_only=True, tag=43):
-    """Requests about `limit` bodies after `after` whose shards the drive stores for these partitions (level 2)."""
+    """Requests about `limit` bodies after `after` whose shards the drive stores for these partitions."""
 
     after: WireDataId
     limit: WireLimit
@@ -240,16 +239,8 @@ class DropMissingShards(Wire, frozen=True, kw_only=True, tag=26):
     epoch: WireInt
 
 
-class ListChecks(Wire, frozen=True, kw_only=True, tag=27):
-    """Requests reference checks for bodies after `after` that lie in this drive's set, but whose records do not."""
-
-    after: WireDataId
-    limit: WireLimit
-    epoch: WireInt
-
-
 class ReadHoldings(Wire, frozen=True, kw_only=True, tag=42):
-    """Asks how far a drive has followed the layout (level 2). With `sizes`, it also adds up its totals."""
+    """Asks how far a drive has followed the layout. With `sizes`, it also adds up its totals."""
 
     epoch: WireInt
     sizes: bool = False
@@ -364,13 +355,6 @@ class Lacking(Wire, frozen=True, tag=21):
     """The reply to FindLacking."""
 
     data: WireDataIds
-
-
-class CheckPage(Wire, frozen=True, tag=22):
-    """The reply to ListChecks. `next` is where the next page starts, or None after the last page."""
-
-    checks: Sequence[ReferenceCheck]
-    next: WireDataId | None
 
 
 class RowChanged(Wire, frozen=True, tag=17):

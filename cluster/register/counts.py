@@ -55,7 +55,7 @@ class DriveCounts(Wire, frozen=True, tag=40):
 
     counts: Sequence[Counts]
     hints: WireInts
-    hinted: WireInts = ()  # the partition of each hint; version 1.0 does not send it
+    hinted: WireInts = ()  # the partition of each hint
     tagged_mask: WireInt = 0
 
 

@@ -2,7 +2,7 @@
 
 A drive has one index for all its partitions. The flags of each row carry a *tag*, which names the partition that the
 row had when it was last written. The tag tells the row's set, which the row key does not, and selects the totals to
-which the row is added. It is stored relative to the drive's first set, so the rows of version 1.0 have the tag 0.
+which the row is added. It is stored relative to the drive's first set.
 
 A partition that has left the drive is *stale* until its rows are deleted. The drive serves nothing of a stale
 partition, even if the layout has given it back: the other drives may have purged tombstones meanwhile (I31).
@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
 from cluster.layout.partitions import SET_BITS, SYSTEM, Code, Partition, set_of
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.partitions import family_of, partition_of
@@ -58,7 +57,7 @@ class Holding(msgspec.Struct, frozen=True, gc=False):
 
 
 class HoldingsRecord(msgspec.Struct, frozen=True, array_like=True):
-    """What a drive stores about its partitions, with each layout of feature level 2."""
+    """What a drive stores about its partitions, with each layout."""
 
     first_set: int  # the set of the tag 0
     epoch: int
@@ -66,7 +65,7 @@ class HoldingsRecord(msgspec.Struct, frozen=True, array_like=True):
     held: frozenset[PartitionId]  # the partitions in which it has a role
     stale: frozenset[PartitionId]
     tagged: dict[int, int]  # by set: no row has a tag from before this mask
-    is_mixed: bool = False  # it has held a partition of another set than the first
+    is_mixed: bool = False  # reserved
 
 
 class Holdings:
@@ -74,8 +73,7 @@ class Holdings:
 
     Attributes:
         layout: The layout, or None if the drive has none that it can read.
-        record: The stored part, or None below feature level 2.
-        is_mixed: Whether the index may have rows of several sets.
+        record: The stored part, or None if the drive has never stored a layout.
         is_plain: Whether the drive votes on every row of an object that is in its index.
     """
 
@@ -97,17 +95,12 @@ class Holdings:
         self.first_set = (
             next((one.set_id for one in data), 0) if record is None else record.first_set
         )
-        self.is_mixed = record is not None and record.is_mixed
-        self.is_plain = (
-            not self.is_mixed
-            and self.stale <= {SYSTEM}
-            and all(one.role is DriveRole.VOTER for one in data)
-        )
+        self.is_plain = self.stale <= {SYSTEM} and all(one.role is DriveRole.VOTER for one in data)
         # Its positions and their numbers, including those for which it has only been designated.
         named = layout.positions_of(drive) if layout is not None else ()
         self._places = {(partition.id, number) for partition, number in named}
         self.positions = {one.position for one in data} | {number for _, number in named}
-        # By set: the code that bodies should have. Below level 2, none is ever recoded.
+        # By set: the code that bodies should have.
         sets = layout.by_set if layout is not None and record is not None else ()
         self._codes = {one: layout.code_of(one) for one in sets} if layout is not None else {}
         # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
@@ -140,7 +133,7 @@ class Holdings:
         return 0 if partition == SYSTEM else (partition ^ self.first_set) << TAG_SHIFT
 
     def locate(self, set_id: int, row: RowKey) -> PartitionId:
-        """Returns the partition of a row in a set. A request of version 1.0 names no set, and means the first."""
+        """Returns the partition of a row in a set. A negative `set_id` means the first."""
         if row < AFTER_SYSTEM:
             return SYSTEM
         if set_id < 0:
@@ -178,11 +171,6 @@ class Holdings:
 
     # -- shards
 
-    @property
-    def marks_moves(self) -> bool:
-        """Whether the repair queue tells the shards that are moving to the drive from those that are missing."""
-        return self.layout is not None and self.layout.feature_level >= THIRD_LEVEL
-
     def is_outdated(self, part: Part) -> bool:
         """Returns whether a body has another code than new ones in its set get, so that it is to be recoded."""
         code = self._codes.get(part.set_id)
@@ -194,12 +182,11 @@ class Holdings:
         partition = self.layout.partition(self.locate(part.set_id, row))
         return self.layout.admits(partition, Code(part.k, part.m))
 
-    def sets_for_shard(self, owner: RowKey, position: int) -> list[int]:
-        """Returns the sets in which the layout puts this position of a key's bodies on the drive, now or soon."""
+    def keeps_shard(self, owner: RowKey, position: int) -> bool:
+        """Returns whether the layout puts this position of a key's bodies on the drive, now or soon."""
         if self.layout is None:
-            return [self.first_set] if position in self.positions else []
-        places = ((self.locate(set_id, owner), position) for set_id in self.layout.by_set)
-        return [set_of(place[0]) for place in places if place in self._places]
+            return position in self.positions
+        return (self.locate(self.first_set, owner), position) in self._places
 
     def has_given_up(self, partition: PartitionId) -> bool:
         """Returns whether a partition's shards are deleted. They are kept while the drive is about to get it back."""
@@ -212,9 +199,7 @@ class Holdings:
     def under(self, drive: DriveId, layout: Layout) -> "Holdings":
         """Returns the holdings after the drive has stored a layout, which may be many epochs ahead of its last one."""
         roles = {one.partition: one for one in _find_roles(layout, drive)}
-        if layout.feature_level < SECOND_LEVEL:
-            return Holdings(drive, roles.values(), layout)
-        old = self.record or self._first_record(roles.values())
+        old = self.record or HoldingsRecord(0, 0, {}, frozenset(), frozenset(), {})
         masks = dict(layout.masks)
         stale = set[PartitionId]()
         for was in old.held | old.stale:
@@ -222,7 +207,6 @@ class Holdings:
             for now in family_of(was, old.masks.get(set_id, 0), masks.get(set_id, 0)):
                 if was in old.stale or now not in roles or roles[now].since > old.epoch:
                     stale.add(now)
-        sets = {one.set_id for one in roles.values()} - {SYSTEM, old.first_set}
         record = HoldingsRecord(
             old.first_set,
             layout.epoch,
@@ -230,7 +214,6 @@ class Holdings:
             frozenset(roles),
             frozenset(stale),
             old.tagged if old.held or old.stale else masks,
-            old.is_mixed or bool(sets),
         )
         return Holdings(drive, roles.values(), layout, record)
 
@@ -243,15 +226,6 @@ class Holdings:
         floors = [one.floor_ms for one in positions if one.drive == self.drive]
         floor_ms = max([self.layout.floor_ms, *floors])
         return floor_at(floor_ms) if floor_ms else BALLOT_ZERO
-
-    def _first_record(self, roles: Collection[Holding]) -> HoldingsRecord:
-        """Describes the rows of a drive before level 2. Version 1.0 never deleted those of a set that had left it."""
-        if self.layout is None:
-            first = next((one.set_id for one in roles if one.partition != SYSTEM), 0)
-            return HoldingsRecord(first, 0, {}, frozenset(), frozenset(), {})
-        held = frozenset(self.roles)
-        stale = frozenset({PartitionId(self.first_set), SYSTEM}) - held
-        return HoldingsRecord(self.first_set, self.layout.epoch, {}, held, stale, {})
 
     def after_cleanup(self, begun: "Holdings", deleted: Collection[PartitionId]) -> "Holdings":
         """Returns the holdings after a pass that began under `begun` has tagged all rows, and deleted some."""

@@ -4,8 +4,8 @@ Every request goes through the drive interface, even within one process, so that
 `epoch` is the layout epoch. `bucket_epoch` is the packed era and epoch of the row's bucket (see cluster.register.eras),
 or 0 for system registers. A drive that may not vote replies NotVoting, and never reports a row as absent (I12).
 
-`set_id` is the set of the rows, which a drive cannot tell from their keys. Version 1.0 does not send it, and means the
-only set that the drive has at feature level 1. A request for a range concerns all of the set's partitions in which the
+`set_id` is the set of the rows, which a drive cannot tell from their keys. A negative one means the drive's
+first set. A request for a range concerns all of the set's partitions in which the
 drive votes.
 
 The messages are encoded as they are declared. Their tags must never be changed or reused.
@@ -22,7 +22,6 @@ from cluster.base.clock import Ballot
 from cluster.base.path_sizes import FEW_PACKETS
 from cluster.base.wire import Wire
 from cluster.register.anti_entropy import (
-    CheckPage,
     DropFences,
     DropHints,
     DropMissingShards,
@@ -33,7 +32,6 @@ from cluster.register.anti_entropy import (
     HoldingsReport,
     Install,
     Lacking,
-    ListChecks,
     ListHints,
     ListMissing,
     ListMissingShards,
@@ -143,7 +141,7 @@ class Query(Wire, frozen=True, kw_only=True, tag=4):
     bucket_epoch: WireInt
     bodies: bool = False
     set_id: WireInt = -1
-    with_shards: bool = False  # level 2; see Value
+    with_shards: bool = False  # see Value
 
 
 class ReadBody(Wire, frozen=True, kw_only=True, tag=5):
@@ -258,7 +256,6 @@ Request = (
     | ListMissingShards
     | FindLacking
     | DropMissingShards
-    | ListChecks
     | ListShards
     | ReadCounts
     | DropChanges
@@ -387,7 +384,6 @@ Reply = (
     | RowPage
     | MissingShardPage
     | Lacking
-    | CheckPage
     | DriveCounts
     | HoldingsReport
     | RowChanged

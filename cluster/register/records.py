@@ -222,7 +222,7 @@ class ChangeKind(enum.IntEnum):
     MARKER = 2  # it added a delete marker
     REMOVED = 3  # it removed a version or a delete marker
     UPDATED = 4  # it changed the attributes of a version, or where its data is
-    READ = 5  # nothing: an extension has queued the event of a read; level 2, and never in a record
+    READ = 5  # nothing: an extension has queued the event of a read; never in a record
 
 
 class PendingChange(_Record, frozen=True, kw_only=True):
@@ -290,7 +290,7 @@ class Register(_Record, frozen=True):
     ballot: Ballot = BALLOT_ZERO
     state: KeyState = EMPTY
     chosen: bool = False
-    is_below_floor: bool = False  # level 2, only in replies; see Acceptor.show
+    is_below_floor: bool = False  # only in replies; see Acceptor.show
 
 
 BOTTOM = Register()

@@ -1,19 +1,15 @@
-"""Reference checks for remote bodies, which are stored in a different set than their register.
+"""Reference checks, which prompt a node to read the chosen state of a key and to decide whether a body is garbage.
 
-The drives of a remote body do not see its key's states, so they cannot know which bodies are garbage or which shards
-they lack. A drive that accepts a state therefore writes reference checks in the same transaction: one for each remote
-body that the state adds with shards missing, and one for each that it drops.
+A check proves nothing by itself. It concerns either a body whose shards are on the drive that keeps the check, or a
+reference to a shared body.
 
-A check is sent to the body's drives, and is deleted on the register's drive only after they have stored it. The check
-only prompts a lookup: the node of the body's drive reads the key's chosen state, and acts on that.
-
-A reference to a shared body counts as a remote body without shards. Its checks are run where they are written, and
-remove its referrer instead of shards.
+Such a reference is called remote, because its part names no set. The shared body does not see the states of the key, so
+a drive that accepts a state without the reference writes a check in the same transaction. If the reference turns out
+to be garbage, its referrer is removed.
 """
 
 import enum
-from collections.abc import Collection, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Iterable
 from typing import Annotated
 
 import msgspec
@@ -23,7 +19,7 @@ from cluster.base.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.base.wire import Bytes16, Uint32, Wire
 from cluster.register.age_rule import Limits, is_collectable
 from cluster.register.keys import is_part, object_key, owner_row, part_upload
-from cluster.register.records import BodyId, KeyState, Part, Register, decode_parts
+from cluster.register.records import KeyState, Part, Register
 from cluster.register.shared import Referrer, SpacePart, decode_referrer, split_referrer_row
 
 _Row = Annotated[bytes, msgspec.Meta(max_length=1059)]
@@ -87,26 +83,6 @@ def checks_on_change(
     for data_id, (part, upload) in before.items():
         if data_id not in after:
             checks.append(make_check(row, home, part, ballot, upload, seen=held.chosen))
-    return checks
-
-
-def checks_on_lists(
-    row: RowKey, home: int, accepted: Register, bodies: Mapping[BodyId, bytes]
-) -> list[ReferenceCheck]:
-    """Returns the reference checks for copies with missing shards in the long part lists among `bodies`.
-
-    The other parts of a list need none, because their checks were created with their own part registers.
-    """
-    checks = []
-    for version in accepted.state.versions:
-        if version.body is not None and version.body.count and version.body.id in bodies:
-            with suppress(msgspec.DecodeError):  # readers reject such a list as well
-                checks += [
-                    make_check(row, home, part, accepted.ballot, None, positions=missing)
-                    for part in decode_parts(bodies[version.body.id])
-                    if part.set_id != home and part.intro > version.version_ballot
-                    if (missing := ~part.staged & all_positions(part))
-                ]
     return checks
 
 

@@ -514,7 +514,7 @@ class StopOutlook(Wire, frozen=True, tag=12):
     down: tuple[Bytes16, ...]  # drives of the layout that it cannot use
     uploads: Uint32  # its uploads in flight that began before the sender's announcement
     settle_ms: Uint32  # until all shards that its uploads skipped are queued for repair
-    has_checks: bool  # for ASK: its reference checks may yet show that a shard is missing
+    has_checks: bool  # reserved, and always false
     slow: tuple[Bytes16, ...] = ()  # drives that its uploads leave out for being far slower
     left_out: Mapping[Bytes16, Uint32] = {}  # milliseconds since it last wrote without each drive
     queued: Uint32 = 0  # its uploads that wait for admission

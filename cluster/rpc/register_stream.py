@@ -19,7 +19,6 @@ from cluster.register.anti_entropy import (
     FindLacking,
     GetBallots,
     Install,
-    ListChecks,
     ListHints,
     ListMissingShards,
     ListRows,
@@ -48,7 +47,7 @@ from cluster.transport.mux.stream import Waiter
 # How long an operation that needs no answer may be delayed, so that it can share a message with others.
 _LINGER_SECONDS = 0.005
 _BULK_ROWS = 32  # fewer rows fit into a few packets
-_PAGES = (Scan, ScanUploads, Sync, ListRows, ListMissingShards, ListChecks, ListShards)
+_PAGES = (Scan, ScanUploads, Sync, ListRows, ListMissingShards, ListShards)
 _WITHDRAWABLE = (Query, Scan, ScanUploads, Sync, ListRows, ListHints)
 _ROW_BATCHES = (GetBallots, Purge, DropHints, DropUnneeded)
 _BODY_BATCHES = (FindLacking, DropMissingShards)

@@ -11,7 +11,7 @@ from cluster.base.ids import ClusterId, DriveId, NodeId, PartitionId
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import MAX_SHARDS, Profile, default_profile, require_drives
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL
+from cluster.layout.levels import OLDEST_LEVEL
 from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.names import Machines, machines_of
 from cluster.layout.partitions import DriveRef, Partition, Position
@@ -27,15 +27,15 @@ def first_layout(
 ) -> Layout:
     """Returns the layout of a new store with these nodes and their drives. A thousand drives take seconds.
 
-    All drives count as equally large, until the rebalancer has measured them. If a node runs version 1.0, only n drives
-    are used before the upgrade. The default for `profile` is the usual code for this many drives, or the nearest one
-    that survives the loss of a machine.
+    All drives count as equally large, until the rebalancer has measured them. The default for `profile` is the usual
+    code for this many drives, or the nearest one that survives the loss of a machine.
 
     Raises:
         ConfigError: There are too few drives, or there are several machines and the code survives the loss of none.
     """
     level = min(entry.supported_level for entry in nodes)
-    entries = tuple(entry.at_level(level) for entry in nodes)
+    assert level >= OLDEST_LEVEL, "older nodes are refused when they ask to join"
+    entries = tuple(nodes)
     machines = machines_of(entries)
     refs = interleave({entry.node: drives for entry, drives in nodes.items()}, machines)
     sizes = Counter(machines[ref.node] for ref in refs)
@@ -55,9 +55,9 @@ def first_layout(
         m=profile.m,
         codec=CODEC,
         feature_level=level,
-        formed_level=level if level >= THIRD_LEVEL else 0,
+        formed_level=level,
     )
-    if layout.feature_level < SECOND_LEVEL or len(refs) == profile.n:
+    if len(refs) == profile.n:
         return layout
     listed = replace(layout, drives=tuple(DriveEntry(ref.drive, ref.node, 1 << 40) for ref in refs))
     return replace(layout, partitions=as_planned(listed, plan_spaces(listed, {})))

@@ -6,7 +6,7 @@ from contextlib import suppress
 from cluster.base.ids import DriveId
 from cluster.layout.document import Layout
 from cluster.layout.partitions import DriveRef
-from cluster.layout.validation import system_sizes
+from cluster.layout.validation import SYSTEM_SIZES
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.refusals import NotInLayoutError
 from cluster.topology.changes.system_set import choose_system_drives
@@ -30,8 +30,8 @@ def find_system_size(
     Drives in `down` are not eligible. With `must_move`, the best size is returned even if it is no improvement. The
     same applies after a forced recovery, when several drives are also preferred to one on a single machine.
     """
-    # From level 2 on, it should also survive as many drives as the code does, and be readable without one of two
-    # machines, which takes an even size.
+    # It should also survive as many drives as the code does, and be readable without one of two machines, which takes
+    # an even size.
     parity = max(layout.target_code(one).m for one in layout.by_set) if layout.drives else 0
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, ...]:
@@ -49,7 +49,7 @@ def find_system_size(
     best = (-1,) if must_move or layout.system_forced else rate(layout.system_drives)
     found = None
     largest = max(_LARGEST_SIZE, 2 * parity + 1)
-    sizes = [size for size in system_sizes(layout) if size <= largest]
+    sizes = [size for size in SYSTEM_SIZES if size <= largest]
     for size in [len(layout.system_drives), *sizes] if must_move else sizes:
         with suppress(NotInLayoutError):
             survives = rate(choose_system_drives(layout, size, down))

@@ -204,7 +204,7 @@ class PeerAcceptor:
         """
         judge = self.judge
         is_exempt = hello.is_dedicated or hello.question is not None
-        if judge is None or not judge.is_on or is_exempt:
+        if judge is None or is_exempt:
             return None
         if isinstance(stream, QuicLink):
             stream.max_greeting += CLAIMS.max_bytes

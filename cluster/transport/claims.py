@@ -63,11 +63,6 @@ class Claimant(msgspec.Struct, frozen=True):
 class ClaimJudge(Protocol):
     """Decides which process is a node. See CopyGuard for the methods."""
 
-    @property
-    def is_on(self) -> bool:
-        """Whether clients have to answer a challenge."""
-        ...
-
     async def admit(
         self, node: NodeId, host: str, challenge: MakeClaim, ask: AskNode
     ) -> Claimant | None:

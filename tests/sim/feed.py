@@ -23,8 +23,7 @@ from cluster.objects.model import (
     VersionPosition,
 )
 from cluster.register.messages import CHANGES
-from tests.sim import changing, moving
-from tests.sim.changing import ChangingWorld
+from tests.sim import moving
 from tests.support.sim import cluster
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.cluster import ClusterWorld
@@ -298,14 +297,9 @@ class FeedWorld(WithFeed, ClusterWorld):
     """The feed under crashes, network partitions and drive failures."""
 
 
-class ChangingFeedWorld(WithFeed, ChangingWorld):
-    """The feed while drives are also replaced and moved, and sets are added."""
-
-
 class MovingFeedWorld(WithFeed, moving.MovingWorld):
     """The feed while partitions split and move."""
 
 
 moving_scenario = partial(moving.scenario, make_world=MovingFeedWorld)
 scenario = partial(cluster.scenario, make_world=FeedWorld)
-changing_scenario = partial(changing.scenario, make_world=ChangingFeedWorld)

@@ -1,4 +1,4 @@
-"""Simulates a new or upgraded store while the rebalancer splits, moves and rebuilds partitions.
+"""Simulates a store while the rebalancer splits, moves and rebuilds partitions.
 
 The operator only adds, retires and destroys drives and nodes, and cancels retirements. No client
 writes to the bucket "still", so its listing, usage and objects must be exact at all times.
@@ -8,7 +8,6 @@ from contextlib import suppress
 from functools import partial
 
 import trio
-from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, NotFoundError
 from cluster.drives.drive import ANSWERING
@@ -19,7 +18,7 @@ from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.objects.model import VersionPosition
 from cluster.topology.changes.drive_list import set_drive_state, usable_drives
-from cluster.topology.changes.members import add_node, raise_feature_level, set_node_state
+from cluster.topology.changes.members import add_node, set_node_state
 from cluster.topology.changes.positions import PositionRef
 from cluster.topology.planner import assignment
 from tests.sim.changing import EXTRA_NODE, ChangingWorld
@@ -29,12 +28,10 @@ from tests.support.sim.cluster import LINKS, NODES
 from tests.support.sim.content import content, put_request
 from tests.support.sim.mutants import replaced
 from tests.support.sim.network import LinkSettings
-from tests.support.sim.partition_oracle import PartitionOracle
 from tests.support.sim.shapes import Shape
 from tests.support.sim.workload import STILL_BUCKET
 from tests.support.sim.world import with_retries
 from tests.support.topology.layouts import list_positions
-from tests.support.version_1 import bodies_go_to
 
 PROFILES = (
     Profile(4, 2),
@@ -52,30 +49,20 @@ REST_SECONDS = 200
 HARM_SHARE = 0.25  # of the seeds with parity, in which a drive is damaged and none is destroyed
 
 
-def upgraded(layout):
-    """Returns the layout after all nodes were upgraded, and then the cluster."""
-    nodes = tuple(replace(one, supported_level=SUPPORTED_LEVEL) for one in layout.nodes)
-    return raise_feature_level(replace(layout, nodes=nodes), SUPPORTED_LEVEL)
-
-
 class MovingWorld(ChangingWorld):
     """A cluster that rebalances. `drives` includes the drives that hold nothing."""
 
-    make_oracle = PartitionOracle
     profiles = PROFILES
-    new_share = 0.75  # of the seeds; in the others, version 1.0 has created the store
+    mixed_share = 0.75  # of the seeds; the others begin with as many drives as the code needs
     counts_exactly = True  # the usage is approximate only while a drive lacks rows that it has lost
     grow_after_seconds = 0.5
     rebuild_seconds = 5.0  # shorter than some faults last, so that drives fail and return
 
     def __init__(self, rng, nursery, trace, mutate=None):
         self.profile = rng.choice(self.profiles)
-        if self.new_share and rng.random() < self.new_share:
-            self.feature_level = SUPPORTED_LEVEL
+        if self.mixed_share and rng.random() < self.mixed_share:
             self.shapes = SHAPES if self.profile.m else SHAPES[:1]
         super().__init__(rng, nursery, trace, mutate)
-        self.oracle.layout = lambda: self.newest_layout
-        self.oracle.sets = lambda: [self.oracle.drives]
         self.clients.client_profile.pauses = (0, 0.1, 0.5, 1.5, 4)
         self.still = self._still_usage = None
         self._held, self._left = set(), set()  # pairs of a partition and a drive
@@ -87,8 +74,7 @@ class MovingWorld(ChangingWorld):
 
     def follow(self):
         """Returns the newest layout, and notes what the rebalancer is doing in it."""
-        layout = self._newest = self.newest_layout
-        self.drives = list(self.hosted)
+        layout = super().follow()
         seen = {one.handover or one.voting or "rebuild" for _, one in list_positions(layout)}
         seen |= {one.state for one in layout.drives} | {"split" for _ in layout.masks}
         held = {(target.partition, one.drive) for target, one in list_positions(layout)}
@@ -105,26 +91,20 @@ class MovingWorld(ChangingWorld):
 
     # -- the store before the faults begin
 
-    async def prepare(self, *, has_two_sets):
-        """Fills the still bucket, and then upgrades a store of version 1.0."""
+    async def prepare(self):
+        """Fills the still bucket."""
         self.network.use(LinkSettings())
         rates = [drive_proxy.rate for drive_proxy in self.drive_proxies]
         self.end_faults()
         await self.settle()
-        while has_two_sets and len(self.follow().by_set) == 1:
-            await self.pool()
-            await trio.sleep(3)
-        store, sets = self.processes[NODES[0]].store, list(self.follow().by_set)
+        store = self.processes[NODES[0]].store
         with suppress(ClusterError):
             await store.create_bucket(STILL_BUCKET, "root", b"")
         self.still = await with_retries(partial(store.get_bucket, STILL_BUCKET))
-        with bodies_go_to(lambda *_: self.rng.choice(sets)):
-            for key in STILL:
-                await with_retries(partial(self._put_still, store, key))
+        for key in STILL:
+            await with_retries(partial(self._put_still, store, key))
         await trio.sleep(3)  # until every drive has every row
         self._still_usage = await with_retries(partial(store.usage, [self.still]))
-        while self.follow().feature_level < SUPPORTED_LEVEL:
-            await self.change("upgrade", upgraded)
         for drive_proxy, rate in zip(self.drive_proxies, rates, strict=True):
             drive_proxy.rate = rate
         self.network.use(LINKS[self.links])
@@ -300,15 +280,14 @@ async def scenario(rng, trace, *, make_world=MovingWorld):
     """Runs clients and an operator under faults, then ends the faults and checks the store."""
     async with trio.open_nursery() as nursery:
         world = make_world(rng, nursery, trace)
-        has_two_sets = world.feature_level < SUPPORTED_LEVEL and rng.random() < 0.6
         positions = rng.choice([2, 4, 8])
-        trace.log("code", world.profile, "two sets" if has_two_sets else "one set", world.links)
+        trace.log("code", world.profile, world.links)
         trace.log("extremes", *world.extremes.turned)
         with (
             world.extremes.applied(),
             replaced(assignment, "POSITIONS_PER_DISK", lambda _: positions),
         ):
-            await world.prepare(has_two_sets=has_two_sets)
+            await world.prepare()
             await world.run_workload(
                 world.chaos, world.operate, world.finish, world.collect, world.check_periodically, world.pass_days,
                 world.watch_still,

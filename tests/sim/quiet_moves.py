@@ -16,7 +16,7 @@ from cluster.register.messages import Accept, Learn
 from cluster.topology.changes.drive_list import list_drives, set_drive_state
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.planner import assignment
-from tests.sim.moving import MovingWorld, upgraded
+from tests.sim.moving import MovingWorld
 from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.objects.local_store import read_all
 from tests.support.sim.checkers import ViolationError
@@ -34,7 +34,7 @@ LARGE = (1, 70_000)
 class QuietMoves(MovingWorld):
     """A world without faults, in which only the test adds and retires drives."""
 
-    new_share = 0
+    mixed_share = 0
     shares = (0.0,)
     grow_after_seconds = rebuild_seconds = math.inf
     kept = ()  # the drives that put off their cleanup
@@ -125,7 +125,7 @@ class QuietMoves(MovingWorld):
 
 @asynccontextmanager
 async def moves(rng, trace, k, m, *, base=QuietMoves):
-    """Yields a world at level 2 and a bucket. The set has one partition until there are more drives than it needs."""
+    """Yields a world and a bucket. The set has one partition until there are more drives than it needs."""
     make_world = type("Moves", (base,), {"profiles": (Profile(k, m),)})
     with replaced(assignment, "POSITIONS_PER_DISK", lambda _: 2):
         async with (
@@ -134,7 +134,6 @@ async def moves(rng, trace, k, m, *, base=QuietMoves):
         ):
             world = found[0]
             world.links = "calm"
-            await world.core.agreement.propose(world.core.registers, upgraded)
             nursery.start_soon(world.collect)
             yield found
             nursery.cancel_scope.cancel()

@@ -13,7 +13,7 @@ from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.healing.repair.undecodable import Survey
 from cluster.healing.settings import span_of
-from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.partitions import DriveRef
 from cluster.layout.quorum import Quorum
@@ -66,7 +66,7 @@ class Recovering(ScriptedCluster):
         self.nursery.start_soon(self.run_cleanup)
         core = self.core
         await core.registers.write_document(b"layout", core.agreement.encoded)
-        while core.layout.feature_level > FIRST_LEVEL and not core.layout.drives:
+        while not core.layout.drives:
             await core.agreement.wait_changed()  # the rebalancer lists the drives of a new store
         self.bucket = await core.store.create_bucket("bucket", "root", b"")
 
@@ -151,7 +151,7 @@ class Recovering(ScriptedCluster):
         self.new_drives = [self._drive(4 + place.set_id, place.position) for place in places]
         await self._join(NEW_NODE)
         # A rebalancer would use the new drives by itself during a long pause.
-        pauses = [0, 0, 0.1, 3 if self.layout.feature_level == FIRST_LEVEL else 0.5]
+        pauses = [0, 0, 0.1, 0.5]
         for place, drive in zip(places, self.new_drives, strict=True):
             new = DriveRef(drive.drive_id, NEW_NODE)
             await self.propose(partial(begin_replacement, target=place, new=new, force=True))
@@ -206,7 +206,7 @@ class Disaster:
     system_size: int = 0  # the system set moves to so many drives, of the last nodes, just before
 
 
-FOUR_NODES = Plan(profile=Profile(2, 2), nodes=4, sets=2)
+FOUR_NODES = Plan(profile=Profile(2, 2), nodes=4)
 TWO_LARGE = Plan(profile=Profile(3, 3), shape=Shape(2, (4, 4, 3, 3, 3, 3, 2, 2), is_balanced=True))
 FOUR_LARGE = Plan(profile=Profile(2, 2), shape=Shape(4, (3, 3, 1, 1, 1, 1, 3, 3), is_balanced=True))
 ZONES = Plan(shape=Shape(4, (2, 2, 1, 1, 2, 2, 1, 1), zones="abcc", is_balanced=True))
@@ -220,7 +220,7 @@ DISASTERS = {
     "one of two nodes": Disaster(Plan(profile=Profile(3, 3), nodes=2), nodes=(2,)),
     "three of six drives": Disaster(Plan(nodes=1), positions=(3, 4, 5)),
     "two of four nodes": Disaster(FOUR_NODES, nodes=(3, 4)),
-    "most of another set": Disaster(FOUR_NODES, positions=(1, 2, 3), risk=Risk.WRITES),
+    "three of four drives": Disaster(FOUR_NODES, positions=(1, 2, 3), risk=Risk.WRITES),
     "one side of a mirror": Disaster(Plan(profile=Profile(1, 1), nodes=2), nodes=(2,)),
     "two of three nodes": Disaster(Plan(), nodes=(2, 3), risk=Risk.WRITES),
     "the next system drive": Disaster(Plan(), nodes=(3,), system_size=1),
@@ -286,7 +286,7 @@ async def scenario(rng, trace, disaster=None):
             await trio.sleep(2)
         async with trio.open_nursery() as clients:
             clients.start_soon(world.keep_using)
-            if world.layout.feature_level == FIRST_LEVEL:
+            if disaster.plan is FOUR_NODES:
                 await world.replace_lost_drives()
             else:
                 await world.replace_lost_machines()

@@ -49,7 +49,7 @@ class ReplacingWorld(MovingWorld):
 
     profiles = (Profile(4, 2), Profile(2, 1))
     shapes = (Shape(), Shape(3, (1,) * 9), Shape(4, (1,) * 8, zones="abcd"))
-    new_share, feature_level = 0, SUPPORTED_LEVEL
+    mixed_share = 0
     grow_after_seconds, rebuild_seconds = 10.0, 6 * 3600.0
     damages_drives = False
 
@@ -85,7 +85,7 @@ class ReplacingWorld(MovingWorld):
             await trio.sleep(0.1)
 
     async def prepare_pods(self):
-        await self.prepare(has_two_sets=False)
+        await self.prepare()
         for node in self.nodes:
             mounts = tuple(measure(MOUNTED).items())
             await self.describe(node, name=f"pod{node}", address=f"n{node}", mounts=mounts)

@@ -11,7 +11,7 @@ import trio
 from cluster.erasure.profile import Profile
 from cluster.metadata.register_client import RegisterClient
 from cluster.objects.sharing.spaces import read_savings
-from tests.sim.away_world import LIMITS, make_plan
+from tests.sim.client_world import LIMITS, make_plan
 from tests.sim.sharing_world import create_sharing_bucket, read_and_verify
 from tests.support.sim.content import put_request
 from tests.support.sim.mutants import replaced
@@ -61,10 +61,10 @@ class DedupCluster(ScriptedCluster):
 
 
 @asynccontextmanager
-async def scene(rng, trace, *, sets=1, checks=True, limits=LIMITS):
+async def scene(rng, trace, *, checks=True, limits=LIMITS):
     plan = make_plan(rng)
     healing = attrs.evolve(plan.healing, limits=limits, reference_seconds=1 if checks else math.inf)
-    plan = attrs.evolve(plan, profile=Profile(2, 1), sets=sets, healing=healing, limits=limits)
+    plan = attrs.evolve(plan, profile=Profile(2, 1), healing=healing, limits=limits)
     with (
         replaced(RegisterClient, "_read_newest", _stepped),
         replaced(RegisterClient, "query_set", _stepped),

@@ -1,4 +1,4 @@
-"""Checks that deduplication loses and leaks no data under the faults of away_world.py."""
+"""Checks that deduplication loses and leaks no data under the faults of client_world.py."""
 
 import contextlib
 from functools import partial
@@ -17,7 +17,7 @@ from cluster.objects.model import Absent, BodySummary, PartChoice
 from cluster.objects.sharing.spaces import set_dedup
 from cluster.register.records import decode_state
 from cluster.register.shared import SpacePart, decode_body_status, is_shared, referrer_row
-from tests.sim.away_world import KEYS, SHAPES, AwayWorld
+from tests.sim.client_world import KEYS, SHAPES, ClientWorld
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, part_request, put_request, value_of
 from tests.support.sim.world import with_retries
@@ -100,7 +100,7 @@ def check_space(world, references):
     return [rows[row].parts[0] for row in bodies]
 
 
-class SharingWorld(AwayWorld):
+class SharingWorld(ClientWorld):
     """The bucket "sim" stays. The bucket "brief" is created and deleted, with uploads that are still open."""
 
     copies = 0

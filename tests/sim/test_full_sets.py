@@ -9,10 +9,9 @@ from cluster.base.errors import NotFoundError, StorageFullError
 from cluster.drives.drive import DriveState
 from cluster.objects.model import BodySummary, PartChoice
 from cluster.objects.write import put
+from tests.sim.one_bucket import fill_up, new_bucket, run
 from tests.sim.reading import read
-from tests.sim.several_sets import bucket_in_the_first_set, fill_up, run
 from tests.support.sim.content import part_request, put_request
-from tests.support.sim.scripted import Plan
 
 pytestmark = pytest.mark.sim
 SMALL, LARGE = 1_000, 200_000
@@ -25,25 +24,23 @@ async def fill_set(world, set_id, count=6):
     assert world.bare[set_id][0].state is DriveState.OUT_OF_SPACE
 
 
-@pytest.mark.parametrize("sets", [1, 2])
-def test_a_full_set_refuses_a_small_body_but_takes_an_empty_one(sets):
+def test_a_full_set_refuses_a_small_body_but_takes_an_empty_one():
     async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
-        fill_up(world, 0)
+        store, bucket, key = await new_bucket(world)
+        fill_up(world)
         await trio.sleep(2)
         with pytest.raises(StorageFullError):
             await store.put(bucket, key(), put_request((1, SMALL), Random(1)))
         await store.put(bucket, key(), put_request((1, 0), Random(1)))
 
-    run(work, Plan(sets=sets))
+    run(work)
 
 
-@pytest.mark.parametrize("sets", [1, 2])
-def test_drives_that_are_out_of_space_refuse_new_objects_but_allow_deletions(sets):
+def test_drives_that_are_out_of_space_refuse_new_objects_but_allow_deletions():
     """Otherwise their indexes would fill up, and the set could not even be read."""
 
     async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
+        store, bucket, key = await new_bucket(world)
         names = {size: key() for size in (SMALL, LARGE)}
         for size, name in names.items():
             await store.put(bucket, name, put_request((1, size), Random(1)))
@@ -77,14 +74,14 @@ def test_drives_that_are_out_of_space_refuse_new_objects_but_allow_deletions(set
         await store.delete_bucket(bucket)
         await store.create_bucket("other", "me", b"")
 
-    run(work, Plan(sets=sets))
+    run(work)
 
 
 def test_a_minority_of_drives_out_of_space_gets_records_without_inline_bodies():
     """The other drives form a quorum, so the write succeeds and stores its data on them."""
 
     async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
+        store, bucket, key = await new_bucket(world)
         await fill_set(world, 0, 2)
         name = key()
         version = await store.put(bucket, name, put_request((1, SMALL), Random(1)))
@@ -97,25 +94,11 @@ def test_a_minority_of_drives_out_of_space_gets_records_without_inline_bodies():
     run(work)
 
 
-def test_a_new_bucket_leaves_out_sets_that_take_no_records():
-    async def work(world):
-        store = world.processes[world.nodes[0]].store
-        await fill_set(world, 0)
-        bucket = await store.create_bucket("new", "me", b"")
-        assert bucket.placement_sets == (1,)
-        for number in range(10):
-            await store.put(bucket, b"%d" % number, put_request((1, SMALL), Random(1)))
-        await fill_set(world, 1)
-        assert (await store.create_bucket("newer", "me", b"")).placement_sets == (0, 1)
-
-    run(work)
-
-
 def test_a_put_succeeds_if_its_home_set_runs_out_of_space_after_staging(monkeypatch):
     """Its shards are already durable, and discarding them would cost more than a record."""
 
     async def work(world):
-        store, bucket, key = await bucket_in_the_first_set(world)
+        store, bucket, key = await new_bucket(world)
         store_shards = put.store_shards
 
         async def store_and_fill(*args, **options):

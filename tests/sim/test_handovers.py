@@ -122,7 +122,7 @@ async def write_to_a_deleted_bucket(rng, trace, *, is_fence_dropped):
 async def still_bucket_during_growth(rng, trace):
     """Listings and usage are exact at all times, although the drives have some partitions in common."""
     async with moves(rng, trace, 1, 1) as (world, _):
-        await world.prepare(has_two_sets=False)
+        await world.prepare()
         await world.grow(1)
         while world.unfinished():
             await trio.sleep(0.1)
@@ -133,7 +133,7 @@ async def still_bucket_during_growth(rng, trace):
 
 async def listing_without_a_partition(rng, trace):
     async with moves(rng, trace, 1, 0) as (world, _):
-        await world.prepare(has_two_sets=False)
+        await world.prepare()
         await world.grow(1)
         await world.until_moved()
         world.hosted[1].faults.hung = True

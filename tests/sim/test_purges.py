@@ -1,22 +1,32 @@
 """Tombstones that are purged shortly before a drive joins the system set, or before it returns there (I9, I31)."""
 
+from contextlib import asynccontextmanager
 from functools import partial
 
 import pytest
 import trio
 
 from cluster.drives.drive import DriveState
-from cluster.engine.rows.registers import Registers
 from cluster.healing.anti_entropy import tombstones
 from cluster.objects.buckets.records import record_ref
+from cluster.register.holdings import Holdings
 from cluster.topology.changes.system_set import begin_system_change
 from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
 from tests.sim.seeds import find_violation
 from tests.support.sim.checkers import ViolationError
-from tests.support.sim.mutants import replaced
+from tests.support.sim.mutants import edited, replaced
 from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
+
+
+@asynccontextmanager
+async def cleaned_world(rng, trace):
+    """Yields a quiet world whose drives run their cleanup, without which none could return to the system set."""
+    async with quiet_changes(rng, trace) as (world, _), trio.open_nursery() as nursery:
+        nursery.start_soon(world.collect)
+        yield world
+        nursery.cancel_scope.cancel()
 
 
 async def until(condition):
@@ -33,6 +43,7 @@ async def begin_change(world, new):
 async def change_system_set(world, new):
     await begin_change(world, new)
     await until(lambda: world.system_drives() == new)
+    await trio.sleep(5)  # until the drives that have left have deleted their system registers
 
 
 async def delete_and_purge(world, name):
@@ -47,7 +58,7 @@ async def delete_and_purge(world, name):
 
 async def purge_before_a_drive_joins(rng, trace):
     """The new drive votes on objects, but has neither the tombstone nor the floor, because it has copied nothing."""
-    async with quiet_changes(rng, trace) as (world, _):
+    async with cleaned_world(rng, trace) as world:
         old, new = world.drives[:2]
         await change_system_set(world, [old])
         await world.processes[FIRST].core.store.create_bucket("late", "root", b"")
@@ -64,7 +75,7 @@ def test_a_purge_needs_no_drive_that_joins_after_it():
 
 async def purge_while_a_drive_joins(rng, trace):
     """The change has begun, and its new drive is out of reach."""
-    async with quiet_changes(rng, trace) as (world, _):
+    async with cleaned_world(rng, trace) as world:
         old, other = world.drives[:2]
         away = next(drive for drive in world.drives if world.node_of(drive) == THIRD)
         await change_system_set(world, [old])
@@ -84,8 +95,8 @@ def test_a_purge_without_a_drive_that_is_joining_is_caught():
 
 
 async def drive_that_returns(rng, trace, *, hears_that_it_left):
-    """At feature level 1, a drive has the record of a bucket from its first time in the system set."""
-    async with quiet_changes(rng, trace) as (world, _):
+    """A drive has the record of a bucket from its first time in the system set."""
+    async with cleaned_world(rng, trace) as world:
         core, old = world.processes[FIRST].core, world.drives[0]
         returning = next(drive for drive in world.drives if world.node_of(drive) == THIRD)
         await core.store.create_bucket("kept", "root", b"")
@@ -105,13 +116,9 @@ async def drive_that_returns(rng, trace, *, hears_that_it_left):
         world.oracle.check_invariants()
 
 
-async def delete_nothing(_):
-    await trio.lowlevel.checkpoint()
-
-
 @pytest.mark.parametrize("hears_that_it_left", [True, False])
 def test_a_drive_that_returns_to_the_system_set_brings_nothing_back(hears_that_it_left):
     scenario = partial(drive_that_returns, hears_that_it_left=hears_that_it_left)
     simulate(scenario, seed=1)
-    with replaced(Registers, "_delete_system_rows", lambda _: delete_nothing):
+    with edited(Holdings.under, "stale.add(now)", "pass"):
         find_violation(scenario, [1], "I31")

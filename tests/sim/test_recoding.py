@@ -5,7 +5,6 @@ from functools import partial
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from cluster.admin.unreadable import find_unreadable
 from cluster.base.errors import ClusterError, NotEmptyError, NotFoundError, UnavailableError
@@ -19,7 +18,6 @@ from cluster.healing.repair.damaged_body import find_written_off
 from cluster.healing.repair.giving_up import GivingUp
 from cluster.layout import votes
 from cluster.layout.document import Layout
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.partitions import Code
 from cluster.objects.model import BodySummary, PartChoice, Versioning
 from cluster.objects.sharing.spaces import set_dedup
@@ -171,14 +169,8 @@ def test_an_unreadable_body_holds_up_only_the_end_of_a_change_until_it_is_delete
     simulate(body_that_cannot_be_read, seed=1)
 
 
-def at_third_level(layout):
-    nodes = tuple(replace(one, supported_level=THIRD_LEVEL) for one in layout.nodes)
-    return replace(layout, epoch=layout.epoch + 1, nodes=nodes, feature_level=THIRD_LEVEL)
-
-
 async def rows_that_no_drive_can_supply(rng, trace):
     async with changing(rng, trace, 1, 0) as (world, bucket):
-        await world.core.agreement.propose(world.core.registers, at_third_level)
         store, (old,) = world.store, world.hosted
         for key, value in ((b"corrupt", LARGE), (b"good", LARGE), (b"inline", (1, 100))):
             await store.put(bucket, key, put_request(value, rng))
@@ -497,3 +489,31 @@ def test_the_mutants_still_apply_to_the_code():
     for _, mutant, _ in MUTANTS.values():
         with mutant():
             pass
+
+
+async def download_of_a_recoded_object(rng, trace, *, newer_versions):
+    value = (1, 12_000_000)
+    async with changing(rng, trace, 2, 1) as (world, created):
+        store = world.store
+        bucket = await store.set_versioning(created, Versioning.ENABLED)
+        (part,) = (await store.put(bucket, b"key", put_request(value, rng))).parts
+        reader = await (await store.get(bucket, b"key")).open(0, part.size)
+        data = b"".join(await reader.next())
+        for _ in range(newer_versions):
+            await store.put(bucket, b"key", put_request((2, 1), rng))
+        await world.begin_change(1, 1)
+        await world.until_step("recoding")
+        await world.until_step(None)
+        await trio.sleep(30)
+        stored = {data_id for drive in world.hosted for data_id, _ in drive.disk.index.shards}
+        assert part.data_id not in stored
+        while (buffers := await reader.next()) is not None:
+            data += b"".join(buffers)
+        await reader.aclose()
+        assert data == content(value)
+
+
+# Behind 17 newer ones, the version moves to a spill register.
+@pytest.mark.parametrize("newer_versions", [0, 17])
+def test_a_download_goes_on_when_its_object_has_been_recoded(newer_versions):
+    simulate(partial(download_of_a_recoded_object, newer_versions=newer_versions), seed=1)

@@ -17,7 +17,7 @@ from cluster.layout.partitions import DriveRef
 from cluster.layout.quorum import Electorate, Group
 from cluster.objects.model import Versioning
 from cluster.register.age_rule import Limits
-from cluster.topology.changes.forced_recovery import Risk, resume_gc
+from cluster.topology.changes.forced_recovery import resume_gc
 from cluster.topology.changes.members import change_node
 from cluster.topology.changes.positions import PositionRef, begin_replacement
 from cluster.topology.changes.system_set import begin_system_change
@@ -27,7 +27,6 @@ from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import put_request
 from tests.support.sim.run import simulate
 from tests.support.sim.scripted import Plan
-from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 
@@ -226,58 +225,6 @@ def test_a_recovery_finishes_however_long_all_buckets_take(monkeypatch):
     monkeypatch.setattr(outdated_buckets, "read_bucket", read_slowly)
     monkeypatch.setattr(outdated_buckets, "_AT_ONCE", 1)
     simulate(partial(buckets_were_undone, others=2), seed=1)
-
-
-async def whole_set_lost(rng, trace):
-    async with filled_world(rng, trace, Plan(profile=Profile(2, 1), sets=2)) as world:
-        for drive in world.bare[1]:
-            drive.fail("dead")
-        await trio.sleep(2)
-        assert await world.recover() is Risk.WRITES
-        await world.replace_lost_drives()
-        for key in KEYS:
-            world.possible[key].add(None)
-            await world.check(key)
-            assert await world.write(key)
-
-
-def test_a_set_without_any_survivor_begins_empty_on_new_drives():
-    simulate(whole_set_lost, seed=1)
-
-
-async def replaced_body_is_named_again(rng, trace):
-    """The drives of another set have queued a body as garbage, and the write that replaced it is undone."""
-    plan = Plan(profile=Profile(2, 1), sets=2, grace_ms=60_000)
-    async with filled_world(rng, trace, plan) as world:
-        store, (behind, *lost) = world.core.store, world.bare[1]
-        key = next(k for k in KEYS if store.context.key_ref(world.bucket, k).set_id == 1)
-        behind.faults.full = True
-        await trio.sleep(2)
-        version = await store.put(world.bucket, key, put_request((1000, 20_000), rng))
-        (part,) = version.parts
-        assert part.set_id == 0
-        await trio.sleep(2)
-        behind.faults.full, behind.faults.hung = False, True
-        await store.delete(world.bucket, key)
-        await trio.sleep(30)
-        assert all(part.data_id in drive.disk.index.garbage for drive in world.bare[0])
-        for drive in lost:
-            drive.fail("dead")
-        await trio.sleep(2)
-        behind.faults.hung = False
-        await trio.sleep(2)
-        assert await world.recover() is Risk.WRITES
-        await world.propose(resume_gc)
-        await trio.sleep(70)
-        for drive in world.bare[0]:
-            await drive.collect()
-        world.possible[key] = {(1000, 20_000)}
-        await world.check(key)
-
-
-@bodies_leave_weak_sets()
-def test_garbage_that_a_recovered_record_names_again_is_kept():
-    simulate(replaced_body_is_named_again, seed=1)
 
 
 async def replaced_while_away(rng, trace, *, is_older, holders):

@@ -17,7 +17,7 @@ from cluster.base.errors import (
 from cluster.drives.drive import DriveError, DriveFullError
 from cluster.objects.model import Absent, BodySummary, Imported, Versioning
 from cluster.objects.write.refused import CommitWatch
-from tests.sim.away_world import LIMITS
+from tests.sim.client_world import LIMITS
 from tests.sim.sharing_scenes import SIZE, scene
 from tests.support.sim.content import put_request, tag_of
 from tests.support.sim.run import simulate
@@ -27,8 +27,8 @@ KEPT, REFUSED = (1, SIZE), (2, SIZE)
 A_DAY = attrs.evolve(LIMITS, max_put_ms=86_400_000)
 
 
-async def refusals(rng, trace, *, is_shared, sets):
-    async with scene(rng, trace, sets=sets, limits=A_DAY) as world:
+async def refusals(rng, trace, *, is_shared):
+    async with scene(rng, trace, limits=A_DAY) as world:
         store = world.store
         if not is_shared:
             world.bucket = await store.create_bucket("plain", "root", b"", Versioning.ENABLED)
@@ -52,9 +52,9 @@ async def refusals(rng, trace, *, is_shared, sets):
         assert await world.read(b"key") == KEPT
 
 
-@pytest.mark.parametrize(("is_shared", "sets"), [(False, 1), (False, 2), (True, 1)])
-def test_the_shards_of_an_upload_that_stored_nothing_are_collected(is_shared, sets):
-    simulate(partial(refusals, is_shared=is_shared, sets=sets), seed=1)
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_the_shards_of_an_upload_that_stored_nothing_are_collected(is_shared):
+    simulate(partial(refusals, is_shared=is_shared), seed=1)
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 
 from random import Random
 
-import attrs
 import pytest
 import trio
 
@@ -12,11 +11,9 @@ from tests.sim.reading import read
 from tests.sim.timed_puts import SIX, THREE, run
 from tests.support.sim.content import Bytes, content, put_request
 from tests.support.sim.scripted import ScriptedCluster
-from tests.support.version_1 import bodies_leave_weak_sets
 
 pytestmark = pytest.mark.sim
 SIZE, LARGE = 20_000, 5 << 20
-TWO_SETS = attrs.evolve(THREE, sets=2)
 
 
 def core_of(world: ScriptedCluster, node):
@@ -93,10 +90,8 @@ def test_a_rolling_restart_under_load_fails_no_request(has_slow_node):
     run(work, THREE)
 
 
-@pytest.mark.parametrize("is_remote", [False, True])
-@bodies_leave_weak_sets()
-def test_a_node_that_has_returned_keeps_the_gate_shut_until_it_has_its_shards(is_remote):
-    """It does not yet know what it missed, and learns of remote bodies from reference checks."""
+def test_a_node_that_has_returned_keeps_the_gate_shut_until_it_has_its_shards():
+    """It does not yet know what it missed."""
 
     async def work(world):
         first, second, third = world.nodes
@@ -104,14 +99,7 @@ def test_a_node_that_has_returned_keeps_the_gate_shut_until_it_has_its_shards(is
         await client.leave(first)
         world.crash(first)
         await trio.sleep(2)
-        if is_remote:
-            for drive in world.bare[0]:
-                drive.faults.full = True
-            await trio.sleep(2)
-        while not client.keys:
-            await client.put()
-            home = core_of(world, third).store.context.key_ref(client.bucket, client.keys[0]).set_id
-            client.keys = client.keys if home == 0 else []
+        await client.put()
         await trio.sleep(5)
         await restart(world, first)
         with trio.fail_after(60):
@@ -121,7 +109,7 @@ def test_a_node_that_has_returned_keeps_the_gate_shut_until_it_has_its_shards(is
         client.coordinators = [third]
         await client.read_all()
 
-    run(work, TWO_SETS if is_remote else THREE)
+    run(work, THREE)
 
 
 def test_at_most_one_of_two_concurrent_requests_for_maintenance_succeeds():

@@ -10,7 +10,6 @@ from cluster.layout.members import NodeEntry
 from cluster.topology.changes.members import add_node, is_in_use, remove_node, set_node_state
 from cluster.topology.changes.positions import PositionRef
 from tests.sim.changing import EXTRA_NODE
-from tests.sim.moving import upgraded
 from tests.sim.quiet_changes import QuietChanges
 from tests.support.objects.local_store import read_all
 from tests.support.sim.cluster import NODES
@@ -45,7 +44,6 @@ async def retire(rng, trace, *, is_dead):
 
         for value in VALUES:
             await store.put(bucket, b"%d" % value[0], put_request(value, rng))
-        await world.propose(upgraded)
         world.start(EXTRA_NODE)
         await world.propose(lambda now: add_node(now, EXTRA_ENTRY))
         for position in range(2):
@@ -81,7 +79,6 @@ async def stop_a_retirement(rng, trace):
             return [one for _, one in positions if one.node == THIRD]
 
         kept = {one.drive for one in own_positions()}
-        await world.propose(upgraded)
         world.start(EXTRA_NODE)
         await world.propose(lambda now: add_node(now, EXTRA_ENTRY))
         for position in range(2):

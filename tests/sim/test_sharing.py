@@ -21,7 +21,7 @@ from cluster.objects.sharing import references, referrers
 from cluster.objects.sharing.spaces import Savings
 from cluster.register.keys import object_key
 from cluster.register.shared import SpacePart
-from tests.sim.away_world import LIMITS
+from tests.sim.client_world import LIMITS
 from tests.sim.seeds import find_violation
 from tests.sim.sharing_scenes import _STEPS, SIZE, VALUE, scene
 from tests.sim.sharing_world import (
@@ -35,7 +35,6 @@ from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, part_request, tag_of
 from tests.support.sim.mutants import edited
 from tests.support.sim.run import simulate
-from tests.support.version_1 import move_body
 
 pytestmark = pytest.mark.sim
 
@@ -267,13 +266,13 @@ def test_a_lost_body_is_reported_by_its_keys_and_not_shared_again():
     simulate(a_lost_body, seed=1)
 
 
-def test_a_shared_body_is_repaired_and_moved():
+def test_a_shared_body_is_repaired():
     async def run(rng, trace):
-        async with scene(rng, trace, sets=2) as world:
+        async with scene(rng, trace) as world:
             body = (await world.put(b"a")).shared
             await world.put(b"b")
             await trio.sleep(1)
-            version, context = live_rows(world)[body.row], world.store.context
+            version = live_rows(world)[body.row]
             (stored,) = version.parts
             drive = world.bare[stored.set_id][0]
             del drive.disk.index.shards[stored.data_id, 0]
@@ -282,9 +281,6 @@ def test_a_shared_body_is_repaired_and_moved():
                 await read_and_verify(world.processes[node].store, world.bucket, b"a")
             await trio.sleep(5)
             assert drive.disk.holds(stored.data_id, 0)
-            await move_body(context, referrers.body_ref(body), version, 1 - body.set_id)
-            await trio.sleep(6)
-            assert not any(drive.disk.index.shards for drive in world.bare[body.set_id])
             assert [await world.read(key) for key in (b"a", b"b")] == [VALUE] * 2
             for key in b"a", b"b":
                 await world.store.delete(world.bucket, key)

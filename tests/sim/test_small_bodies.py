@@ -9,12 +9,9 @@ import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.erasure.shard_format import block_crc
-from cluster.layout.levels import FIRST_LEVEL
 from cluster.metadata.queries import OvertakenDrives, QuorumQuery
-from cluster.metadata.register_client import RegisterClient
 from cluster.objects.read.chunk_read import decode_small
 from cluster.rpc import drive_requests, node
-from cluster.rpc.node import RemoteNode
 from cluster.rpc.transfers import store_small_shard
 from cluster.transport.base import Traffic
 from tests.sim.seeds import find_violation
@@ -29,10 +26,6 @@ from tests.support.sim.workload import Workload
 pytestmark = pytest.mark.sim
 DELAY, COMMIT = 0.010, 0.003
 TRIP = 2 * DELAY
-
-
-class FirstLevelWorld(QuietWorld):
-    feature_level = FIRST_LEVEL
 
 
 class Client:
@@ -157,14 +150,6 @@ async def read_beside_a_slow_drive(client):
     assert await client.get() > 1.5 * TRIP, "the drive gets no second chance"
 
 
-async def work_at_the_first_level(client):
-    with recording(sent := []):
-        await client.put()
-        await client.get()
-    if any(type(one).__name__ == "StoreShard" or getattr(one, "with_shards", 0) for one, _ in sent):
-        raise ViolationError("a message of level 2")
-
-
 RULES = {
     "shards that come with a record are verified": (
         in_world(read_a_wrong_shard),
@@ -190,16 +175,6 @@ RULES = {
         in_world(read_beside_a_slow_drive),
         lambda: edited(OvertakenDrives.put_last, "not self._until", "True"),
         "a slow drive",
-    ),
-    "reads wait for the feature level": (
-        in_world(work_at_the_first_level, FirstLevelWorld),
-        lambda: edited(RegisterClient._count_data_shards, ">= SECOND_LEVEL", ">= 1"),
-        "level 2",
-    ),
-    "writes wait for the feature level": (
-        in_world(work_at_the_first_level, FirstLevelWorld),
-        lambda: replaced(RemoteNode, "takes_small_shards", lambda _: True),
-        "level 2",
     ),
 }
 

@@ -1,4 +1,4 @@
-"""Tests the garbage collection of remote bodies, and the cleanup after deleted buckets."""
+"""Tests the garbage collection of unreferenced bodies, and the cleanup after deleted buckets."""
 
 from random import Random
 
@@ -10,24 +10,29 @@ from cluster.base.errors import NotEmptyError, NotFoundError
 from cluster.engine.index.rows import CheckKind
 from cluster.engine.rows.queues import reference_checks
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
-from cluster.erasure.codec import CODEC
-from cluster.erasure.shard_format import ShardHeader
 from cluster.healing import due_checks
+from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.settings import HealingSettings
+from cluster.layout.document import Recovery
+from cluster.layout.encoding import encode_layout
 from cluster.objects.buckets import deletion as bucket_deletion
 from cluster.objects.buckets.records import record_ref
 from cluster.objects.model import BodySummary, PartChoice
+from cluster.objects.write.sharded_put import store_shards
 from cluster.register.age_rule import Limits
 from cluster.register.eras import EVERY_BUCKET
 from cluster.register.keys import object_row
 from cluster.register.mutations import DeleteVersion
-from cluster.register.remote_bodies import ReferenceCheck
+from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck, first_check
 from tests.sim.background_work import run_cleanup
+from tests.sim.one_bucket import SIZE, new_bucket, run
 from tests.sim.reading import read
-from tests.sim.several_sets import SIZE, bucket_in_the_first_set, fill_up, run
+from tests.sim.seeds import find_violation
+from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, part_request, put_request
-from tests.support.sim.scripted import Plan
-from tests.support.version_1 import bodies_leave_weak_sets
+from tests.support.sim.mutants import replaced
+from tests.support.sim.run import simulate
+from tests.support.sim.scripted import Plan, scripted_scenario
 
 pytestmark = pytest.mark.sim
 QUICK = Limits(op_ttl_ms=2_000, max_put_ms=5_000, ceiling_lease_ms=1_000)
@@ -37,52 +42,37 @@ QUICKLY = HealingSettings(
 )  # fmt: skip
 
 
-async def bucket_of_before_the_pool(world, store):
-    """Creates a bucket whose registers are all in the first set."""
-    agreement = world.processes[world.nodes[0]].core.agreement
-    agreement._put_in_force(
-        msgspec.structs.replace(world.layout, partitions=world.layout.partitions[:1])
-    )
-    bucket = await store.create_bucket("sim", "me", b"")
-    agreement._put_in_force(world.layout)
-    return bucket
-
-
-async def object_of_a_long_list_away(world):
-    """Stores an object with remote bodies and a separate part list. Returns store and bucket."""
+async def object_of_a_long_list(world):
+    """Stores an object with a separate part list. Returns store and bucket."""
     world.nursery.start_soon(run_cleanup, world)
     process = world.processes[world.nodes[0]]
-    bucket = await bucket_of_before_the_pool(world, process.store)
-    fill_up(world, 0)
-    await trio.sleep(2)
+    bucket = await process.store.create_bucket("sim", "me", b"")
     upload = await process.store.create_upload(bucket, b"key", b"")
     choices = []
     for number in range(1, 19):
         piece = part_request(content((number, 9_000)), Random(1))
         part = await process.store.put_part(bucket, b"key", upload, number, piece)
-        assert part.set_id == 1
         choices.append(PartChoice(number=number, etag=part.etag))
     summary = BodySummary(etag="v", attributes=b"")
     await process.store.complete_upload(bucket, b"key", upload, choices, lambda _, __: summary)
     return process.store, bucket
 
 
-def is_empty(world, set_id):
-    return not any(drive.disk.index.shards for drive in world.bare[set_id])
+def is_empty(world):
+    return not any(drive.disk.index.shards for drive in world.drives())
 
 
 def test_a_reference_check_for_an_unknown_set_is_postponed():
     """Reference checks come from other nodes, so invalid ones must be harmless."""
 
     async def work(world):
-        drive, worker = world.bare[1][0], world.processes[world.nodes[0]].core.reference_checks
+        drive, worker = world.bare[0][0], world.processes[world.nodes[0]].core.reference_checks
         owner = b"b" * 16 + b"okey"
-        check = ReferenceCheck(bytes(16), 1, 99, owner, bytes(16), b"", False, False, 1)
+        check = ReferenceCheck(bytes(16), 0, 99, owner, bytes(16), b"", False, False, 1)
         await drive.check_references(
             [check, msgspec.structs.replace(check, data_id=b"x" * 16, owner=b"?", home=0)]
         )
         await worker.check()
-        await worker.delivery.deliver()
         await trio.sleep(1)
         # the check ran, and was rescheduled
         assert not await drive.reference_checks.due(CheckKind.OWN)
@@ -93,43 +83,20 @@ def test_a_reference_check_for_an_unknown_set_is_postponed():
 
 
 @pytest.mark.long
-@bodies_leave_weak_sets()
 def test_a_hint_about_missing_shards_does_not_prevent_collection():
     async def work(world):
         world.crash(world.nodes[2])
         await trio.sleep(2)
-        store, bucket = await object_of_a_long_list_away(world)
+        store, bucket = await object_of_a_long_list(world)
         await trio.sleep(20)
         await store.delete(bucket, b"key")
         await trio.sleep(5)
         world.start(world.nodes[2])
         await world.settle()
         await trio.sleep(60)
-        assert is_empty(world, 1)
+        assert is_empty(world)
 
-    run(work, Plan(sets=2, limits=QUICK, healing=QUICKLY, grace_ms=3_000))
-
-
-@pytest.mark.long
-@bodies_leave_weak_sets()
-def test_the_periodic_reference_check_makes_up_for_a_lost_hint(monkeypatch):
-    """All nodes lose power between the ACCEPT and the LEARN of a deletion.
-
-    For a separately stored part list, only the LEARN would have produced the hint.
-    """
-    monkeypatch.setattr(ReferenceChecks, "on_unreferenced", lambda *_: None)
-    monkeypatch.setattr(reference_checks, "RECHECK_MS", 30_000)
-
-    async def work(world):
-        store, bucket = await object_of_a_long_list_away(world)
-        await trio.sleep(20)  # until every drive has completed its reference checks
-        await store.delete(bucket, b"key")
-        await trio.sleep(10)
-        assert not is_empty(world, 1)
-        await trio.sleep(60)
-        assert is_empty(world, 1)
-
-    run(work, Plan(sets=2, limits=QUICK, healing=QUICKLY, grace_ms=3_000))
+    run(work, Plan(limits=QUICK, healing=QUICKLY, grace_ms=3_000))
 
 
 def test_a_repair_entry_for_an_unreferenced_body_is_dropped_even_if_only_one_drive_has_it():
@@ -148,58 +115,25 @@ def test_a_repair_entry_for_an_unreferenced_body_is_dropped_even_if_only_one_dri
     run(work, Plan(limits=QUICK, healing=QUICKLY))
 
 
-@bodies_leave_weak_sets()
 def test_all_pages_of_due_reference_checks_are_processed_in_one_period(monkeypatch):
-    """With one page in each period, a client that overwrites faster would fill the set."""
+    """With one page in each period, a client whose writes are refused faster would fill the drives."""
     monkeypatch.setattr(reference_checks, "CHECKS_AT_A_TIME", 4)
     monkeypatch.setattr(due_checks, "CHECKS_AT_A_TIME", 4)
     monkeypatch.setattr(ReferenceChecks.due, "__defaults__", (4,))
 
     async def work(world):
         world.nursery.start_soon(run_cleanup, world)
-        store, bucket, key = await bucket_in_the_first_set(world)
-        fill_up(world, 0)
-        await trio.sleep(2)
-        keys = [key() for _ in range(40)]
-        for name in keys:
-            await store.put(bucket, name, put_request((1, 20_000), Random(1)))
-        assert not is_empty(world, 1)
-        await trio.sleep(10)
-        for name in keys:
-            await store.delete(bucket, name)
+        store, bucket, key = await new_bucket(world)
+        context = store.context
+        for _ in range(40):
+            ref = context.key_ref(bucket, key())
+            await store_shards(context, ref, put_request((1, 20_000), Random(1)), bytearray(), 1)
+        assert not is_empty(world)
+        await trio.sleep(22)
         await trio.sleep(12)
-        assert is_empty(world, 1)
+        assert is_empty(world)
 
-    run(work, Plan(sets=2, limits=QUICK, healing=QUICKLY, grace_ms=3_000))
-
-
-def test_an_unreferenced_remote_body_is_collected_after_its_bucket_is_deleted():
-    """The other set is not told of the deletion, and the bucket's registers cannot be read."""
-    limits = Limits(op_ttl_ms=1_000, max_put_ms=1_000)
-
-    async def work(world):
-        process = world.processes[world.nodes[0]]
-        bucket = await bucket_of_before_the_pool(world, process.store)
-        drive = world.bare[1][0]
-        header = ShardHeader(
-            data_id=process.store.context.draw_data_id(), owner=object_row(bucket.bucket_id, b"key"), position=0,
-            k=4, m=2, block=8192, codec=CODEC, home=0,
-        )  # fmt: skip
-        stage = drive.open_stage(header, 0)
-        await stage.write([memoryview(b"block")])
-        await stage.close(bytes(16))
-        await process.store.delete_bucket(bucket)
-        await trio.sleep(10)
-        await drive.collect()
-        await trio.sleep(world.plan.grace_ms / 1000)
-        await drive.collect()
-        assert not drive.disk.index.shards
-        assert not drive.disk.index.checks
-
-    run(
-        work,
-        Plan(sets=2, limits=limits, healing=HealingSettings(limits=limits, reference_seconds=1.0)),
-    )
+    run(work, Plan(limits=QUICK, healing=QUICKLY, grace_ms=3_000))
 
 
 @pytest.mark.long
@@ -225,7 +159,7 @@ def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage
         await stores[0].put(alive, b"key", put_request((1, SIZE), Random(1)))
         with pytest.raises(NotEmptyError):
             await stores[0].delete_bucket(alive)
-        assert not any(is_empty(world, set_id) for set_id in (0, 1))
+        assert not is_empty(world)
         monkeypatch.setattr(bucket_deletion, "fence_set", die)
         with trio.move_on_after(5):
             await stores[0].delete_bucket(bucket)
@@ -235,13 +169,13 @@ def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage
         with pytest.raises(NotFoundError):
             await stores[1].get_bucket("sim")
         await trio.sleep(60)
-        for drive in (*world.bare[0], *world.bare[1]):
+        for drive in world.drives():
             assert not [row for row in drive.disk.index.rows if row[:16] == bucket.bucket_id]
             assert len(drive.disk.index.shards) <= 1
         await read(stores[1], await stores[1].get_bucket("alive"), b"key", SIZE)
 
     healing = HealingSettings(limits=QUICK, gone_buckets_seconds=5.0)
-    run(work, Plan(sets=2, limits=QUICK, healing=healing, grace_ms=3_000))
+    run(work, Plan(limits=QUICK, healing=healing, grace_ms=3_000))
 
 
 def test_the_objects_of_a_bucket_that_has_lost_its_record_are_kept():
@@ -282,7 +216,7 @@ def test_stale_bucket_records_are_refused_after_their_fences_are_removed():
             await stores[0].delete(bucket, b"key")
             await stores[0].delete_bucket(bucket)
         await trio.sleep(60)
-        for drive in (*world.bare[0], *world.bare[1]):
+        for drive in world.drives():
             assert drive.disk.index.control().fences.keys() == {EVERY_BUCKET}
         for store in stores:
             for bucket in old:
@@ -296,4 +230,66 @@ def test_stale_bucket_records_are_refused_after_their_fences_are_removed():
         await stores[1].delete(standing, b"key")
         await stores[1].delete_bucket(standing)
 
-    run(work, Plan(sets=2, limits=QUICK, healing=healing, grace_ms=3_000))
+    run(work, Plan(limits=QUICK, healing=healing, grace_ms=3_000))
+
+
+async def check_of_a_referenced_body(world):
+    """Sends every drive a check for a body that is in use, and returns its data id once they have run it."""
+    store, bucket, _ = await new_bucket(world)
+    (part,) = (await store.put(bucket, b"key", put_request((1, SIZE), Random(1)))).parts
+    row = object_row(bucket.bucket_id, b"key")
+    for drive in world.drives():
+        await drive.check_references([first_check(part.data_id, row, 0, positions=0b111111)])
+    await trio.sleep(3)
+    return part.data_id
+
+
+def is_garbage(world, data_id):
+    return any(data_id in drive.disk.index.garbage for drive in world.drives())
+
+
+async def guess(_, checks):
+    await trio.lowlevel.checkpoint()
+    return [BodyVerdict.COLLECT] * len(checks)
+
+
+def test_collecting_a_body_without_reading_its_record_is_caught():
+    async def work(world):
+        if is_garbage(world, await check_of_a_referenced_body(world)):
+            raise ViolationError("I7: a referenced body is garbage")
+
+    scenario = scripted_scenario(Plan(limits=QUICK, healing=QUICKLY), work, 1)
+    simulate(scenario, seed=1)
+    with replaced(ReferenceCheckWorker, "_decide", lambda _: guess):
+        find_violation(scenario, [1], "I7")
+
+
+def test_a_forced_recovery_makes_a_drive_check_its_garbage_again():
+    """The recovery may have undone the state that made the body garbage. A wrong verdict stands for that state."""
+
+    async def work(world):
+        with replaced(ReferenceCheckWorker, "_decide", lambda _: guess):
+            data_id = await check_of_a_referenced_body(world)
+        drive = world.drives()[0]
+        assert data_id in drive.disk.index.garbage
+        layout = world.processes[world.nodes[0]].core.layout
+        epoch = layout.epoch + 1
+        recovered = msgspec.structs.replace(layout, epoch=epoch, recovery=Recovery(epoch, 0, ()))
+        await drive.layout.keep(epoch, encode_layout(recovered))
+        assert data_id not in drive.disk.index.garbage
+
+    run(work, Plan(limits=QUICK, healing=QUICKLY))
+
+
+def test_a_kept_body_is_checked_again_after_a_long_time(monkeypatch):
+    monkeypatch.setattr(reference_checks, "RECHECK_MS", 30_000)
+
+    async def work(world):
+        data_id = await check_of_a_referenced_body(world)
+        with replaced(ReferenceCheckWorker, "_decide", lambda _: guess):
+            await trio.sleep(20)
+            assert not is_garbage(world, data_id)
+            await trio.sleep(20)
+            assert is_garbage(world, data_id)
+
+    run(work, Plan(limits=QUICK, healing=QUICKLY))

@@ -1,4 +1,4 @@
-"""Scenarios that fail if a drive or a set takes over from another too early."""
+"""Scenarios that fail if a drive or the system set takes over from another too early."""
 
 from contextlib import suppress
 
@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.layout.partitions import SYSTEM, DriveRef
-from cluster.objects.context import StoreContext
 from cluster.topology.changes import positions as changes, system_set as system_changes
 from cluster.topology.changes.positions import PositionRef, begin_replacement
 from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
@@ -97,31 +96,3 @@ def test_a_system_set_that_takes_over_at_once_is_caught(monkeypatch):
 
     monkeypatch.setattr(system_changes, "begin_system_change", at_once)
     find_violation(find_bucket_during_a_system_change, [1], "a bucket vanished")
-
-
-async def read_after_a_new_set(rng, trace):
-    """Keys stay in the set where they were written, though new buckets use the new one, too."""
-    async with quiet_changes(rng, trace) as (world, bucket):
-        store, keys = world.processes[FIRST].store, [b"%d" % number for number in range(8)]
-        for number, key in enumerate(keys):
-            await store.put(bucket, key, put_request((number, 1), rng))
-        await world.pool()
-        await trio.sleep(5)
-        assert len(world.processes[FIRST].core.layout.partitions) == 2
-        for key in keys:
-            try:
-                await store.get(bucket, key)
-            except NotFoundError as error:
-                raise ViolationError("a key vanished") from error
-
-
-def test_rehashing_existing_keys_to_new_sets_is_caught(monkeypatch):
-    simulate(read_after_a_new_set, seed=1)
-    key_ref = StoreContext.key_ref
-
-    def by_layout(self, bucket, key):
-        sets = tuple(range(len(self.layout().partitions)))
-        return key_ref(self, replace(bucket, placement_sets=sets), key)
-
-    monkeypatch.setattr(StoreContext, "key_ref", by_layout)
-    find_violation(read_after_a_new_set, [1], "a key vanished")

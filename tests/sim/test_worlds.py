@@ -9,7 +9,7 @@ from cluster.layout.encoding import decode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.metadata.register_client import RegisterClient
 from tests.sim.seeds import sweep
-from tests.sim.worlds import CURRENT, RESHAPED, VERSION_1, WORLDS
+from tests.sim.worlds import CURRENT, RESHAPED, WORLDS
 from tests.support.objects.local_store import open_store
 from tests.support.sim.mutants import replaced
 from tests.support.sim.run import simulate
@@ -62,18 +62,15 @@ def find_first_layout(scenario, seed):
 def test_a_world_has_the_current_level_and_soon_more_drives_than_its_code_needs(name):
     for seed in range(6):
         layout = find_first_layout(CURRENT[name].scenario, seed)
-        is_from_version_1 = len(layout.by_set) > 1
-        if not is_from_version_1:
-            assert layout.feature_level == SUPPORTED_LEVEL
-            if len(layout.all_drives()) > layout.n:
-                return
+        assert layout.feature_level == SUPPORTED_LEVEL
+        if len(layout.all_drives()) > layout.n:
+            return
     pytest.fail("no seed has one set that is spread over more than k + m drives")
 
 
 @pytest.mark.parametrize("name", RESHAPED)
-def test_most_stores_that_change_their_shape_begin_at_the_current_level(name):
-    levels = [find_first_layout(RESHAPED[name].scenario, seed).feature_level for seed in range(9)]
-    assert levels.count(SUPPORTED_LEVEL) > len(levels) / 2
+def test_a_store_that_changes_its_shape_begins_at_the_current_level(name):
+    assert find_first_layout(RESHAPED[name].scenario, 0).feature_level == SUPPORTED_LEVEL
 
 
 def test_most_clusters_have_several_partitions_and_some_have_zones_or_mixed_drives():
@@ -81,11 +78,6 @@ def test_most_clusters_have_several_partitions_and_some_have_zones_or_mixed_driv
     assert sum(len(layout.partitions) > 1 for layout in layouts) > len(layouts) / 2
     assert any(node.zone for layout in layouts for node in layout.nodes)
     assert any(len({drive.capacity for drive in layout.drives}) > 1 for layout in layouts)
-
-
-def test_stores_of_version_1_get_at_most_a_tenth_of_the_time():
-    total = sum(world.minutes for world in WORLDS.values())
-    assert sum(world.minutes for world in VERSION_1.values()) <= total / 10
 
 
 def test_scripted_clusters_have_the_current_level():

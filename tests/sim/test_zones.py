@@ -13,7 +13,7 @@ from cluster.metadata.commit import RegisterSettings
 from cluster.topology.changes.members import add_node, change_node
 from cluster.topology.planner import assignment
 from cluster.topology.remaining import remaining_tolerance
-from tests.sim.moving import STILL, MovingWorld, upgraded
+from tests.sim.moving import STILL, MovingWorld
 from tests.support.objects.local_store import read_all
 from tests.support.sim.cluster import NODES
 from tests.support.sim.content import content, put_request
@@ -28,7 +28,7 @@ ZONES = {"a": NODES, "b": (NodeId(4),), "c": (NodeId(5),)}
 class ZonedWorld(MovingWorld):
     """Three machines with one drive each and no faults, which do not rebuild the drives of a lost zone."""
 
-    new_share = 0
+    mixed_share = 0
     profiles = (Profile(2, 1),)
     shares, rebuild_seconds = QuietWorld.shares, QuietWorld.rebuild_seconds
 
@@ -44,7 +44,6 @@ async def count_tolerated_zones(core):
 
 async def grow(world, *, names_zones_last):
     core = world.processes[NODES[0]].core
-    await propose(core, upgraded)
     for zone, nodes in ZONES.items():
         for node in nodes:
             if node not in NODES:

@@ -20,7 +20,7 @@ from ext.tier.restore import Restorer, RestoreRequest, request_restore
 from ext.tier.tasks import read_tasks
 from ext.tier.transition import TransferSettings, transition_version
 from ext.tier.worker import TaskSettings, TierWorker
-from tests.sim.away_world import LIMITS, SHAPES, AwayWorld
+from tests.sim.client_world import LIMITS, SHAPES, ClientWorld
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.content import content, part_request, put_request, tag_of, value_of
 from tests.support.sim.mutants import replaced
@@ -35,8 +35,8 @@ DAY_MS = 2_000  # of restores
 SMALLEST = Shape()
 
 
-class TierWorld(AwayWorld):
-    """The nodes and faults of AwayWorld, with tiers and their workers."""
+class TierWorld(ClientWorld):
+    """The nodes and faults of ClientWorld, with tiers and their workers."""
 
     def __init__(self, rng, nursery, log, shape) -> None:
         self.tiers = SimTiers()

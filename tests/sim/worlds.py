@@ -5,13 +5,10 @@ from collections.abc import Callable, Sequence
 import attrs
 
 from tests.sim import (
-    away_world,
     bucket_policies,
-    changing,
     clones,
     feed,
     gateways,
-    growing,
     moving,
     recoding,
     recovering,
@@ -87,12 +84,4 @@ CURRENT = {
     "spill-cluster":    Sweep(versions.spill_cluster_scenario,   minutes=0.4, seconds=4),
     "requests-cluster": Sweep(version_requests.cluster_scenario, minutes=0.5, seconds=9),
 }  # fmt: skip
-# Stores of version 1.0 stay at feature level 1 until they are upgraded, and may have several erasure sets.
-VERSION_1 = {
-    "changing":         Sweep(changing.scenario,                 minutes=0.7, seconds=5),
-    "feed-changing":    Sweep(feed.changing_scenario,            minutes=0.3, seconds=8),
-    "growing":          Sweep(growing.scenario,                  minutes=0.3, seconds=6),
-    "self-growing":     Sweep(growing.self_growing_scenario,     minutes=0.3, seconds=6),
-    "away":             Sweep(away_world.scenario,               minutes=0.4, seconds=4.5),
-}  # fmt: skip
-WORLDS = RESHAPED | CURRENT | VERSION_1
+WORLDS = RESHAPED | CURRENT

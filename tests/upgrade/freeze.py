@@ -27,6 +27,11 @@ def read_formats_without_level() -> set[str]:
     return set((FROZEN / "without-level.txt").read_text().splitlines())
 
 
+def read_retired_formats() -> set[str]:
+    """Returns the lines of the messages that no supported version sends. Their tags and names stay reserved."""
+    return set((FROZEN / "retired.txt").read_text().splitlines())
+
+
 def find_current_formats() -> set[str]:
     """Returns the lines that describe this checkout."""
     command = [sys.executable, "-m", "tests.upgrade.formats"]

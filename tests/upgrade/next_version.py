@@ -31,10 +31,10 @@ _EDITS = (
     ),
     (
         "cluster/objects/write/put.py",
-        "body=body, parts=parts,",
+        "parts=parts,\n            upload_id",
         (
-            f'body=body, parts=parts, written_by="{NEXT_VERSION}" if '
-            f'context.layout().feature_level >= {NEXT_LEVEL} else "",'
+            f'parts=parts, written_by="{NEXT_VERSION}" if '
+            f'context.layout().feature_level >= {NEXT_LEVEL} else "", upload_id'
         ),
     ),
     # `object inspect` shows the field.

@@ -5,7 +5,12 @@ import re
 import pytest
 
 from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
-from tests.upgrade.freeze import find_current_formats, read_formats, read_formats_without_level
+from tests.upgrade.freeze import (
+    find_current_formats,
+    read_formats,
+    read_formats_without_level,
+    read_retired_formats,
+)
 
 RULES = "see docs/formats/changes.md"
 
@@ -30,6 +35,11 @@ def find_relaxed(current: set[str]) -> set[str]:
     return {f"{found[1]} is required" for found in defaults if found}
 
 
+def find_tags(lines: set[str]) -> set[str]:
+    """Returns the tags of the structs that these lines describe."""
+    return {line.partition(", tag ")[2] for line in lines if ", tag " in line}
+
+
 @pytest.mark.slow
 def test_the_formats_are_those_that_were_frozen():
     current, known = find_current_formats(), set()
@@ -37,7 +47,11 @@ def test_the_formats_are_those_that_were_frozen():
     for added in *map(read_formats, levels), read_formats_without_level():
         assert not find_bad_additions(known, added), RULES
         known |= added
-    removed = known - current - find_relaxed(current)
+    retired = read_retired_formats()
+    assert not sorted(retired & current), f"these are reserved; {RULES}"
+    added_tags = find_tags(current - read_formats(FIRST_LEVEL))
+    assert not added_tags & find_tags(retired), f"these tags are reserved; {RULES}"
+    removed = known - current - find_relaxed(current) - retired
     assert not sorted(removed), f"these were changed or removed; {RULES}"
     assert not sorted(current - known), f"these need a new feature level; {RULES}"
     assert not [line for line in current if " is closed array" in line], RULES

@@ -6,7 +6,7 @@ import json
 import pytest
 from botocore.exceptions import ClientError
 
-from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
+from cluster.layout.levels import OLDEST_LEVEL, SUPPORTED_LEVEL
 from tests.support.upgrade.frozen_stores import assert_unchanged, running_frozen_store
 from tests.support.upgrade.sample_store import (
     CONTENTS,
@@ -17,10 +17,10 @@ from tests.support.upgrade.sample_store import (
     point_webhook_at,
 )
 
-pytestmark = [
-    pytest.mark.e2e,
-    pytest.mark.parametrize("level", range(FIRST_LEVEL, SUPPORTED_LEVEL + 1)),
-]
+# The feature level of each store. Version 1.3 has made the upgraded one from the store of level 3.
+LEVELS = {f"level-{level}": level for level in range(OLDEST_LEVEL, SUPPORTED_LEVEL + 1)}
+LEVELS["level-3-upgraded"] = 4
+pytestmark = [pytest.mark.e2e, pytest.mark.parametrize("store", LEVELS)]
 
 
 def receive_event(node):
@@ -39,11 +39,11 @@ def receive_event(node):
     return json.loads(bodies[0])["Records"][0]
 
 
-def test_a_frozen_store_can_be_read_and_changed(tmp_path, level):
-    with running_frozen_store(tmp_path, level) as node, connect_s3(node) as s3:
+def test_a_frozen_store_can_be_read_and_changed(tmp_path, store):
+    with running_frozen_store(tmp_path, store) as node, connect_s3(node) as s3:
         assert receive_event(node)["s3"]["object"]["key"] == "pending"
         assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))
-        assert node.status()["feature_level"] == level
+        assert node.status()["feature_level"] == LEVELS[store]
 
         with connect_s3(node, USER_KEYS) as ann:
             assert ann.get_object(Bucket="plain", Key="empty")["Body"].read() == b""
@@ -71,6 +71,6 @@ def test_a_frozen_store_can_be_read_and_changed(tmp_path, level):
             assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == pattern(size)
 
 
-def test_a_frozen_store_survives_the_loss_of_a_drive(tmp_path, level):
-    with running_frozen_store(tmp_path, level, without_drive=1) as node:
+def test_a_frozen_store_survives_the_loss_of_a_drive(tmp_path, store):
+    with running_frozen_store(tmp_path, store, without_drive=1) as node:
         assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))

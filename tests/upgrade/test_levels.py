@@ -26,36 +26,41 @@ from tests.upgrade.refused_start import start_refused
 def test_the_level_rises_when_the_last_member_supports_it():
     layout = make_layout(3, 2, 4, 2)
     for entry in layout.nodes:
-        assert layout.supported_level == 1
+        assert layout.supported_level == SUPPORTED_LEVEL
         with pytest.raises(WrongStepError, match="upgrade that node first"):
-            raise_feature_level(layout, 2)
-        layout = change_node(layout, entry.node, supported_level=2)
-    assert (layout.feature_level, layout.supported_level) == (1, 2)
-    layout = raise_feature_level(layout, 2)
+            raise_feature_level(layout, NEXT_LEVEL)
+        layout = change_node(layout, entry.node, supported_level=NEXT_LEVEL)
+    assert (layout.feature_level, layout.supported_level) == (SUPPORTED_LEVEL, NEXT_LEVEL)
+    layout = raise_feature_level(layout, NEXT_LEVEL)
     with pytest.raises(WrongStepError, match="never falls"):
-        raise_feature_level(layout, 1)
-    with pytest.raises(FeatureLevelError, match="supports only level 1"):
-        add_node(layout, NodeEntry(9, "host:1"))
-    assert add_node(layout, NodeEntry(9, "host:1", supported_level=3)).supported_level == 2
+        raise_feature_level(layout, SUPPORTED_LEVEL)
+    with pytest.raises(FeatureLevelError, match=f"supports only level {SUPPORTED_LEVEL}"):
+        add_node(layout, NodeEntry(9, "host:1", supported_level=SUPPORTED_LEVEL))
+    assert (
+        add_node(layout, NodeEntry(9, "host:1", supported_level=NEXT_LEVEL + 1)).supported_level
+        == NEXT_LEVEL
+    )
 
 
 def test_an_excluded_node_does_not_hold_the_level_back():
     layout = make_layout(3, 2, 4, 2)
     excluded, *others = layout.members
     for node in others:
-        layout = change_node(layout, node, supported_level=2)
+        layout = change_node(layout, node, supported_level=NEXT_LEVEL)
     layout = replace(layout, recovery=Recovery(layout.epoch, 0, (excluded,)))
-    assert raise_feature_level(layout, layout.supported_level).feature_level == 2
+    assert raise_feature_level(layout, layout.supported_level).feature_level == NEXT_LEVEL
 
 
 def test_the_level_rises_without_a_lost_node():
     layout = make_layout(3, 2, 4, 2)
     lost, behind, upgraded = layout.members
-    layout = change_node(layout, upgraded, supported_level=2)
+    layout = change_node(layout, upgraded, supported_level=NEXT_LEVEL)
     with pytest.raises(WrongStepError, match="upgrade that node first"):
-        raise_feature_level(layout, 2, without=[lost])
-    layout = raise_feature_level(change_node(layout, behind, supported_level=2), 2, without=[lost])
-    assert (layout.feature_level, layout.supported_level) == (2, 2)
+        raise_feature_level(layout, NEXT_LEVEL, without=[lost])
+    layout = raise_feature_level(
+        change_node(layout, behind, supported_level=NEXT_LEVEL), NEXT_LEVEL, without=[lost]
+    )
+    assert (layout.feature_level, layout.supported_level) == (NEXT_LEVEL, NEXT_LEVEL)
 
 
 def hash_files(node):

@@ -64,7 +64,7 @@ class DriveInfo(AdminResponse, frozen=True):
     scrub: ScrubProgress
     # The part of `used_bytes` that is free pages of its index. They return to the file system in the background.
     reclaimable_bytes: int | None = None
-    # False from feature level 2 on, where a drive may hold data of any set, and `set` names only the first of them.
+    # Always false, because a drive may hold another position in each partition.
     has_fixed_position: bool = True
     # Why its disk must stay in the machine even without the drive; empty if no reason is known.
     removal_warning: str = ""

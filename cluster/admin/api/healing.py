@@ -196,7 +196,7 @@ class GetScrubWindow(AdminRequest[ScrubHours], frozen=True):
 class SetScrubWindow(AdminRequest[ScrubHours], frozen=True):
     """Confines the scrub of all drives to hours in UTC, such as "22:00-06:00" or "Sat,Sun 00:00-24:00".
 
-    Null removes the window. StartScrub does not wait for it. It needs feature level 3.
+    Null removes the window. StartScrub does not wait for it.
     """
 
     route = "POST /scrub/window"

@@ -1,4 +1,4 @@
-"""Messages about moving the indexes of drives to other disks and back (feature level 3)."""
+"""Messages about moving the indexes of drives to other disks and back."""
 
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 

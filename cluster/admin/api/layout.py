@@ -24,7 +24,7 @@ class SetInfo(AdminResponse, frozen=True):
 
     set: int
     code: str  # such as "4+2"
-    is_used: bool  # false if version 1.0 has formed the set, but has not used it
+    is_used: bool  # always true
     positions: list[PositionInfo]  # one for each drive
     moves: int  # the pieces of data that have yet to move to another drive, or to be rebuilt
 

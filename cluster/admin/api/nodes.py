@@ -25,7 +25,7 @@ class NodeInfo(AdminResponse, frozen=True):
     clock_ahead_ms: int | None  # the offset of its wall clock; null if it is unknown
     version: str  # of the storectl that it runs, or last ran
     supported_level: int  # the highest feature level of that version
-    zone: str = ""  # empty if it names none, and below feature level 2
+    zone: str = ""  # empty if it names none
     is_revoked: bool = False
 
 

@@ -76,7 +76,7 @@ class QueueReport(AdminResponse, frozen=True, kw_only=True):
 
     bytes: int  # see QueueInfo
     limit_ratio: float  # the fraction of its limit that the fullest set uses
-    is_limited: bool  # false below feature level 2
+    is_limited: bool  # always true
     # The queues that have 1 MiB, are a minute old or have lost changes: at most 20, the largest first.
     backlogs: list[QueueInfo]
     unlisted: int
@@ -182,7 +182,7 @@ class ShardInfo(AdminResponse, frozen=True):
     drive: str
     staged_at_commit: bool
     state: str  # "present", "missing", or "unreachable: " and the reason
-    parity: bool | None = None  # None from version 1.1, which has parity at the last positions
+    parity: bool | None = None
 
 
 class PartPlacement(AdminResponse, frozen=True):

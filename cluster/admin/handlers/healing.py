@@ -20,7 +20,6 @@ from cluster.drives.throttle import BackgroundSettings
 from cluster.engine.local.kinds.indexed_drive import IndexedDrive
 from cluster.healing.repair.damaged_body import find_written_off
 from cluster.healing.repair.giving_up import GivingUp
-from cluster.layout.levels import THIRD_LEVEL, require_level
 from cluster.node.running import Node
 from cluster.register.version_ids import version_of_text
 
@@ -149,7 +148,6 @@ async def _set_scrub_window(context: AdminContext, request: api.SetScrubWindow) 
     window = None
     if request.window is not None:
         window = parse_scrub_window(request.window)
-        require_level(core.layout.feature_level, THIRD_LEVEL, "a scrub window")
     settings = await core.background.change(partial(replace, scrub_window=window))
     return api.ScrubHours(describe_background(settings).scrub_window)
 

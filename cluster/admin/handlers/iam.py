@@ -18,7 +18,6 @@ from cluster.admin.handlers.details import shown_details, stored_details
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
-from cluster.layout.levels import SECOND_LEVEL, require_level
 
 _HOLDERS: Mapping[str, type[WithPolicies]] = {"user": User, "group": UserGroup, "role": Role}
 
@@ -204,7 +203,6 @@ async def _schedule_deletion(
     context: AdminContext, request: api.ScheduleEncryptionKeyDeletion
 ) -> int:
     core = context.node.core
-    require_level(core.layout.feature_level, SECOND_LEVEL, "the deletion of an encryption key")
     verdict = core.clock_verdict()
     if verdict.behind_ms != 0:
         raise UnavailableError(f"no waiting period can begin now: {verdict.doubt}")

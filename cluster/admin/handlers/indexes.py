@@ -29,7 +29,6 @@ from cluster.engine.local.drive import LocalDrive
 from cluster.engine.local.file_system.directory_calls import call_for_directories
 from cluster.engine.local.space.free_space import FreeSpace
 from cluster.healing.rebalance.inventory import Inventory
-from cluster.layout.levels import THIRD_LEVEL, require_level
 from cluster.layout.names import name_of
 from cluster.node.running import Node
 from cluster.state.locations import only_directories
@@ -47,7 +46,6 @@ _OUTAGE = (
 
 async def _move(context: AdminContext, request: _Request) -> api.IndexMoves:
     node = context.node
-    require_level(node.layout.feature_level, THIRD_LEVEL, "moving an index")
     host = context.find_node(request.node)
     known = await known_drives(node) if request.drives else []
     refs = [find_known_drive(known, name, host).ref for name in request.drives]

@@ -16,7 +16,6 @@ from cluster.admin.state_disks import check_code, find_shared_state_disks, warn_
 from cluster.erasure.profile import parse_profile
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL, require_level
 from cluster.layout.names import NodeNames, node_names
 from cluster.layout.partitions import Code, DriveRef, Position
 from cluster.node.running import Node
@@ -56,7 +55,7 @@ def _describe_set(layout: Layout, set_id: int, names: NodeNames) -> api.SetInfo:
     return api.SetInfo(
         set=set_id,
         code=str(layout.code_of(set_id)),
-        is_used=partitions[0].is_used,
+        is_used=True,
         positions=[
             api.PositionInfo(
                 ref.drive.hex(),
@@ -82,7 +81,6 @@ async def _take_inventory(node: Node) -> Inventory:
 
 async def _plan(context: AdminContext, request: PlanLayout) -> LayoutPlan:
     core = context.node.core
-    require_level(core.layout.feature_level, SECOND_LEVEL, "planning the layout")
     await core.peers.refresh_drives()
     drives = await known_drives(context.node)
     remove = {find_known_drive(drives, name, core.me).ref.drive for name in request.remove}
@@ -92,7 +90,6 @@ async def _plan(context: AdminContext, request: PlanLayout) -> LayoutPlan:
 
 async def _apply(context: AdminContext, request: api.ApplyLayout) -> api.LayoutInfo:
     core = context.node.core
-    require_level(core.layout.feature_level, SECOND_LEVEL, "using new drives")
     await core.peers.refresh_drives()
     await core.rebalancer.list_drives()
     return await _get_layout(context, request)
@@ -102,7 +99,6 @@ async def _apply(context: AdminContext, request: api.ApplyLayout) -> api.LayoutI
 async def _plan_code(context: AdminContext, request: PlanCode | ChangeCode) -> CodePlan:
     core = context.node.core
     profile = parse_profile(request.code)
-    require_level(core.layout.feature_level, SECOND_LEVEL, "changing the erasure code")
     await core.peers.refresh_drives()
     inventory = await _take_inventory(context.node)
     target = Code(profile.k, profile.m)

@@ -15,7 +15,6 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.names import find_node, name_of, node_names, with_node_names
 from cluster.node.join.own_entry import record_maintenance
@@ -137,9 +136,8 @@ async def _retire(
     node = context.node
     target = context.find_node(request.node)
     progress = describe_node_retirement(node, target)
-    # From level 2 on, even an empty node is marked, so that no data moves to it.
-    is_done = progress.is_empty and node.layout.feature_level < SECOND_LEVEL
-    if progress.is_draining or is_done:
+    # Even an empty node is marked, so that no data moves to it.
+    if progress.is_draining:
         return progress
     targets = [target]
     if isinstance(request, api.PlanNodeRetirement) and request.whole_machine:

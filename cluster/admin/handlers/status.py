@@ -30,8 +30,6 @@ from cluster.healing.rebalance.progress import MoveProgress
 from cluster.layout.document import Layout
 from cluster.layout.partitions import Code, Partition
 from cluster.layout.quorum import data_shards
-from cluster.layout.version_1_0 import home_set
-from cluster.metadata.register_client import RegisterRef
 from cluster.node.running import Node
 from cluster.objects.sharing.references import read_shared_parts
 from cluster.objects.tier_format import copy_name
@@ -239,7 +237,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
     if (pending := node.store.context.imports.keys) is not None:
         await pending.import_key(bucket, key)
     row = object_row(bucket.bucket_id, key)
-    ref = RegisterRef(row, home_set(bucket.bucket_id, key, bucket.placement_sets), bucket.epoch)
+    ref = node.store.context.key_ref(bucket, key)
     reading = await node.registers.read(ref, bodies=True)
     live = reading.state.live
     if live is None:

@@ -10,8 +10,6 @@ from typing import NamedTuple
 
 from cluster.drives.drive import CommitWatermark
 from cluster.engine.index.group_commit import GroupCommit, describe_rollback
-from cluster.layout.encoding import LAYOUT_MAGIC
-from cluster.layout.levels import SECOND_LEVEL
 
 INCARNATIONS = "incarnations"  # control value: the history, oldest first
 MAX_INCARNATIONS = 32
@@ -52,9 +50,9 @@ class Incarnations:
         return (*past, self._commits.watermark)
 
     def record(self) -> None:
-        """Adds the present incarnation to the stored history, unless it is there or the feature level is too low."""
+        """Adds the present incarnation to the stored history, unless it is there or the drive has no layout yet."""
         commits = self._commits
-        if not self._recorded_in and not commits.failed and self._may_record():
+        if not self._recorded_in and not commits.failed and self._layout():
             present = _Span(commits.watermark.incarnation, self._opened_at, _RUNNING)
             commits.batch.ctl[INCARNATIONS] = _pack([*self._past, present][-MAX_INCARNATIONS:])
             self._recorded_in = commits.seq
@@ -82,10 +80,6 @@ class Incarnations:
         else:
             last_commit = self._opened_at
         return describe_rollback(acknowledged=watermark.durable, found=last_commit)
-
-    def _may_record(self) -> bool:
-        level = self._layout()[len(LAYOUT_MAGIC) :][:1]
-        return level >= bytes([SECOND_LEVEL])
 
 
 def _pack(spans: list[_Span]) -> bytes:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cluster.base.ids import RowKey
 from cluster.register.keys import AFTER_SYSTEM, bucket_of
 
-LOSSES = "losses"  # control value, from level 3: the Losses in MessagePack
+LOSSES = "losses"  # control value: the Losses in MessagePack
 
 
 class LostRange(msgspec.Struct, frozen=True, array_like=True):

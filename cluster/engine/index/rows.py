@@ -23,7 +23,7 @@ from cluster.register.records import BodyId, KeyState
 
 _BODY = struct.Struct(">16sQ")  # body id and rowid
 NOT_STAGED = "not staged at commit"  # why a shard is in the repair queue if its write was late
-MOVING = "moving"  # level 3: why it is there if the drive is taking over its position
+MOVING = "moving"  # why it is there if the drive is taking over its position
 ROWS_PASSED = 16_384  # rows that one read may skip, however fast it is
 
 
@@ -59,7 +59,7 @@ class ShardRow(msgspec.Struct, frozen=True, kw_only=True):
 class CheckKind(enum.IntEnum):
     """The role of a reference check on the drive that stores it. See rows.queues.reference_checks."""
 
-    OUTGOING = 1  # on a drive of the register, to be sent to the drives that hold the body
+    # The number 1 is reserved.
     OWN = 2  # on a drive that holds the body, kept for as long as the body
     # Of a reference or a shared body, which the node of the drive removes if it is garbage.
     SHARED = 3
@@ -254,10 +254,6 @@ class IndexReads(Protocol):
 
     def shards_after(self, after: DataId, limit: int) -> list[ShardRow]:
         """Returns the shards of the next `limit` bodies, in order of data id."""
-        ...
-
-    def own_checks(self, data: Sequence[DataId]) -> dict[DataId, bytes]:
-        """Returns the encoded OWN reference checks of those of the given bodies that have one."""
         ...
 
     def unchecked_bodies(self, after: DataId, last: DataId) -> dict[DataId, RowKey]:

@@ -54,7 +54,7 @@ _ROUND_TRIPS = {
     "head": ROUND_TRIP.format(table="head", key="row", blob="state"),
     "body": ROUND_TRIP.format(table="body", key="id", blob="data"),
 }
-LAST_BODY = "last_body"  # control value, from level 3: no lost body had a higher rowid
+LAST_BODY = "last_body"  # control value: no lost body had a higher rowid
 FIND_LAST_BODY = f"""
 SELECT max(ifnull((SELECT max(id) FROM body), 0),
            ifnull((SELECT CAST(value AS INTEGER) FROM ctl WHERE name='{LAST_BODY}'), 0)) AS last"""

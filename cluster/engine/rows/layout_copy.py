@@ -1,9 +1,8 @@
 """A drive's durable copy of the layout, and the partitions and votes that the drive derives from it."""
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection
 
 import msgspec
-import trio
 
 from cluster.base.clock import floor_at
 from cluster.base.ids import DriveId, PartitionId
@@ -11,8 +10,6 @@ from cluster.drives.drive import VOTING, DriveError, DriveState
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.layout.document import Layout
 from cluster.layout.encoding import decode_layout
-from cluster.layout.levels import SECOND_LEVEL
-from cluster.layout.partitions import SYSTEM
 from cluster.layout.validation import LayoutError
 from cluster.register.acceptor import Acceptor
 from cluster.register.holdings import Holdings, HoldingsRecord
@@ -29,7 +26,6 @@ class LayoutCopy:
         acceptor: Acceptor,
         commits: GroupCommit,
         on_kept: Callable[[], None],
-        delete_system_rows: Callable[[], Awaitable[None]],
     ) -> None:
         """Gives the acceptor the holdings of the stored layout. `on_kept` is called when a later one takes effect."""
         self._drive = drive
@@ -37,8 +33,6 @@ class LayoutCopy:
         self._control = acceptor.control
         self._commits = commits
         self._on_kept = on_kept
-        self._delete_system_rows = delete_system_rows
-        self._leaving = trio.Lock()
         self._newest = self._control.epoch, self._control.layout  # the last passed to `keep`
         self._written = acceptor.holdings  # the newest in a batch
         self._writes = self._applied = 0
@@ -63,10 +57,6 @@ class LayoutCopy:
         if epoch < control.epoch or (epoch == control.epoch and data == control.layout):
             return
         layout = read_layout(data)
-        if self._leaving.locked() or self._joins_system_set(layout):
-            async with self._leaving:
-                if self._joins_system_set(layout):
-                    await self._leave_system_set()
         if epoch < self._newest[0]:
             return  # a newer layout is being written and must not be overwritten
         self._newest = (epoch, data)
@@ -83,27 +73,6 @@ class LayoutCopy:
         if self._acceptor.raise_floor(holdings.inherited_floor):
             batch.ctl["gc_floor"] = control.gc_floor.pack()
         await self._store(holdings)
-
-    def _joins_system_set(self, layout: Layout | None) -> bool:
-        """Returns whether a layout of feature level 1 begins a new stay of the drive in the system set."""
-        if layout is None or layout.feature_level >= SECOND_LEVEL:
-            return False
-        place = Holdings.stored(self._drive, layout, None).roles.get(SYSTEM)
-        is_named = any(ref.drive == self._drive for ref in layout.system_next)
-        return (
-            is_named and place is not None and place.since == layout.system_since > self._newest[0]
-        )
-
-    async def _leave_system_set(self) -> None:
-        """Stops serving the system registers of an earlier stay, and deletes them (I31). Raises DriveError.
-
-        Level 1 has no record of stale partitions, so the rows must be gone before the layout is stored. If the drive
-        has missed the layouts in which it left, its own epoch has no read quorum any more, so nobody relies on them.
-        """
-        old = self._written
-        roles = [one for one in old.roles.values() if one.partition != SYSTEM]
-        await self._store(Holdings(old.drive, roles, old.layout))
-        await self._delete_system_rows()
 
     async def finish_cleanup(self, begun: Holdings, deleted: Collection[PartitionId]) -> None:
         """Records the end of a pass over all rows, after its changes. See Holdings.after_cleanup. Raises DriveError."""

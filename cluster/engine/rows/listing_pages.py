@@ -10,7 +10,6 @@ from cluster.base.ids import BucketId, PartitionId, RowKey
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.reads.pages import find_voted_rows
 from cluster.engine.index.rows import IndexReads
-from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.engine.rows.common_prefixes import ScanPage, roll_up
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.layout.partitions import SYSTEM, set_of
@@ -134,7 +133,7 @@ class ListingPages:
                 if at and not index.has_time():
                     return Page(found, rows[at])
                 some = rows[at : at + _UPLOADS_AT_A_TIME]
-                voted = find_voted_rows(index, holdings, request.set_id, some)
+                voted = find_voted_rows(holdings, request.set_id, some)
                 found += [ScanRow(row, None, 0, b"") for row in some if row in voted]
             return Page(found, RowKey(rows[-1] + b"\0") if len(rows) == request.limit else lost)
 
@@ -192,10 +191,9 @@ def _read_counts(
     is_whole = all(asked >= set(family_of(one, tagged, mask)) for one in asked)
     tags = [holdings.tag_of(one) for one in asked]
     hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
-    sets = sets_of_rows(index, holdings, list(hints))
     return DriveCounts(
         counts=index.totals(buckets, tags) if is_whole else [],
-        hints=[hints[row] for row in sets],
-        hinted=tuple(holdings.locate(home, row) for row, home in sets.items()),
+        hints=list(hints.values()),
+        hinted=tuple(holdings.locate(holdings.first_set, row) for row in hints),
         tagged_mask=tagged,
     )

@@ -18,7 +18,6 @@ from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import IndexReads, ShardRow
-from cluster.engine.index.version_1_0 import sets_of_bodies
 from cluster.engine.rows.queues.repair_queue import read_queue_page
 from cluster.engine.rows.registers import Registers
 from cluster.layout.partitions import SYSTEM
@@ -58,13 +57,11 @@ class PartitionCleanup:
         """Whether a pass has begun, and has not ended."""
         return self._pass is not None
 
-    async def look_for_strays(self, shards: Sequence[ShardRow]) -> None:
-        """Requests a pass if one of these shards does not belong here, as after a slow PUT. Raises DriveError."""
+    def look_for_strays(self, shards: Sequence[ShardRow]) -> None:
+        """Requests a pass if one of these shards does not belong here, as after a slow PUT."""
         holdings = self._registers.holdings
         if _may_delete_shards(holdings):
-            self._has_strays |= bool(
-                await self._reads.run_scan(partial(_find_strays, holdings, shards))
-            )
+            self._has_strays |= bool(_find_strays(holdings, shards))
 
     async def step(self, remove: RemoveShards) -> bool:
         """Handles a page of each table that the pass reaches, and returns whether more remains. Raises DriveError."""
@@ -107,7 +104,7 @@ class PartitionCleanup:
 
         def find(index: IndexReads) -> tuple[list[ShardRow], list[ShardRow]]:
             shards = index.shards_after(after, _AT_A_TIME)
-            return shards, _find_strays(holdings, shards, index)
+            return shards, _find_strays(holdings, shards)
 
         shards, strays = await self._reads.run_scan(find)
         if holdings is not self._registers.holdings:
@@ -121,7 +118,7 @@ class PartitionCleanup:
         """Queues the shards for repair that a layout has given back to the drive while they were being removed."""
         holdings = self._registers.holdings
         for shard in removed if holdings is not before else ():
-            if holdings.sets_for_shard(shard.owner, shard.position):
+            if holdings.keeps_shard(shard.owner, shard.position):
                 self._commits.batch.repair[shard.data_id, shard.position] = shard.owner
                 self._commits.schedule()
 
@@ -156,15 +153,6 @@ def _may_delete_shards(holdings: Holdings) -> bool:
     return layout is not None and holdings.drive in layout.entries
 
 
-def _find_strays(
-    holdings: Holdings, shards: Sequence[ShardRow], index: IndexReads
-) -> list[ShardRow]:
-    """Returns the shards that the layout does not put on the drive. If the set of one is unknown, any set keeps it."""
-    sets = sets_of_bodies(index, holdings, {one.data_id: one.owner for one in shards})
-
-    def is_stray(shard: ShardRow) -> bool:
-        wanted = holdings.sets_for_shard(shard.owner, shard.position)
-        found = sets.get(shard.data_id)
-        return not wanted if found is None else found.shards not in wanted
-
-    return [shard for shard in shards if is_stray(shard)]
+def _find_strays(holdings: Holdings, shards: Sequence[ShardRow]) -> list[ShardRow]:
+    """Returns the shards that the layout does not put on the drive."""
+    return [shard for shard in shards if not holdings.keeps_shard(shard.owner, shard.position)]

@@ -367,7 +367,7 @@ class RegisterRows:
             self.outdated.note_arrival()
         for part in write.repair:
             batch.repair[part.data_id, write.holding.position] = owner_row(key)
-            if write.holding.role is DriveRole.LEARNER and self._acceptor.holdings.marks_moves:
+            if write.holding.role is DriveRole.LEARNER:
                 batch.moving.add((part.data_id, write.holding.position))
 
     def put_ceiling(self, ceiling_ms: int) -> None:

@@ -10,7 +10,6 @@ from functools import partial
 from typing import Any
 
 from cluster.base.ids import DriveId, RowKey
-from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.losses import Losses
@@ -35,11 +34,9 @@ from cluster.register.acceptor import (
     MarkChosen,
     WriteRow,
 )
-from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.changes import DropChanges
 from cluster.register.counts import ReadCounts
 from cluster.register.holdings import DriveRole, Holdings
-from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -110,9 +107,7 @@ class Registers:
         }
         self.reference_checks = self.rows.reference_checks
         self._on_layout = on_layout
-        self.layout = LayoutCopy(
-            drive, acceptor, commits, self._follow_layout, self._delete_system_rows
-        )
+        self.layout = LayoutCopy(drive, acceptor, commits, self._follow_layout)
         self.sync_checkpoints = SyncCheckpoints(commits, reads)
         self.scan_cursors = ScanCursors(acceptor, commits, reads, self.rows)
         self.small_shards = SmallShards(reads)
@@ -126,16 +121,6 @@ class Registers:
         self.rows.forget_departed()
         self.rows.unreferenced.note_layout()
         self._on_layout()
-
-    async def _delete_system_rows(self) -> None:
-        """Durably deletes all system registers, which no request may be able to change. Raises DriveError."""
-        while heads := await self._reads.run_scan(
-            lambda index: index.scan_heads(FIRST_ROW, AFTER_SYSTEM, _ROWS_AT_A_TIME)
-        ):
-            for head in heads:
-                self.rows.delete_stored(head)
-            if not await self._commits.committed(self._commits.newest):
-                raise DriveError(self._commits.failed)
 
     @property
     def holdings(self) -> Holdings:

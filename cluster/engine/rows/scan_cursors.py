@@ -20,7 +20,7 @@ _decoder = msgspec.msgpack.Decoder(dict[str, RowKey])
 
 
 class ScanCursors:
-    """The cursors of one drive, by the names of their scans. They are stored from feature level 2 on."""
+    """The cursors of one drive, by the names of their scans."""
 
     def __init__(
         self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead, rows: RegisterRows

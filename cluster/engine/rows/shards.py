@@ -137,10 +137,7 @@ class ShardRows:
     def _put(self, row: ShardRow, corruption: str) -> None:
         batch = self._commits.batch
         batch.shards.append(row)
-        if row.home is None:
-            self._registers.rows.unreferenced.note_stored(row.data_id)
-        else:
-            self._registers.reference_checks.on_staged(row, row.home)
+        self._registers.rows.unreferenced.note_stored(row.data_id)
         batch.heal[row.data_id, row.position] = (row.owner, corruption) if corruption else None
 
     def withdraw(self, row: ShardRow, reason: str) -> None:

@@ -10,7 +10,6 @@ from cluster.base.path_sizes import ROW_SHARD_BYTES, SMALL_SHARD_BYTES
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import IndexReads
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.register.records import Part
 
 _MAX_WAITING = 256  # requests; this bounds the memory of one statement's result
@@ -22,9 +21,8 @@ def row_shard_limit(layout: Layout | None) -> int:
     """Returns the size in bytes up to which a new shard goes into the index, which saves two fsyncs.
 
     A single node keeps the lower limit, because it has no round trip to save, and reads cached files without a thread.
-    Version 1.0 looks for a larger shard only in a file.
     """
-    if layout is None or layout.feature_level < SECOND_LEVEL or len(layout.nodes) == 1:
+    if layout is None or len(layout.nodes) == 1:
         return ROW_SHARD_BYTES
     return min(layout.block, SMALL_SHARD_BYTES)
 

@@ -22,7 +22,6 @@ from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey, data_id_hl
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import HeadRow, IndexReads, unpack_bodies
-from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.engine.rows.drive_clock import DriveClock
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.register.acceptor import Acceptor
@@ -64,7 +63,7 @@ class _Range(NamedTuple):
 
 class _Unreferenced(NamedTuple):
     owner: RowKey
-    set_id: int | None  # unknown only on a drive with several sets
+    set_id: int
 
 
 class UnreferencedShards:
@@ -236,9 +235,8 @@ def _find_unreferenced(
         if head is not None and head.flags & CHOSEN:
             with suppress(msgspec.DecodeError):  # the references of a corrupt row are unknown
                 by_owner[owner] = _without_referenced(by_owner[owner], head, part_rows, index)
-    sets = sets_of_rows(index, holdings, [owner for owner, left in by_owner.items() if left])
     return {
-        data_id: _Unreferenced(owner, sets.get(owner))
+        data_id: _Unreferenced(owner, holdings.first_set)
         for data_id, owner in owners.items()
         if data_id in by_owner[owner]
     }

@@ -22,7 +22,6 @@ from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import is_settled
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.partitions import DriveRef
 from cluster.metadata.register_client import RegisterClient
 from cluster.objects.buckets.deletion import is_bucket_empty
@@ -153,8 +152,7 @@ async def _pages_of(copier: Copier, drives: Sequence[Drive]) -> list[SyncPage | 
         max_bytes=1,
         epoch=copier.epoch,
         fences=True,
-        is_survey=copier.registers.layout().feature_level
-        >= SECOND_LEVEL,  # the drives may have different sets
+        is_survey=True,
     )
     pages = await copier.ask_each([(drive, request) for drive in drives])
     return [page if isinstance(page, SyncPage) else None for page in pages]

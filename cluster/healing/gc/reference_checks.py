@@ -1,8 +1,7 @@
 """Checks whether records still refer to bodies, in the cases where a drive cannot determine this locally.
 
-A drive keeps a reference check for each remote body, whose register is in another set, and for each body to which
-none of its records refers. When a check is due, its node reads the register, and decides whether to keep, collect or
-repair the shard.
+A drive keeps a reference check for each body to which none of its records refers. When a check is due, its node reads
+the register, and decides whether to keep, collect or repair the shard.
 
 A drive removes a body only on the basis of its key's chosen state, never merely because it received a check (I7).
 
@@ -17,10 +16,9 @@ from functools import partial
 import trio
 
 from cluster.base.errors import ClusterError
-from cluster.base.ids import DataId, DriveId, PartitionId, RowKey, data_id_hlc
+from cluster.base.ids import DataId, DriveId, RowKey, data_id_hlc
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
-from cluster.drives.drive import Drive
 from cluster.drives.throttle import Priority, Throttle
 from cluster.engine.hosted_drive import HostedDrive
 from cluster.engine.index.rows import CheckKind
@@ -29,8 +27,6 @@ from cluster.healing.gc.quota_limits import QuotaLimits
 from cluster.healing.references import decide_bodies
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings
-from cluster.healing.version_1_0.check_delivery import CheckDelivery
-from cluster.healing.version_1_0.homeless_bodies import collect_homeless_bodies
 from cluster.metadata.register_client import RegisterClient
 from cluster.objects.sharing.referrers import delete_if_unused, remove_referrer
 from cluster.register.records import SharedBody
@@ -41,13 +37,12 @@ _REFERRERS_AT_ONCE = 8  # of one shared body
 
 
 class ReferenceCheckWorker:
-    """Delivers and runs the reference checks of one node."""
+    """Runs the reference checks of one node."""
 
     def __init__(
         self,
         *,
         registers: RegisterClient,
-        drives_of: Callable[[PartitionId], Sequence[Drive]],
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         runtime: Runtime,
         settings: HealingSettings,
@@ -59,7 +54,6 @@ class ReferenceCheckWorker:
         self._runtime = runtime
         self._settings = settings
         self._throttle = throttle
-        self.delivery = CheckDelivery(registers.layout, drives_of, own, settings)
 
     async def run(self, quota_limits: QuotaLimits) -> None:
         """Runs until cancelled. After each round of checks, it applies the limits to the garbage of the drives."""
@@ -70,7 +64,6 @@ class ReferenceCheckWorker:
 
         await keep_all_running(
             {
-                "deliver reference checks": partial(self._every_period, self.delivery.deliver),
                 "check references": partial(self._every_period, check_and_limit),
                 "release shared bodies": partial(self._every_period, self.release),
             },
@@ -96,8 +89,7 @@ class ReferenceCheckWorker:
         """Runs the due checks, and passes the verdicts to the drives. Returns whether there may be more."""
         bodies, more = await read_due_checks(self._own().values(), CheckKind.OWN)
         await for_each(_by_owner(bodies), self._settings.at_once, self._check_bodies)
-        drives = self._own().values()
-        return await collect_homeless_bodies(self._registers, drives, self._settings) or more
+        return more
 
     async def _check_bodies(self, bodies: Sequence[DueBody]) -> None:
         """Checks bodies that belong to the same key."""
@@ -124,7 +116,9 @@ class ReferenceCheckWorker:
         if all(check.dead or check.owner == check.shared for check in checks):
             return [BodyVerdict.COLLECT] * len(checks)
         if checks[0].home not in self._layout().by_set:
-            return [BodyVerdict.LATER] * len(checks)  # a set of a newer layout than this node has
+            return [BodyVerdict.LATER] * len(
+                checks
+            )  # checks come from other nodes, and may be invalid
         return await decide_bodies(self._registers, checks, self._settings.limits)
 
     # -- checks of shared bodies

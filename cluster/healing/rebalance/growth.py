@@ -58,7 +58,7 @@ class ClusterGrowth:
         while True:
             await trio.sleep(_CHECK_SECONDS)
             layout = self._agreement.current
-            # A move makes new epochs for hours, so from level 2 on only the list of drives counts.
+            # A move makes new epochs for hours, so only the list of drives counts.
             now = (
                 (layout.members, usable_drives(layout))
                 if layout.drives
@@ -93,12 +93,10 @@ class ClusterGrowth:
         reachable = (entry.node for entry in layout.nodes if self._is_routable(entry.node))
         if next(reachable, None) != self._me:
             return
-        # An unused set gets no system registers, so that version 1.0 can still remove it.
-        unused = {p.drive for one in layout.partitions if not one.is_used for p in one.positions}
         down = [
             ref.drive
             for ref in layout.named_drives.values()
-            if ref.drive in unused or self._layout_drives.drive(ref).state not in VOTING
+            if self._layout_drives.drive(ref).state not in VOTING
         ]
         size = find_system_size(layout, down)
         if size is not None:

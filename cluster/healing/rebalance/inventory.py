@@ -105,7 +105,7 @@ class Inventory:
     def entries(self) -> list[DriveEntry]:
         """Returns the drives that are not listed yet, and the listed ones whose size has changed.
 
-        A drive that version 1.0 has begun to empty is listed as retiring.
+        A drive that is not listed yet, but is already giving up a position, is listed as retiring.
         """
         layout = self.layout
         sizes = {key: one.total for key, one in self.usage.items() if one.total}

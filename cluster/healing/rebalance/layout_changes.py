@@ -22,9 +22,7 @@ from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
 from cluster.healing.rebalance.inventory import ask_holdings
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
-from cluster.healing.version_1_0.moves import advance_moves
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
 from cluster.layout.quorum import Quorum
 from cluster.metadata.register_client import RegisterClient
@@ -149,7 +147,6 @@ class LayoutChanger:
     async def step(self) -> None:
         """Advances every change for which this node is responsible, as far as is possible now."""
         layout = self._agreement.current
-        await advance_moves(self._me, self._agreement, self._registers, self._layout_drives)
         with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
             await self._rebuild_all(layout)
         if system_change_leader(layout, self._is_routable) == self._me:
@@ -192,18 +189,17 @@ class LayoutChanger:
         drive = self._layout_drives.drive(rebuilds[0].drive)
         set_id = rebuilds[0].target.set_id
         since = rebuilds[0].since
-        if layout.feature_level >= SECOND_LEVEL:
-            report = await Copier(self._registers, set_id, self._settings).ask(
-                drive, ReadHoldings(epoch=layout.epoch)
-            )
-            if not isinstance(report, HoldingsReport):
-                return []
-            if any(one.target.partition in report.stale for one in rebuilds):
-                return []  # the rows of an earlier stay are not deleted yet (I31)
-            if SYSTEM in report.stale and any(
-                one.target.partition == layout.system_set for one in rebuilds
-            ):
-                return []
+        report = await Copier(self._registers, set_id, self._settings).ask(
+            drive, ReadHoldings(epoch=layout.epoch)
+        )
+        if not isinstance(report, HoldingsReport):
+            return []
+        if any(one.target.partition in report.stale for one in rebuilds):
+            return []  # the rows of an earlier stay are not deleted yet (I31)
+        if SYSTEM in report.stale and any(
+            one.target.partition == layout.system_set for one in rebuilds
+        ):
+            return []
         copied = await self._resume_sync(layout, set_id, drive, rebuilds, since)
         ready = []
         for one in rebuilds:
@@ -264,7 +260,7 @@ class LayoutChanger:
     # -- the system set
 
     async def _change_system_set(self, layout: Layout) -> None:
-        if layout.system_previous and layout.feature_level >= SECOND_LEVEL:
+        if layout.system_previous:
             evidence = await self._ask_floors(layout, (*layout.system_previous, *layout.system))
         else:
             evidence = await self._sync_system_set(layout)
@@ -273,12 +269,8 @@ class LayoutChanger:
 
     async def _sync_system_set(self, layout: Layout) -> Evidence:
         old = layout.system_drives
-        new = layout.system_next
-        if layout.system_previous:
-            old = layout.system_previous
-            new = layout.system
         synced: dict[DriveId, set[DriveId]] = {}
-        for ref in new:
+        for ref in layout.system_next:
             drive = self._layout_drives.drive(ref)
             synced[ref.drive] = await self._sync(SYSTEM, drive, old, layout.system_since)
         return Evidence(

@@ -63,7 +63,7 @@ _decoder = msgspec.msgpack.Decoder(MoveProgress)
 
 
 def progress_document(registers: RegisterClient) -> Document[MoveProgress]:
-    """Returns the document with the last measurement. It exists from feature level 2 on."""
+    """Returns the document with the last measurement."""
     return Document(registers, b"moves", _decoder, MoveProgress())
 
 

@@ -1,4 +1,4 @@
-"""Keeps the partitions spread over the usable drives, from feature level 2 on (ADR 55).
+"""Keeps the partitions spread over the usable drives (ADR 55).
 
 The first reachable node does this. It lists new drives, marks drives as failed and as returned, runs the planner when
 the usable drives have changed, begins and ends the planned moves, and leads a change of the code. The nodes of the new
@@ -38,7 +38,6 @@ from cluster.healing.rebalance.next_steps import (
 from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import DriveEntry
 from cluster.layout.partitions import Code, DriveRef
 from cluster.metadata.register_client import RegisterClient
@@ -116,10 +115,9 @@ class Rebalancer:
         """Runs until cancelled."""
         while True:
             layout = self._agreement.current
-            if layout.feature_level >= SECOND_LEVEL:
-                # Without a quorum, or after another change, the next check tries again.
-                with suppress(ClusterError):
-                    await self._step(layout)
+            # Without a quorum, or after another change, the next check tries again.
+            with suppress(ClusterError):
+                await self._step(layout)
             with trio.move_on_after(_CHECK_SECONDS) as self._idle:
                 if self._agreement.current is layout:
                     await self._agreement.wait_changed()
@@ -132,10 +130,10 @@ class Rebalancer:
 
     @property
     def is_acting(self) -> bool:
-        """Whether the feature level allows moves, and this node is the first that is reachable."""
+        """Whether this node plans the moves, because it is the first that is reachable."""
         layout = self._agreement.current
         first = next((node for node in layout.members if self._is_routable(node)), self._me)
-        return layout.feature_level >= SECOND_LEVEL and first == self._me
+        return first == self._me
 
     @property
     def is_paused(self) -> bool:

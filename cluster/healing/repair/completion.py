@@ -1,7 +1,7 @@
 """Detects when the new drive of a position has all of its shards, and marks the position as complete in the layout.
 
-Most of these shards are referenced by the registers of the position's own partition. The drive copied those rows before
-it began to vote, and added the missing shards to its repair queue. CheckCopier finds the others.
+These shards are referenced by the registers of the position's own partition. The drive copied those rows before
+it began to vote, and added the missing shards to its repair queue.
 
 The previous drive deletes its shards once the position is complete (I32). In a handover it was the only source of rows,
 and it may have a shard without its row, if neither that nor a hint has reached it. So the new drive finally goes
@@ -15,8 +15,6 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeAlias
 
-import msgspec
-
 from cluster.base.errors import ClusterError, QuorumError, StaleBucketError, UnavailableError
 from cluster.base.ids import NO_DATA_ID, DataId, DriveId, PartitionId, data_id_hlc
 from cluster.drives.drive import ANSWERING, SHARD_MISSING, Drive, DriveError
@@ -28,8 +26,6 @@ from cluster.healing.repair.damaged_body import DamagedBody, find_written_off
 from cluster.healing.repair.undecodable import Survey
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
-from cluster.healing.version_1_0.check_copying import CheckCopier
-from cluster.healing.version_1_0.homeless_bodies import is_in_set
 from cluster.layout.document import Layout
 from cluster.layout.partitions import DriveRef, Position, set_of
 from cluster.objects.context import StoreContext
@@ -79,7 +75,7 @@ def _complete(layout: Layout, target: PositionRef, *, seen: Position) -> Positio
 
 
 def _has_lost_ranges(drive: HostedDrive) -> bool:
-    """Returns whether the drive may be unable to tell the set of an entry in its repair queue."""
+    """Returns whether the drive may have lost rows whose shards it has yet to queue."""
     return drive.lost_rows is None or bool(drive.lost_rows.losses().ranges)
 
 
@@ -117,7 +113,6 @@ class Completion:
         self._layout_drives = layout_drives
         self._own = own
         self._settings = settings
-        self._checks = CheckCopier(layout_drives)
         # By (new drive, set, previous drive): the positions whose shards are being compared, each with the epoch in
         # which the drive got it, and the last shard that the new drive has or does not need, or None at the end.
         self._compared: _Cursors = {}
@@ -139,7 +134,6 @@ class Completion:
                     ):
                         steps[target] = partial(_complete, seen=positions[target])
         if is_idle:
-            self._checks.clear()
             self._compared.clear()
             self._salvaged.clear()
         # After a split, the keys that were searched under a partition's id may have been only a part of it.
@@ -164,8 +158,6 @@ class Completion:
         if _has_lost_ranges(drive):
             return []
         left = {target.partition: target for target in positions}
-        if len(layout.by_set) > 1:
-            left = await self._checks.copy(copier, layout, drive, positions)
         if any(one.was_handed_over for one in positions.values()):
             # This is asked twice, because a drive that is still copying shards need not search all hints.
             await self._drop_lacking(copier, drive, left, unnamed)
@@ -237,9 +229,6 @@ class Completion:
         try:
             if target is None or await drive.stat_shard(shard.data_id, target.position) is not None:
                 return True
-            is_uncertain = shard.home is None and len(layout.by_set) > 1
-            if is_uncertain and not await is_in_set(self._registers, copier.set_id, shard.owner):
-                return True
             part = await find_queued_part(self._registers, shard, copier.set_id)
         except StaleBucketError:  # background work gets this only for deleted buckets
             return True
@@ -247,8 +236,7 @@ class Completion:
             return target is not None and await self._leave_behind(copier, layout, target, shard)
         if part is None or await self._is_excused(drive, target, shard):
             return True
-        if shard.home is None:  # on a drive with several sets, the row tells the set of the shard
-            await copier.install_chosen(drive, shard.owner)
+        await copier.install_chosen(drive, shard.owner)
         drive.report_bad_shard(_make_header(shard, part, target), SHARD_MISSING)
         return False
 
@@ -257,8 +245,7 @@ class Completion:
     ) -> bool:
         """Returns whether the record of a shard is lost, and the previous drive will set its file aside as damaged."""
         previous = position_at(layout, target).previous
-        home = copier if shard.home is None else msgspec.structs.replace(copier, set_id=shard.home)
-        if previous is None or not await home.is_record_lost(shard.owner):
+        if previous is None or not await copier.is_record_lost(shard.owner):
             return False
         source = self._layout_drives.drive(previous)
         code = layout.code_of(target.set_id)

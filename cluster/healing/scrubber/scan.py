@@ -220,7 +220,7 @@ class Scrubber:
             self._checkpoint.corruptions += 1
             self._rows.queue_repair(row, ROW_CORRUPT)
         if found:
-            await self._rows.cleanup.look_for_strays([row for row, _ in found])
+            self._rows.cleanup.look_for_strays([row for row, _ in found])
             await self._registers.unreferenced.search_old(after, found[-1][0].data_id)
         await self._yield(sum(row.payload_bytes for row, _ in found if row.body is not None), begun)
         return [row for row, _ in found]

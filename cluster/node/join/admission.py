@@ -15,6 +15,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.drive_lifecycle.start_plan import AssignedNames
 from cluster.layout.document import Layout
 from cluster.layout.encoding import decode_layout
+from cluster.layout.levels import check_upgraded
 from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.secret_history import begin_secret_history
 from cluster.node.join.server import JoinServer
@@ -36,8 +37,10 @@ class Admission(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def layout(self) -> Layout:
-        """The layout that names the node, with or without its drives."""
-        return decode_layout(self.encoded_layout)
+        """The layout that names the node, with or without its drives. Raises FeatureLevelError."""
+        layout = decode_layout(self.encoded_layout)
+        check_upgraded(layout.feature_level)
+        return layout
 
     @property
     def names(self) -> AssignedNames:

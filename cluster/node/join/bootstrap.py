@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from cluster.base.ids import ClusterId, NodeId
 from cluster.erasure.profile import parse_profile
 from cluster.layout.document import Layout
+from cluster.layout.levels import OLDEST_LEVEL, FeatureLevelError
 from cluster.layout.members import NOT_A_MEMBER
 from cluster.node.join.server import BootstrapNode, JoiningNode, JoinPendingError
 from cluster.node.join.tokens import TokenUse, use_for
@@ -59,7 +60,18 @@ class ClusterBootstrap:
         return 1 + len(self._others)
 
     def add(self, joining: JoiningNode) -> None:
-        """Adds a node. Raises TokenError if the token is used up, JoinPendingError if enough nodes have joined."""
+        """Adds a node.
+
+        Raises:
+            FeatureLevelError: Its version is too old.
+            TokenError: The token is used up.
+            JoinPendingError: Enough nodes have joined.
+        """
+        if joining.entry.supported_level < OLDEST_LEVEL:
+            raise FeatureLevelError(
+                f"the new cluster needs feature level {OLDEST_LEVEL}, but storectl {joining.entry.version} "
+                f"supports only level {joining.entry.supported_level}: install the version that the other nodes run"
+            )
         node = joining.entry.node
         address = joining.entry.address
         if node not in self._others:

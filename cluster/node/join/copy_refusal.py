@@ -20,7 +20,7 @@ async def inquire_of_peers(core: Core, transport: PeerTransport) -> None:
     A peer that has missed the original's last commits would accept the copy, and the two may have a quorum. So all are
     asked before any is used. A process that answers at the node's address need not ask.
     """
-    if not core.copies.is_on or len(core.layout.members) < 2:
+    if len(core.layout.members) < 2:
         return
     challenge = core.runtime.rng.getrandbits(63) | 1
     await core.copies.claim(challenge)

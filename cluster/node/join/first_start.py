@@ -17,8 +17,8 @@ from cluster.base.runtime import Runtime
 from cluster.base.version import __version__
 from cluster.drive_lifecycle.spare_record import SpareRecord
 from cluster.layout.document import Layout
-from cluster.layout.encoding import encode_layout
-from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.encoding import decode_layout, encode_layout
+from cluster.layout.levels import SUPPORTED_LEVEL, check_upgraded
 from cluster.layout.members import NodeEntry
 from cluster.node.join.address import listen_for_proof, peer_address
 from cluster.node.join.admission import (
@@ -340,6 +340,7 @@ def _drive_ids(key: bytes, paths: Sequence[DriveLocation]) -> tuple[DriveId, ...
 def _store_membership(
     state: StateDirectory, accepted: JoinAccepted, drives: tuple[DriveId, ...]
 ) -> Admission:
+    check_upgraded(decode_layout(accepted.layout).feature_level)
     write_identity(
         state.path, Authority(accepted.authority, accepted.authority_key), accepted.certificate
     )

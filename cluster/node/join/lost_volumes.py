@@ -22,6 +22,7 @@ from cluster.drive_lifecycle.recorded_paths import list_locations
 from cluster.drive_lifecycle.start_plan import Plan, inspect_directories
 from cluster.layout.document import Layout
 from cluster.layout.encoding import decode_layout
+from cluster.layout.levels import check_upgraded
 from cluster.layout.members import NodeEntry
 from cluster.node.join.address import peer_address
 from cluster.node.join.client import AGAIN_SECONDS, JoiningWaits
@@ -155,7 +156,7 @@ class LostVolumes:
             raise PeerDownError(_NO_MEMBER)
         replies = _newest_first(answers)
         if not replies or me in decode_layout(replies[0].layout).members:
-            return None  # the cluster is being formed or runs version 1.2, or has admitted this node already
+            return None  # the cluster is being formed, or has admitted this node already
         return await self._choose_predecessor(replies[0])
 
     async def remember_member(self, refusal: SuccessionRefusedError) -> None:
@@ -189,6 +190,7 @@ class LostVolumes:
         """Returns the member whose place this node may take, if any. Raises SuccessionRefusedError."""
         config = self._config
         layout = decode_layout(reply.layout)
+        check_upgraded(layout.feature_level)  # before the cluster lists this node as a member
         locations = expand_drives(config.drives)
         node = EmptyNode(
             name=config.node_name,

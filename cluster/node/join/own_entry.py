@@ -12,7 +12,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.version import __version__
 from cluster.drive_lifecycle.mount_depths import MountDepths
 from cluster.layout.document import Layout
-from cluster.layout.levels import FOURTH_LEVEL, SECOND_LEVEL, SUPPORTED_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.core import Core
 from cluster.topology.changes.members import change_node, reverse_succession
 
@@ -38,15 +38,12 @@ async def keep_own_entry(
     returns the value that Layout.revoked_secrets must have.
     """
     fields |= {"version": __version__, "supported_level": SUPPORTED_LEVEL}
-    placement = {} if zone is None else {"zone": zone}
+    if zone is not None:
+        fields["zone"] = zone
     pause = _FIRST_RETRY_SECONDS
     while True:
         await _reverse_succession(core)
-        if await _update(
-            core,
-            fields | _level_2_fields(core, **placement) | _level_4_fields(core, mounts),
-            list_revoked,
-        ):
+        if await _update(core, fields | _changing_fields(core, mounts), list_revoked):
             recorded.set()
             pause = _POLL_SECONDS
         await trio.sleep(pause)
@@ -56,21 +53,16 @@ async def keep_own_entry(
 async def record_maintenance(core: Core) -> None:
     """Writes into the layout at once whether this node is in maintenance, because it may be stopped next."""
     with trio.move_on_after(_RECORD_SECONDS):
-        await _update(core, _level_2_fields(core), _KEEP_REVOKED)
+        await _update(core, {"in_maintenance": core.maintenance.is_on}, _KEEP_REVOKED)
 
 
-def _level_2_fields(core: Core, **fields: object) -> dict[str, object]:
-    if core.layout.feature_level < SECOND_LEVEL:
-        return {}
-    return fields | {"in_maintenance": core.maintenance.is_on}
-
-
-def _level_4_fields(core: Core, mounts: MountDepths) -> dict[str, object]:
-    """A node that turns out to run beside its successor is not replaced."""
+def _changing_fields(core: Core, mounts: MountDepths) -> dict[str, object]:
+    """Returns the fields that may change while the node runs. One that runs beside its successor is not replaced."""
     layout = core.layout
-    if layout.feature_level < FOURTH_LEVEL:
-        return {}
-    fields: dict[str, object] = {"mounts": tuple(sorted(mounts.items()))}
+    fields: dict[str, object] = {
+        "in_maintenance": core.maintenance.is_on,
+        "mounts": tuple(sorted(mounts.items())),
+    }
     successor = layout.successors.get(core.me)
     if successor is not None and core.addresses.address_of(successor) != core.addresses.own:
         fields["successor"] = None

@@ -71,7 +71,7 @@ class PeerWatermarks:
 
     async def _store(self, core: Core) -> None:
         content = _collect(core)
-        if (content == self._stored and not self._problem) or not core.copies.is_on:
+        if content == self._stored and not self._problem:
             return
         self._stored = content
         problem = "its disk does not answer"

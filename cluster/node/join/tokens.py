@@ -50,7 +50,7 @@ class TokenUse(msgspec.Struct, frozen=True, array_like=True):
     token_id: bytes
     expires_ms: int
     keys: tuple[bytes, ...]  # key fingerprints, since an attacker could match a 32-bit node id
-    maker: str = ""  # the token of a session with which it ends; needs feature level 3
+    maker: str = ""  # the token of a session with which it ends
 
 
 def sign_token(token: Token, master_key: bytes, salt: bytes) -> Token:

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, NotShareableError, PreconditionError
 from cluster.base.meters import CounterMeter
-from cluster.layout.version_1_0 import home_set
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import BodySummary, Bucket, Digest, PutRequest
@@ -32,7 +31,6 @@ from cluster.objects.sharing.spaces import find_spaces
 from cluster.objects.write.moved_shards import revise_parts
 from cluster.objects.write.refused import give_up_body, give_up_if_unreferenced
 from cluster.objects.write.sharded_put import note_commit, store_shards
-from cluster.register.keys import bucket_of
 from cluster.register.mutations import HeadIs
 from cluster.register.records import Part, SharedBody, Version
 from cluster.register.shared import BodyStatus, body_row, index_row, space_of
@@ -180,7 +178,7 @@ class DeduplicatedBody:
         sharing = self._bucket.sharing
         assert sharing is not None
         row = index_row(self._space, sha256)
-        return space_ref(row, home_set(bucket_of(row), sha256, sharing.index_sets))
+        return space_ref(row, sharing.index_sets[0])
 
 
 def _with_sha256(request: PutRequest) -> tuple[PutRequest, _Sha256]:

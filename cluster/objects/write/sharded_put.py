@@ -26,7 +26,6 @@ from cluster.erasure.geometry import block_bytes
 from cluster.erasure.rotation import rotate_codec
 from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
 from cluster.layout.document import Layout
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.layout.partitions import Code
 from cluster.metadata.register_client import RegisterRef
 from cluster.objects.admission import Ticket
@@ -181,7 +180,7 @@ def _choose_codec(layout: Layout, target: Target, upload: _Upload, size: int | N
     A body of one stripe is not rotated, because its shards are read together with its record (ADR 75).
     """
     is_small = size is not None and size <= target.k * layout.block
-    if is_small or target.k == target.code.n or layout.feature_level < THIRD_LEVEL:
+    if is_small or target.k == target.code.n:
         return layout.codec
     key = object_key(owner_row(upload.ref.row))
     return rotate_codec(layout.codec, key, upload.number, target.code.n)

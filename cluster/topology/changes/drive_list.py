@@ -1,4 +1,4 @@
-"""Layout changes of the list of drives, over which the planner places the partitions (feature level 2)."""
+"""Layout changes of the list of drives, over which the planner places the partitions."""
 
 from collections.abc import Collection, Iterable
 from functools import partial

@@ -94,8 +94,7 @@ def plan_recovery(
         epoch=epoch,
         # The lost nodes may have started to use a set without the survivors' knowledge.
         partitions=tuple(
-            replace(_force_partition(layout, one, survivors, recovery, stalled), is_used=True)
-            for one in layout.partitions
+            _force_partition(layout, one, survivors, recovery, stalled) for one in layout.partitions
         ),
         recovery=recovery,
     )

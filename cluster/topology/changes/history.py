@@ -7,15 +7,13 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.layout.document import Layout, LayoutChange, describe_partition
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.names import node_names
 from cluster.layout.partitions import SYSTEM, Partition, Position
 from cluster.layout.validation import MAX_HISTORY
-from cluster.topology.changes.positions import PositionRef
 
 _MAX_TEXT = 500
-_NAMED = 6  # drives or positions; more are only counted
+_NAMED = 6  # drives; more are only counted
 
 
 class LayoutAdopted(msgspec.Struct, frozen=True):
@@ -169,36 +167,17 @@ def _count(count: int, noun: str) -> str:
 
 
 def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
-    if fresh := [str(set_id) for set_id in new.by_set if set_id not in old.by_set]:
-        yield f"set {', '.join(fresh)} was formed"
     if new.masks != old.masks:
         yield f"the data was split into {len(new.partitions)} partitions"
-    changes: list[tuple[PositionRef, Position, Position]] = []
-    for set_id, former in old.by_set.items():
-        partitions = new.by_set.get(set_id, ())
-        if not partitions:
-            yield f"set {set_id} was removed"
-        for one in partitions:
-            pairs = enumerate(
-                zip(former[one.index % len(former)].positions, one.positions, strict=False)
-            )
-            changes += [
-                (PositionRef(one.id, at), before, now)
-                for at, (before, now) in pairs
-                if now != before
-            ]
     names = node_names(new.nodes)
-    texts = [
-        (at, _describe_position(before, now, names.get(now.node, str(now.node))))
-        for at, before, now in changes
-    ]
-    if len(texts) <= _NAMED and new.feature_level < SECOND_LEVEL:
-        yield from (f"{at} {text}" for at, text in texts)
-    else:
-        yield from (
-            f"{_count(count, 'partition replica')} {text}"
-            for text, count in Counter(text for _, text in texts).items()
-        )
+    changes = Counter[str]()
+    for partition in new.partitions:
+        former = old.partitions[partition.index % len(old.partitions)]
+        for before, now in zip(former.positions, partition.positions, strict=False):
+            if now != before:
+                changes[_describe_position(before, now, names.get(now.node, str(now.node)))] += 1
+    for text, count in changes.items():
+        yield f"{_count(count, 'partition replica')} {text}"
 
 
 def _describe_position(old: Position, new: Position, node: str) -> str:

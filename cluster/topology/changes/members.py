@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.layout.document import Layout
-from cluster.layout.levels import FOURTH_LEVEL, THIRD_LEVEL, FeatureLevelError, require_level
+from cluster.layout.levels import FeatureLevelError
 from cluster.layout.members import EXCLUDED, REMOVED, NodeEntry
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
@@ -57,7 +57,7 @@ def add_node(layout: Layout, node: NodeEntry) -> Layout:
         raise DriveInUseError(REMOVED if node.node in layout.revoked else EXCLUDED)
     if any(node.node == known.node for known in layout.nodes):
         raise DriveInUseError(f"node {node.node} is a member already: remove it first")
-    return next_epoch(layout, nodes=(*layout.nodes, node.at_level(layout.feature_level)))
+    return next_epoch(layout, nodes=(*layout.nodes, node))
 
 
 def add_successor(layout: Layout, node: NodeEntry, predecessor: NodeId) -> Layout:
@@ -65,7 +65,6 @@ def add_successor(layout: Layout, node: NodeEntry, predecessor: NodeId) -> Layou
 
     Raises as `add_node` does, or NotInLayoutError if the predecessor is unknown.
     """
-    require_level(layout.feature_level, FOURTH_LEVEL, "taking the place of a node")
     added = add_node(layout, replace(node, mounts=_find_entry(layout, predecessor).mounts))
     nodes = (
         replace(entry, successor=node.node)
@@ -100,11 +99,7 @@ def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
     before = _find_entry(layout, node)
     former = layout.former_authorities
     changed = replace(before, **fields)
-    if layout.feature_level >= THIRD_LEVEL and before.authority not in {
-        b"",
-        changed.authority,
-        *former,
-    }:
+    if before.authority not in {b"", changed.authority, *former}:
         former += (before.authority,)
     nodes = tuple(changed if known.node == node else known for known in layout.nodes)
     return next_epoch(layout, nodes=nodes, former_authorities=former)

@@ -1,6 +1,6 @@
 """Layout changes that give a position to another drive.
 
-This is the way to replace a dead drive. At feature level 1 it also moves a position; at level 2 that is a handover.
+This is the way to replace a dead drive. The position of a working drive moves by a handover instead.
 
 A drive that takes over a position goes through three layouts:
 
@@ -32,7 +32,6 @@ from msgspec.structs import replace
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId, PartitionId
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.names import name_of
 from cluster.layout.partitions import DriveRef, Partition, Position, set_of
 from cluster.layout.quorum import Quorum
@@ -81,7 +80,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     synced: Mapping[DriveId, Collection[DriveId]] = msgspec.field(default_factory=dict)
     # Drives that will never respond again, because their nodes have removed them.
     gone: Collection[DriveId] = ()
-    # Level 2: the bound on its promises that each drive has reported in the epoch that `epochs` has for it.
+    # The bound on its promises that each drive has reported in the epoch that `epochs` has for it.
     floors: Mapping[DriveId, int] = msgspec.field(default_factory=dict)
 
     def holds(self, drive: DriveId, epoch: int) -> bool:
@@ -145,10 +144,7 @@ def _check_replacement(
     layout: Layout, target: PositionRef, new: DriveRef, *, accept_data_loss: bool, force: bool
 ) -> None:
     others = _others(layout, target)
-    if layout.feature_level < SECOND_LEVEL:
-        if new != position_at(layout, target).learner:
-            refuse_used(layout, new)
-    elif new != find_fallback(position_at(layout, target)):
+    if new != find_fallback(position_at(layout, target)):
         refuse_member(layout, target, new)
     elif not position_at(layout, target).voting:
         _require_other_voters(layout, target)
@@ -318,7 +314,7 @@ def placed_drives(layout: Layout) -> set[DriveId]:
 
 
 def find_positions(layout: Layout, drive: DriveId) -> list[PositionRef]:
-    """Returns the positions that a drive holds. At feature level 1, there is at most one."""
+    """Returns the positions that a drive holds."""
     places = layout.positions_of(drive)
     return [PositionRef(one.id, at) for one, at in places if one.positions[at].drive == drive]
 
@@ -355,14 +351,6 @@ def require_voters(remain: int, needed: int, instead: str) -> None:
         raise TooFewRemainError(
             f"{remain} voting drives would remain for some objects, and {needed} must: {instead}"
         )
-
-
-def refuse_used(layout: Layout, new: DriveRef) -> None:
-    """Raises LayoutRefusedError if the drive is already in the layout, or its node is not a member."""
-    if layout.nodes and all(new.node != node.node for node in layout.nodes):
-        raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
-    if any(ref.drive == new.drive for ref in layout.all_drives()):
-        raise DriveInUseError(f"drive {new.drive.hex()} is already in the layout: use an empty one")
 
 
 def refuse_member(layout: Layout, target: PositionRef, new: DriveRef) -> None:
@@ -409,12 +397,8 @@ def _require_spread(layout: Layout, target: PositionRef, new: DriveRef, *, force
 
 def holds_system_registers(layout: Layout, target: PositionRef) -> bool:
     """Returns whether the position must keep its drive until the system set has changed."""
-    old = position_at(layout, target)
-    system = (*layout.system, *layout.system_next, *layout.system_previous)
     changing = bool(layout.system_next or layout.system_previous)
-    # From level 2 on, a drive can hold the system registers without holding a position.
-    is_tied = old.ref in system and layout.feature_level < SECOND_LEVEL
-    return is_tied or (changing and target.partition == layout.system_set)
+    return changing and target.partition == layout.system_set
 
 
 def change_positions(layout: Layout, steps: Mapping[PositionRef, PositionStep]) -> Layout:

@@ -7,7 +7,6 @@ from collections.abc import Collection, Set as AbstractSet
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import Layout, describe_partition
-from cluster.layout.levels import THIRD_LEVEL, require_level
 from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
 from cluster.topology.changes.positions import next_epoch
@@ -33,11 +32,9 @@ def revoke_nodes(
     The drives in `down` are out of service. `force` accepts that too few shards remain.
 
     Raises:
-        FeatureLevelError: The feature level is too low.
         WrongStepError: None of the nodes is a member.
         StillInUseError: The other drives would have no quorum or too few shards, or could not end a rebuild.
     """
-    require_level(layout.feature_level, THIRD_LEVEL, "revoking a node")
     revoked = [node for node in layout.members if node in nodes]
     if not revoked and set(nodes).intersection(layout.given_up_nodes):
         raise WrongStepError(

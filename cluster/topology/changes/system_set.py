@@ -16,7 +16,7 @@ small that a single drive matters.
 
 A proposal that was prepared by O alone and accepted by a minority must not outrank a value that N alone later chooses
 at a lower ballot. Before O leaves, every drive of N therefore raises its floor to the ceilings of Qw of O, as the
-replacement of a drive does. From feature level 2, the layout carries that floor (cluster.topology.changes.floors).
+replacement of a drive does. The layout carries that floor (cluster.topology.changes.floors).
 """
 
 from collections import Counter
@@ -26,10 +26,9 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
 from cluster.layout.document import Layout
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.layout.partitions import SYSTEM, DriveRef
 from cluster.layout.quorum import Quorum
-from cluster.layout.validation import system_sizes
+from cluster.layout.validation import SYSTEM_SIZES
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.floors import find_floor
 from cluster.topology.changes.positions import Evidence, next_epoch
@@ -41,7 +40,6 @@ from cluster.topology.changes.refusals import (
     NotSyncedError,
     WrongStepError,
 )
-from cluster.topology.changes.version_1_0 import require_ceilings, with_used_sets
 
 
 def choose_system_drives(
@@ -52,7 +50,7 @@ def choose_system_drives(
     Raises:
         NotInLayoutError: The size is not allowed, or too few drives are eligible.
     """
-    if size not in system_sizes(layout):
+    if size not in SYSTEM_SIZES:
         raise NotInLayoutError(f"the configuration cannot be on {size} drives: choose 1, 3, 5 or 7")
     present = layout.system_drives
     draining = {node.node for node in layout.nodes if node.state == "draining"}
@@ -104,13 +102,11 @@ def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId]
     if set(new) == set(layout.system_drives) and not layout.system_forced:
         raise WrongStepError("the configuration is already on these drives: there is nothing to do")
     epoch = layout.epoch + 1
-    hosts = [one.set_id for one in layout.partitions if any(p.ref in new for p in one.positions)]
-    sets = with_used_sets(layout, hosts)
-    return replace(layout, epoch=epoch, partitions=sets, system_next=new, system_since=epoch)
+    return replace(layout, epoch=epoch, system_next=new, system_since=epoch)
 
 
 def list_system_drives(layout: Layout) -> Layout:
-    """Separates the system set from the partition whose drives it has, so that either can change alone (level 2).
+    """Separates the system set from the partition whose drives it has, so that either can change alone.
 
     The voters and the quorums stay the same, so this takes one epoch. The partition must have at most 11 drives.
     """
@@ -187,7 +183,7 @@ def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
     """Returns epoch e+3, in which only the new drives are used.
 
     Raises:
-        NotSyncedError: A new drive has not copied the ceilings of enough old drives.
+        NotSyncedError: Too few old drives have reported a bound on their promises.
         NotAdoptedError: Too few old drives have adopted epoch e+2.
         WrongStepError: The layout is not at epoch e+2 of a change.
     """
@@ -196,18 +192,13 @@ def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
             "reads do not use the new system drives yet: begin the change, and switch first"
         )
     _require_epoch(layout.system_previous, layout.system_since, evidence)
-    floor_ms = layout.floor_ms
-    if layout.feature_level < SECOND_LEVEL:
-        require_ceilings(layout, evidence)
-    else:
-        floors = {
-            drive: floor
-            for drive, floor in evidence.floors.items()
-            if evidence.holds(drive, layout.system_since)
-        }
-        floor_ms = max(
-            floor_ms, find_floor(layout.system_previous, layout.system, floors, evidence.gone)
-        )
+    floors = {
+        drive: floor
+        for drive, floor in evidence.floors.items()
+        if evidence.holds(drive, layout.system_since)
+    }
+    inherited_ms = find_floor(layout.system_previous, layout.system, floors, evidence.gone)
+    floor_ms = max(layout.floor_ms, inherited_ms)
     return replace(
         layout, epoch=layout.epoch + 1, system_previous=(), system_since=0, floor_ms=floor_ms
     )

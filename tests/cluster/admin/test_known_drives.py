@@ -5,7 +5,6 @@ import pytest
 from cluster.admin.known_drives import (
     KnownDrive,
     find_known_drive,
-    most_used,
 )
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
@@ -55,11 +54,6 @@ def test_an_id_may_be_shortened_as_long_as_it_names_one_drive():
     for text in ("000", "ffff", "/mnt/nowhere"):
         with pytest.raises(NotFoundError, match="drive list"):
             find_known_drive(DRIVES, text, ME)
-
-
-def test_a_replacement_is_measured_against_the_fullest_drive_of_the_set():
-    assert most_used(DRIVES, 0) == 95
-    assert most_used(DRIVES, 1) == 0
 
 
 def test_a_file_system_that_drives_share_counts_once():

@@ -26,19 +26,6 @@ async def logged(events, kind):
     return found
 
 
-async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch):
-    sizes = {"d1": 100 * GIB, "d2": 95 * GIB, "d3": 100 * GIB, "d4": 40 * GIB}
-    monkeypatch.setattr(FileOps, "free_bytes", lambda _, path: (sizes[path.name], 20 * GIB))
-    async with Machine(tmp_path, drives=2).running() as machine:
-        for number in (3, 4):
-            machine.directory(number).mkdir()
-            await machine.tell("/drive/add", directory=str(machine.directory(number)))
-        await machine.add_set()
-        warnings = (await machine.ask("/cluster/status"))["warnings"]
-        (warning,) = [line for line in warnings if "unequal" in line]
-        assert f"{machine.directory(4)} has 40% of the size" in warning
-
-
 async def test_a_store_without_free_inodes_is_reported(tmp_path, monkeypatch, events):
     async with Machine(tmp_path, drives=1).running() as machine:
         monkeypatch.setattr(FileOps, "free_inodes", lambda *_: (2000, 0))
@@ -47,3 +34,12 @@ async def test_a_store_without_free_inodes_is_reported(tmp_path, monkeypatch, ev
         (event,) = await logged(events, DriveSpaceChanged)
         assert "inodes" in event.reason
         assert event.reason in status["warnings"]
+
+
+async def test_unequal_drives_are_reported(tmp_path, monkeypatch):
+    sizes = {"d1": 100 * GIB, "d2": 95 * GIB, "d3": 100 * GIB, "d4": 40 * GIB}
+    monkeypatch.setattr(FileOps, "free_bytes", lambda _, path: (sizes[path.name], 20 * GIB))
+    async with Machine(tmp_path, drives=4).running() as machine:
+        warnings = (await machine.ask("/cluster/status"))["warnings"]
+        (warning,) = [line for line in warnings if "unequal" in line]
+        assert f"{machine.directory(4)} has 40% of the size" in warning

@@ -10,7 +10,7 @@ DAY = 25 * 3600
 
 def make_worker(w):
     return ReferenceCheckWorker(
-        registers=w.registers, drives_of=lambda _: w.drives, own=lambda: {d.drive_id: d for d in w.drives},
+        registers=w.registers, own=lambda: {d.drive_id: d for d in w.drives},
         runtime=w.runtime, settings=w.copier.settings,
         throttle=BackgroundSwitch().throttle(),
     )  # fmt: skip

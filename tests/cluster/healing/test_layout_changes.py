@@ -12,8 +12,6 @@ from cluster.topology.agreement import LAYOUT_DOCUMENT
 from cluster.topology.changes.positions import (
     PositionRef,
     begin_replacement,
-    find_positions,
-    position_at,
 )
 from cluster.topology.changes.system_set import begin_system_change
 from tests.cluster.healing.changing_world import world
@@ -85,22 +83,3 @@ async def test_a_system_set_grows_to_its_target_size_and_loses_no_promise(autoju
         for one in w.layout.system:
             assert one == old or w.control(one).gc_floor.hlc >= promised
         assert (await w.registers.read_document(LAYOUT_DOCUMENT))[0] == encode_layout(w.layout)
-
-
-async def test_a_dead_drive_with_system_registers_is_replaced_by_one_change(autojump_clock):
-    async with world() as w:
-        await w.change(lambda layout: begin_system_change(layout, 3))
-        for _ in range(2):
-            await w.layout_changer.step()
-        old, new = w.layout.system[1], drive_ref(1, 9)
-        (place,) = find_positions(w.layout, old.drive)
-        del w.drives[old.drive]  # its node has removed it
-        await w.change(lambda layout: begin_replacement(layout, place, new))
-        assert position_at(w.layout, place).learner == new
-        for _ in range(8):
-            await w.layout_changer.step()
-        assert old not in w.layout.system_drives
-        assert (position_at(w.layout, place).ref, position_at(w.layout, place).voting) == (
-            new,
-            True,
-        )

@@ -12,7 +12,6 @@ from cluster.healing.rebalance.next_steps import find_movable, plan_wave
 from cluster.healing.rebalance.progress import MoveProgress, measure_moves
 from cluster.healing.rebalance.removal import find_shortage, would_shrink
 from cluster.healing.settings import HealingSettings
-from cluster.healing.version_1_0.moves import leave_system_set
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import DriveEntry
 from cluster.register.anti_entropy import HoldingsReport
@@ -20,7 +19,6 @@ from cluster.topology.changes.positions import change_positions, list_moving
 from cluster.topology.changes.system_set import list_system_drives
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planning import disks_of, key_spaces, with_plan
-from cluster.topology.tolerance import tolerates
 from tests.support.topology.inventories import FIRST, MINUTE, NEW, TB, inventory
 from tests.support.topology.layouts import drive_ref, make_layout
 
@@ -173,10 +171,3 @@ def test_a_small_third_machine_waits_for_the_operator(size, used, is_held):
     nodes = tuple(replace(one, machine="a") if one.node <= 2 else one for one in layout.nodes)
     third = DriveEntry(NEW.drive, NEW.node, round(size * TB))
     assert would_shrink(inventory(replace(layout, nodes=nodes), used=used), [third]) == is_held
-
-
-def test_a_wide_code_keeps_its_tolerance_when_the_system_registers_leave_a_drive():
-    layout = make_layout(1, 13, 8, 4)
-    entries = tuple(DriveEntry(drive_ref(1, n).drive, NodeId(1), TB) for n in range(13))
-    layout = replace(layout, feature_level=SUPPORTED_LEVEL, drives=entries)
-    assert tolerates(leave_system_set(layout, {FIRST.drive})).drives == 4

@@ -1,19 +1,12 @@
 """Shards are collected when no state refers to them or ever will, and no others."""
 
-import pytest
 import trio
 
-from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import OutcomeUnknownError
 from cluster.engine.index.rows import CheckKind
-from cluster.healing.version_1_0.homeless_bodies import find_garbage
 from cluster.metadata.register_client import RegisterClient
-from cluster.register.messages import Accept, Nack, Prepare
 from cluster.register.records import encode_parts
 from tests.cluster.healing.reference_checks import DAY, run, shard_positions
-from tests.support.drives.memory.drive import MemoryDrive
 from tests.support.healing.world import world
-from tests.support.sim.mutants import replaced
 
 
 async def test_a_staged_but_uncommitted_body_is_removed_after_a_day(autojump_clock):
@@ -85,52 +78,3 @@ async def test_a_register_is_read_once_for_all_of_its_bodies(autojump_clock, mon
         await run(w)
         assert reads == [w.ref().row]
         assert not await w.drives[0].reference_checks.due(CheckKind.OWN)
-
-
-async def is_homeless_garbage(w, part):
-    return bool(await find_garbage(w.registers, w.ref().row, [part.data_id], w.copier.settings))
-
-
-async def test_a_body_without_a_home_set_is_garbage_once_all_drives_refuse_its_commit(
-    autojump_clock,
-):
-    async with world() as w:
-        part = await w.stage()
-        assert not await is_homeless_garbage(w, part)
-        late = Prepare(row=w.ref().row, ballot=w.clock.tick(), epoch=1, bucket_epoch=1)
-        await trio.sleep(DAY)
-        assert await is_homeless_garbage(w, part)
-        for position in range(4):
-            assert isinstance(await w.ask(position, late), Nack)
-            assert (await w.held(position)).register.ballot == BALLOT_ZERO
-
-
-async def test_a_body_without_a_home_set_stays_while_a_drive_is_silent_or_has_its_record(
-    autojump_clock,
-):
-    async with world() as w:
-        part, submit = await w.stage(), MemoryDrive.submit
-
-        def lose_accepts(drive, request, reply):
-            if drive is w.drives[3] or not isinstance(request, Accept):
-                submit(drive, request, reply)
-
-        with (
-            replaced(MemoryDrive, "submit", lambda _: lose_accepts),
-            pytest.raises(OutcomeUnknownError),
-        ):
-            await w.put(parts=(part,))
-        assert (await w.held(3)).register.state.versions
-        await trio.sleep(DAY)
-        with w.hung(3):
-            assert not await is_homeless_garbage(w, part)
-        assert not await is_homeless_garbage(w, part)
-
-
-async def test_the_record_decides_about_a_body_without_a_home_set_if_its_key_exists(autojump_clock):
-    async with world() as w:
-        orphan, kept = await w.stage(), await w.stage()
-        await w.put(parts=(kept,))
-        await trio.sleep(DAY)
-        assert await is_homeless_garbage(w, orphan)
-        assert not await is_homeless_garbage(w, kept)

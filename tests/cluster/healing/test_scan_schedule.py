@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from cluster.healing.anti_entropy.scan import AntiEntropyScan
 from cluster.healing.anti_entropy.schedule import ScanSchedule
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from tests.support.healing.world import world
 
 DAY, PAGE = 86_400.0, 0.01
@@ -56,10 +55,9 @@ async def test_a_fault_speeds_up_the_scan(autojump_clock, trouble):
         )
 
 
-@pytest.mark.parametrize(("level", "next_key"), [(FIRST_LEVEL, b"0"), (SECOND_LEVEL, b"2")])
-async def test_the_scan_resumes_after_a_restart(autojump_clock, level, next_key):
+async def test_the_scan_resumes_after_a_restart(autojump_clock):
     async with world(rows=2) as w:
-        await w.adopt(replace(w.layout, epoch=2, feature_level=level))
+        await w.adopt(replace(w.layout, epoch=2))
         with w.hung(3):
             for number in range(6):
                 await w.put(b"%d" % number)
@@ -73,7 +71,7 @@ async def test_the_scan_resumes_after_a_restart(autojump_clock, level, next_key)
         await AntiEntropyScan(bytes(16), 60.0, lambda: 0).step(
             w.copier, w.drives[0], w.layout, 10**6, {0}
         )
-        assert (await w.copier.missing_rows(w.drives[3], 9)).rows[0].row == w.ref(next_key).row
+        assert (await w.copier.missing_rows(w.drives[3], 9)).rows[0].row == w.ref(b"2").row
 
 
 @pytest.mark.parametrize("reason", ["window", "write", "deletion", "outage"])
@@ -89,7 +87,7 @@ async def test_outside_the_scrub_window_an_idle_drive_is_scanned_only_for_a_reas
         return len(cursors) - 1
 
     async with world(rows=2) as w:
-        await w.adopt(replace(w.layout, epoch=2, feature_level=SECOND_LEVEL))
+        await w.adopt(replace(w.layout, epoch=2))
         for number in range(9):
             await w.put(b"%d" % number)
         outages = []

@@ -17,10 +17,8 @@ from cluster.topology.changes.system_set import (
     finish_system_change,
     switch_system_set,
 )
-from cluster.topology.changes.version_1_0 import switch_move
 from cluster.topology.tolerance import tolerates
 from tests.support.topology.layouts import activate, complete_data, drive_ref, make_layout
-from tests.support.version_1 import begin_move, cancel_move
 
 
 @cache
@@ -59,6 +57,7 @@ class Willing:
         self.evidence = Evidence(
             epochs=dict.fromkeys(everybody, layout.epoch),
             synced=dict.fromkeys(everybody, everybody),
+            floors=dict.fromkeys(everybody, 1),
         )
 
 
@@ -72,9 +71,6 @@ def attempts(layout, numbers):
                 "replace",
                 partial(begin_replacement, layout, place, new, accept_data_loss=True, force=True),
             )
-            yield "move", partial(begin_move, layout, place, new, force=True)
-        yield "switch", partial(switch_move, layout, place)
-        yield "cancel", partial(cancel_move, layout, place)
         yield "activate", partial(activate, layout, place, evidence)
         yield "complete", partial(complete_data, layout, place)
     for size in (1, 2, 3, 5):

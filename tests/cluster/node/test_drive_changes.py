@@ -189,8 +189,9 @@ async def test_new_directories_wait_as_spares_until_they_get_a_position(machine)
             status, content = await machine.call("POST", "/drive/add", directory=directory)
             assert (status, why in content["error"]) == (400, True)
         second = await machine.tell("/drive/add", directory=str(machine.directory(4)))
-        await machine.add_set()
-        assert (await machine.row(second["drive"]))["set"] == 1
+        await machine.tell("/layout/apply")
+        await machine.wait_for_vote(first["drive"])
+        await machine.wait_for_vote(second["drive"])
     async with machine.running():
         assert {row["state"] for row in await machine.ask("/drives")} == {"active"}
 

@@ -7,12 +7,10 @@ import pytest
 from cluster.engine.local.shards.files import shard_path
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.rotation import rotate_codec, split_codec
-from cluster.layout.levels import SECOND_LEVEL
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.shards import OfflineShards
 from tests.cluster.objects.page_cache import MI, forget_pages, open_cached
 from tests.cluster.objects.rebuilding import lose_and_rebuild
-from tests.support.objects import local_store
 from tests.support.objects.local_store import noise, put_request, read_all
 
 
@@ -93,11 +91,7 @@ async def test_a_body_with_fewer_data_shards_is_rotated_too(tmp_path):
         assert await read_all(cached.local.store, cached.bucket, key_with(4)) == data
 
 
-@pytest.mark.parametrize(("level", "size"), [(SECOND_LEVEL, MI), (SECOND_LEVEL + 1, MI // 4)])
-async def test_nothing_is_rotated_below_level_3_or_for_one_stripe(
-    tmp_path, monkeypatch, level, size
-):
-    monkeypatch.setattr(local_store, "SUPPORTED_LEVEL", level)
+async def test_a_body_of_one_stripe_is_not_rotated(tmp_path):
     async with open_cached(tmp_path) as cached:
-        _, part, _ = await put(cached, key_with(2), noise(size))
+        _, part, _ = await put(cached, key_with(2), noise(MI // 4))
         assert part.codec == CODEC

@@ -16,7 +16,8 @@ from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import digest_root, stripe_digest
 from cluster.layout.document import Layout
 from cluster.layout.encoding import encode_layout
-from cluster.layout.partitions import DriveRef, Partition, Position
+from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
 from cluster.objects.buckets.records import BucketRecord
 from cluster.objects.tier_format import Frames, copy_name
 from cluster.offline.drives import OfflineDrive, OfflineDrives
@@ -36,6 +37,7 @@ from cluster.register.records import (
 )
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.objects.metadata import ObjectMeta, encode
+from tests.support.topology.layouts import one_set
 
 BUCKET, HOME, OTHER_SET, REPLACED = b"b" * 16, (0, 1, 2), (3, 4, 5), 6
 
@@ -58,7 +60,18 @@ class Drives:
             Partition(set_id, tuple(Position(drive_id(number), 1) for number in numbers))
             for set_id, numbers in enumerate((HOME, OTHER_SET))
         )
-        self.layout = Layout(1, bytes(16), (), sets, 0, 2, 1, CODEC)
+        self.layout = Layout(
+            1,
+            bytes(16),
+            (),
+            sets,
+            0,
+            2,
+            1,
+            CODEC,
+            feature_level=SUPPORTED_LEVEL,
+            formed_level=SUPPORTED_LEVEL,
+        )
         record = msgspec.msgpack.encode(BucketRecord(BUCKET, 1, False, (0,), 0, "root", b""))
         self.write(HOME, system_row(b"bucket/data"), 1, record)
 
@@ -160,6 +173,9 @@ def test_rows_of_a_bucket_that_a_read_quorum_does_not_know_are_left_out(drives):
 
 
 def test_without_the_system_set_undeleted_buckets_are_named_by_their_ids(drives):
+    system = drives.layout.system_drives
+    objects = one_set((drive_id(number), 1) for number in OTHER_SET)
+    drives.layout = replace(drives.layout, partitions=objects, system_set=SYSTEM, system=system)
     drives.write(OTHER_SET, key("key"), 10, b"value")
     drives.write([3], key("key", b"x" * 16), 10, b"value")
     drives.batches[4].fences[b"x" * 16] = (2, True)
@@ -237,7 +253,7 @@ def test_rows_of_a_partition_that_has_left_a_drive_are_ignored(drives):
     stayed, other = drives.layout.partitions
     moved = tuple(Position(drive_id(number), 1) for number in (1, 2, REPLACED))
     halves = replace(stayed, bits=1), replace(stayed, positions=moved, index=1, bits=1)
-    drives.layout = replace(drives.layout, partitions=(*halves, other), feature_level=2)
+    drives.layout = replace(drives.layout, partitions=(*halves, other))
     names = [f"key{number}" for number in range(20)]
     for name in names:
         drives.write([0], key(name), 10, b"first")

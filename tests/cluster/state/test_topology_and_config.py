@@ -11,8 +11,8 @@ from cli.main import main
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import Layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
-from cluster.layout.version_1_0 import home_set
 from cluster.state import secrets
 from cluster.state.config import Config, describe_settings, expand_drives, load_config
 from cluster.state.directory import StateDirectory
@@ -30,6 +30,8 @@ def layout_of(sets, k, m):
         k=k,
         m=m,
         codec="c",
+        feature_level=SUPPORTED_LEVEL,
+        formed_level=SUPPORTED_LEVEL,
     )
 
 
@@ -86,13 +88,6 @@ def test_the_adaptive_code_leaves_one_more_shard_than_it_needs(k, m, live):
     if adapted is not None:
         assert 1 <= adapted <= k
         assert min(live, k + m) >= durable_shards(adapted, k + m)
-
-
-def test_keys_spread_over_the_placement_sets():
-    counts = [0, 0, 0]
-    for n in range(3000):
-        counts[home_set(bytes(16), b"%d" % n, (0, 1, 2))] += 1
-    assert min(counts) > 800
 
 
 def test_flags_override_the_environment_which_overrides_the_file(tmp_path):

@@ -11,17 +11,16 @@ import attrs
 
 from cluster.base.ids import DriveId
 from cluster.layout.votes import voters_of
-from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement
-from cluster.topology.changes.refusals import LayoutRefusedError
-from cluster.topology.changes.version_1_0 import switch_move
+from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, position_at
+from cluster.topology.changes.refusals import LayoutRefusedError, WrongStepError
 from tests.support.topology.layouts import (
     activate,
     complete_data,
+    designate,
     drive_ref,
     make_layout,
     with_system_apart,
 )
-from tests.support.version_1 import begin_move
 
 
 @attrs.define
@@ -159,8 +158,8 @@ class History:
         what = self.rng.choice(
             [
                 replace,
-                lambda: begin_move(layout, place, new),
-                lambda: switch_move(layout, place),
+                lambda: plan_replacement(layout, place, new),
+                lambda: replace_as_planned(layout, place),
                 lambda: activate(layout, place, evidence),
                 lambda: activate(layout, place, evidence),
                 lambda: complete_data(layout, place),
@@ -177,6 +176,26 @@ class History:
         for one in changed.all_drives():  # a new drive begins with the layout that names it
             if one not in changed.system:
                 self.drives.setdefault(one.drive, Held(epoch=changed.epoch))
+
+
+def plan_replacement(layout, place, new):
+    """Designates the successor of a working drive, if its partition is at rest and can do without it."""
+    positions = layout.partition(place.partition).positions
+    is_at_rest = all(position.is_settled for position in positions)
+    if not is_at_rest or len(positions) < 3 or position_at(layout, place).learner is not None:
+        raise WrongStepError("the drive stays")
+    return designate(layout, place, new)
+
+
+def replace_as_planned(layout, place):
+    """Replaces a drive that keeps running by its designated successor, once the other drives are complete."""
+    old = position_at(layout, place)
+    others = [
+        position for position in layout.partition(place.partition).positions if position is not old
+    ]
+    if old.learner is None or not all(other.voting and other.data_complete for other in others):
+        raise WrongStepError("the drive stays")
+    return begin_replacement(layout, place, old.learner)
 
 
 def stale(seeds):

@@ -11,6 +11,7 @@ from cluster.base.clock import HybridClock
 from cluster.base.errors import OutcomeUnknownError, QuorumError, UnavailableError
 from cluster.base.ids import ClusterId, NodeId
 from cluster.layout.encoding import encode_layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.validation import LayoutError
 from cluster.metadata.commit import RegisterSettings
@@ -29,7 +30,10 @@ from tests.support.sim.run import SimRuntime
 from tests.support.topology.layouts import drive_ref, make_layout
 
 LAYOUT = make_layout(3, 1, 2, 1)
-FOURTH, FIFTH = NodeEntry(NodeId(4), "n4:1"), NodeEntry(NodeId(5), "n5:1")
+FOURTH, FIFTH = (
+    NodeEntry(NodeId(4), "n4:1", supported_level=SUPPORTED_LEVEL),
+    NodeEntry(NodeId(5), "n5:1", supported_level=SUPPORTED_LEVEL),
+)
 
 
 class World:
@@ -246,7 +250,10 @@ async def test_a_start_takes_the_newest_copy_of_the_drives_and_repairs_the_other
         for drive in w.drives:
             drive.crash()
         assert [d.layout.epoch for d in w.drives] == [1, 2, 1]
-        elsewhere = replace(LAYOUT, nodes=(NodeEntry(NodeId(9), "n9:1"), *LAYOUT.nodes))
+        elsewhere = replace(
+            LAYOUT,
+            nodes=(NodeEntry(NodeId(9), "n9:1", supported_level=SUPPORTED_LEVEL), *LAYOUT.nodes),
+        )
         agreement = LayoutAgreement(elsewhere, lambda: [d.layout for d in w.drives[:2]])
         # The initial layout does not count as a conflicting one.
         assert (await agreement.open()).epoch == 2

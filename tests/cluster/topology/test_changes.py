@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import floor_at
 from cluster.base.ids import NodeId
-from cluster.layout.levels import SECOND_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.partitions import SYSTEM, Partition
 from cluster.register.holdings import Holdings
@@ -20,7 +20,6 @@ from cluster.topology.changes.refusals import (
     NotInLayoutError,
     NotSyncedError,
     StillInUseError,
-    SystemMemberError,
     TooFewRemainError,
     TooManyPositionsError,
     WrongStepError,
@@ -33,7 +32,6 @@ from cluster.topology.changes.system_set import (
     finish_system_change,
     switch_system_set,
 )
-from cluster.topology.changes.version_1_0 import switch_move
 from tests.support.topology.layouts import (
     activate,
     complete_data,
@@ -41,7 +39,6 @@ from tests.support.topology.layouts import (
     make_layout,
     with_system_apart,
 )
-from tests.support.version_1 import begin_move
 
 LAYOUT = make_layout(6, 1, 4, 2)  # Qw 4, Qr 3
 FIRST, SECOND, THIRD = PositionRef(0, 0), PositionRef(0, 1), PositionRef(0, 2)
@@ -206,20 +203,6 @@ def test_drives_in_use_unknown_nodes_and_too_many_drives_per_node_are_refused():
 # -- moving
 
 
-def test_a_move_learns_then_switches_then_votes():
-    learning = begin_move(LAYOUT, FIRST, NEW)
-    assert (at(learning, FIRST).ref, at(learning, FIRST).voting) == (drive_ref(1, 0), True)
-    assert at(learning, FIRST).learner == NEW
-    switched = switch_move(learning, FIRST)
-    position = at(switched, FIRST)
-    assert (position.ref, position.previous, position.voting) == (NEW, drive_ref(1, 0), False)
-    assert (position.vote_since, position.learner) == (3, None)
-    # The previous drive counts as a source once it has adopted the switch.
-    sources = [drive_ref(1, 0), drive_ref(2, 0), drive_ref(3, 0)]
-    voting = activate(switched, FIRST, evidence(switched, NEW, [*sources, drive_ref(4, 0)]))
-    assert at(complete_data(voting, FIRST), FIRST).previous is None
-
-
 def test_a_node_is_emptied_or_kept():
     draining = set_node_state(LAYOUT, NodeId(2), "draining")
     assert [entry.node for entry in draining.nodes if entry.state == "draining"] == [2]
@@ -230,36 +213,15 @@ def test_a_node_is_emptied_or_kept():
         set_node_state(LAYOUT, NodeId(9), "draining")
 
 
-def test_a_position_without_a_successor_cannot_switch():
-    with pytest.raises(WrongStepError):
-        switch_move(LAYOUT, FIRST)
-
-
-def test_a_voluntary_change_waits_for_the_set_to_be_healthy():
-    # Another drive that fails during the move blocks the switch, but the move blocks no replacement.
-    moving = begin_move(LAYOUT, FIRST, NEW)
-    broken = begin_replacement(moving, SECOND, OTHER)
-    with pytest.raises(ChangeInFlightError):
-        switch_move(broken, FIRST)
-    assert at(begin_replacement(moving, FIRST, NEW), FIRST).ref == NEW  # the learner may replace
-
-
-def test_moves_of_one_set_may_be_planned_together_and_run_sequentially():
-    moving = begin_move(begin_move(LAYOUT, FIRST, NEW), SECOND, OTHER)
-    first = switch_move(moving, FIRST)
-    with pytest.raises(ChangeInFlightError):
-        switch_move(first, SECOND)
-
-
 # -- nodes and pools
 
 
 def test_nodes_join_without_data_and_leave_when_they_hold_none():
-    joined = add_node(LAYOUT, NodeEntry(NodeId(9), "n9:1"))
+    joined = add_node(LAYOUT, NodeEntry(NodeId(9), "n9:1", supported_level=SUPPORTED_LEVEL))
     assert (joined.epoch, joined.partitions) == (2, LAYOUT.partitions)
     assert remove_node(joined, NodeId(9)).nodes == LAYOUT.nodes
     with pytest.raises(DriveInUseError):
-        add_node(joined, NodeEntry(NodeId(9), "n9:1"))
+        add_node(joined, NodeEntry(NodeId(9), "n9:1", supported_level=SUPPORTED_LEVEL))
     with pytest.raises(NotInLayoutError):
         remove_node(LAYOUT, NodeId(9))
     with pytest.raises(StillInUseError, match="node 1 still holds data"):
@@ -271,7 +233,7 @@ def test_nodes_join_without_data_and_leave_when_they_hold_none():
     voting = activate(replaced, FIRST, evidence(replaced, drive_ref(9, 0), sources))
     assert len(remove_node(complete_data(voting, FIRST), NodeId(1)).nodes) == 6
     with pytest.raises(LayoutRefusedError, match="is inconsistent"):
-        add_node(LAYOUT, NodeEntry(NodeId(9), "x" * 300))
+        add_node(LAYOUT, NodeEntry(NodeId(9), "x" * 300, supported_level=SUPPORTED_LEVEL))
 
 
 # -- the system set
@@ -284,7 +246,7 @@ def test_the_system_set_spans_as_many_nodes_as_possible_and_keeps_the_drives_it_
     five = choose_system_drives(layout, 5)
     assert sorted(sum(s.node == n for s in five) for n in (1, 2, 3)) == [1, 2, 2]
     assert layout.system[0] not in choose_system_drives(layout, 7, avoid=[layout.system[0].drive])
-    for size in (2, 9):
+    for size in (0, 12):
         with pytest.raises(NotInLayoutError, match="1, 3, 5 or 7"):
             choose_system_drives(layout, size)
     with pytest.raises(NotInLayoutError, match="3 are eligible"):
@@ -307,13 +269,9 @@ def test_the_system_set_grows_in_three_epochs():
     assert (leading.system, leading.system_previous) == (learning.system_next, (old,))
     with pytest.raises(NotAdoptedError, match="hold epoch 3"):
         finish_system_change(leading, Evidence(epochs={old.drive: 2}))
-    for less in (
-        {},
-        {new[0].drive: [old.drive]},
-    ):  # the promises of the old set must be known to all drives
-        with pytest.raises(NotSyncedError, match="0 of the old system drives"):
-            finish_system_change(leading, Evidence(epochs={old.drive: 3}, synced=less))
-    alone = finish_system_change(leading, Evidence(epochs={old.drive: 3}, synced=synced))
+    with pytest.raises(NotAdoptedError):  # the promises of the old drive must be known
+        finish_system_change(leading, Evidence(epochs={old.drive: 3}))
+    alone = finish_system_change(leading, Evidence(epochs={old.drive: 3}, floors={old.drive: 1000}))
     assert (alone.epoch, alone.system, alone.system_previous) == (4, learning.system_next, ())
     assert cancel_system_change(learning).system == layout.system
     for refused in (
@@ -345,32 +303,16 @@ def test_a_set_that_is_the_system_set_can_hand_it_over():
         )  # each may have missed something
     leading = switch_system_set(learning, Evidence(epochs=held, synced=taken))
     assert (leading.system_set, len(leading.system_previous)) == (SYSTEM, 6)
-    with pytest.raises(NotSyncedError, match=r"[01] of the old system drives.*needs those of 4"):
+    with pytest.raises(NotAdoptedError):
         finish_system_change(leading, Evidence(gone=olds[:4]))
-    left = {
-        "epochs": dict.fromkeys(olds[4:], 3),
-        "synced": {s.drive: olds[4:] for s in leading.system},
-    }
-    assert finish_system_change(leading, Evidence(gone=olds[:4], **left)).system == leading.system
+    left = Evidence(
+        epochs=dict.fromkeys(olds[4:], 3), floors=dict.fromkeys(olds[4:], 1000), gone=olds[:4]
+    )
+    assert finish_system_change(leading, left).system == leading.system
 
 
-def test_a_drive_that_died_in_its_new_role_is_not_awaited():
+def test_the_layout_passes_on_the_promises_so_that_no_new_drive_is_waited_for():
     learning = begin_system_change(LAYOUT, 3)
-    olds = [p.drive for p in LAYOUT.partitions[0].positions]
-    taken = {ref.drive: olds for ref in learning.system_next}
-    leading = switch_system_set(learning, Evidence(epochs=dict.fromkeys(olds, 2), synced=taken))
-    dead, *others = [ref.drive for ref in leading.system]
-    rest = [drive for drive in olds if drive != dead]
-    known = {"epochs": dict.fromkeys(rest, 3), "synced": dict.fromkeys(others, rest)}
-    with pytest.raises(NotSyncedError, match=dead.hex()):
-        finish_system_change(leading, Evidence(**known))
-    assert finish_system_change(leading, Evidence(gone=[dead], **known)).system == leading.system
-    with pytest.raises(NotSyncedError):  # one drive of three decides nothing
-        finish_system_change(leading, Evidence(gone=[dead, others[0]], **known))
-
-
-def test_from_level_2_the_layout_passes_on_the_promises_so_that_no_new_drive_is_waited_for():
-    learning = begin_system_change(replace(LAYOUT, feature_level=SECOND_LEVEL), 3)
     olds = [p.drive for p in LAYOUT.partitions[0].positions]
     taken = {ref.drive: olds for ref in learning.system_next}
     leading = switch_system_set(learning, Evidence(epochs=dict.fromkeys(olds, 2), synced=taken))
@@ -389,16 +331,11 @@ def test_from_level_2_the_layout_passes_on_the_promises_so_that_no_new_drive_is_
     assert finish(rest[:3], gone=set(olds) - set(rest[:3])).floor_ms == 1002
 
 
-def test_a_drive_with_system_registers_keeps_its_position():
+def test_a_position_keeps_its_drive_only_while_the_system_registers_leave_its_partition():
     layout = make_layout(6, 1, 4, 2, system=3)
     fourth, last = PositionRef(0, 3), PositionRef(0, 5)
     assert at(begin_replacement(layout, fourth, drive_ref(4, 7)), fourth).ref == drive_ref(4, 7)
-    assert at(begin_replacement(layout, FIRST, NEW), FIRST) == replace(
-        at(layout, FIRST), learner=NEW
-    )
-    moving = begin_move(layout, FIRST, NEW)
-    with pytest.raises(SystemMemberError, match="system set"):
-        switch_move(moving, FIRST)
+    assert at(begin_replacement(layout, FIRST, NEW), FIRST).ref == NEW
     # The whole set is the system set, and it changes.
     waiting = begin_replacement(begin_system_change(LAYOUT, 3), last, drive_ref(6, 7))
     assert at(waiting, last) == replace(at(LAYOUT, last), learner=drive_ref(6, 7))

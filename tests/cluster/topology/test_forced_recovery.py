@@ -10,6 +10,7 @@ from cluster.admin.handlers.recovery import describe_risks
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.encoding import decode_layout, encode_layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.partitions import SYSTEM
 from cluster.layout.votes import voters_of
@@ -20,11 +21,9 @@ from cluster.topology.changes.positions import Evidence, PositionRef, begin_repl
 from cluster.topology.changes.refilling import refill_sources
 from cluster.topology.changes.refusals import LayoutRefusedError, NotSyncedError
 from cluster.topology.changes.system_set import begin_system_change, switch_system_set
-from cluster.topology.changes.version_1_0 import switch_move
 from cluster.topology.formation import first_layout
 from cluster.topology.growth import find_system_size
 from tests.support.topology.layouts import CLUSTER, activate, complete_data, drive_ref, make_layout
-from tests.support.version_1 import begin_move
 
 NOW_MS = 1_800_000_000_000
 
@@ -101,7 +100,7 @@ def test_excluded_nodes_stay_excluded_and_later_recoveries_have_higher_epochs():
     assert (second.members, second.is_gc_paused) == ([1, 2], True)
     assert second.epoch > first.epoch + 1000 > NOW_MS
     with pytest.raises(LayoutRefusedError, match="excluded"):
-        add_node(second, NodeEntry(NodeId(4), "again"))
+        add_node(second, NodeEntry(NodeId(4), "again", supported_level=SUPPORTED_LEVEL))
 
 
 def test_a_forced_system_set_is_read_in_full_and_becomes_a_regular_one():
@@ -112,9 +111,9 @@ def test_a_forced_system_set_is_read_in_full_and_becomes_a_regular_one():
     assert begin_system_change(forced, find_system_size(forced)).system_next == forced.system
 
 
-def test_a_position_that_was_moving_keeps_the_drive_that_has_its_shards():
+def test_a_position_that_was_rebuilding_keeps_the_drive_that_has_its_shards():
     place, new = PositionRef(0, 0), drive_ref(1, 7)
-    moving = switch_move(begin_move(ONE, place, new), place)
+    moving = begin_replacement(ONE, place, new)
     forced = force(moving, drives=half(0)).layout
     refilling = begin_replacement(forced, place, drive_ref(1, 8))
     old = ONE.partitions[0].positions[0].ref
@@ -159,7 +158,7 @@ def test_a_rebuild_that_cannot_end_is_reported_and_a_recovery_ends_it(others, no
     with pytest.raises(LayoutRefusedError, match="cluster recover"):
         activate(layout, place, best_evidence(layout, survivors))
     (warning,) = warnings_of(layout, survivors)
-    assert "the rebuild in set 0 cannot end" in warning
+    assert "the rebuild in the store cannot end" in warning
     planned = force(layout, nodes=nodes)
     assert set(planned.risks.values()) == {Risk.NONE}
     assert not warnings_of(planned.layout, survivors)
@@ -176,14 +175,13 @@ def test_a_rebuild_that_can_end_is_no_reason_for_a_recovery():
             plan_recovery(layout, left, NOW_MS, NOW_MS)
 
 
-def test_a_recovery_ends_a_change_of_the_system_set_that_has_lost_a_new_drive_with_its_node():
+def test_a_recovery_ends_a_change_of_the_system_set_that_has_lost_its_old_drives_with_their_nodes():
     layout = begin_system_change(make_layout(6, 1, 4, 2, system=3), 5)
     layout = switch_system_set(layout, best_evidence(layout, without(layout)))
-    (warning,) = warnings_of(layout, without(layout, nodes=[5]))
-    assert "the change of the system set cannot end" in warning
-    assert not force(layout, nodes=[5]).layout.system_previous
-    with pytest.raises(LayoutRefusedError, match="no write quorum is lost"):
-        force(layout, drives=[(0, 4)])  # its node can replace it
+    assert not warnings_of(layout, without(layout, nodes=[5]))  # no new drive is waited for
+    (warning,) = warnings_of(layout, without(layout, nodes=[1, 2]))
+    assert "cannot end" in warning
+    assert not force(layout, nodes=[1, 2]).layout.system_previous
 
 
 def quorums(voters, group):
@@ -229,7 +227,7 @@ def test_every_read_finds_every_value_that_has_survived(data, code):
 def lose_three_of_seven_drives():
     """Returns a store with many partitions, and its recovery from the loss of half the drives of the first one."""
     drives = [drive_ref(1, number).drive for number in range(7)]
-    node = NodeEntry(NodeId(1), "", supported_level=2)
+    node = NodeEntry(NodeId(1), "", supported_level=SUPPORTED_LEVEL)
     layout = first_layout(CLUSTER, {node: drives}, Profile(4, 2))
     assert len(layout.partitions) > 1
     return layout, force(layout, drives=half(0))

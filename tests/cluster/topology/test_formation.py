@@ -9,7 +9,7 @@ from hypothesis import given, settings, strategies as st
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile, parse_profile
-from cluster.layout.levels import FIRST_LEVEL, SUPPORTED_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.validation import check_layout
 from cluster.topology.formation import first_layout, interleave
@@ -24,9 +24,9 @@ def shelves(*counts):
     }
 
 
-def formed(counts, code=None, machines=None, level=SUPPORTED_LEVEL):
+def formed(counts, code=None, machines=None):
     nodes = {
-        NodeEntry(node, "", machine=machine, supported_level=level): drives
+        NodeEntry(node, "", machine=machine, supported_level=SUPPORTED_LEVEL): drives
         for (node, drives), machine in zip(
             shelves(*counts).items(), machines or [""] * len(counts), strict=True
         )
@@ -68,11 +68,6 @@ def test_any_number_of_drives_makes_one_set_that_fills_them_evenly(counts, code,
     assert len(held) == sum(counts)
     assert max(held.values()) < 1.05 * held.total() / len(held)
     assert all(p.is_settled and not p.learner for one in layout.partitions for p in one.positions)
-
-
-def test_with_a_node_of_the_first_version_only_n_drives_are_used():
-    layout = formed((4, 4, 4), "4+2", level=FIRST_LEVEL)
-    assert (len(count_positions(layout)), tolerates(layout).write_nodes) == (6, 1)
 
 
 @pytest.mark.parametrize(

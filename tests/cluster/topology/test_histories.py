@@ -6,13 +6,12 @@ import pytest
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes import positions as changes
 from tests.cluster.topology.histories import History, stale
-from tests.support import version_1
 
 HISTORIES = 3000
 
 
 @pytest.mark.long
-def test_no_read_is_stale_while_drives_are_replaced_and_moved():
+def test_no_read_is_stale_while_drives_are_replaced():
     assert stale(range(HISTORIES)) is None
 
 
@@ -53,6 +52,5 @@ class _Lax:
 )
 def test_without_a_rule_a_read_is_stale(monkeypatch, mutant, first):
     """The search begins near a seed that is known to show the fault, and tries all others if it no longer does."""
-    for module in (changes, version_1):
-        monkeypatch.setattr(module, "Quorum", mutant)
+    monkeypatch.setattr(changes, "Quorum", mutant)
     assert stale([*range(first, HISTORIES), *range(first)]) is not None

@@ -9,15 +9,13 @@ from cluster.layout.members import NodeEntry
 from cluster.layout.validation import MAX_HISTORY
 from cluster.topology.changes.history import add_to_history, describe_change
 from cluster.topology.changes.members import add_node, change_node, remove_node
-from cluster.topology.changes.positions import PositionRef
+from cluster.topology.changes.positions import PositionRef, begin_replacement
 from cluster.topology.changes.system_set import begin_system_change, cancel_system_change
-from cluster.topology.changes.version_1_0 import switch_move
-from tests.support.topology.layouts import drive_ref, make_layout
-from tests.support.version_1 import add_pool, begin_move, cancel_move
+from tests.support.topology.layouts import designate, drive_ref, make_layout
 
 LAYOUT = make_layout(6, 1, 4, 2)
-JOINED = add_node(LAYOUT, NodeEntry(NodeId(9), "n9:1"))
-MOVING = begin_move(LAYOUT, PositionRef(0, 2), drive_ref(3, 8))
+JOINED = add_node(LAYOUT, NodeEntry(NodeId(9), "n9:1", supported_level=LAYOUT.feature_level))
+MOVING = designate(LAYOUT, PositionRef(0, 2), drive_ref(3, 8))
 SYSTEM = begin_system_change(LAYOUT, 3)
 
 
@@ -28,18 +26,31 @@ SYSTEM = begin_system_change(LAYOUT, 3)
         (JOINED, remove_node(JOINED, NodeId(9)), "node 9 was removed"),
         (JOINED, change_node(JOINED, NodeId(9), address="n9:2"), "node 9 has the address n9:2"),
         (JOINED, change_node(JOINED, NodeId(9), state="draining"), "node 9 is being retired"),
-        (JOINED, change_node(JOINED, NodeId(9), name="b", fingerprint=bytes(32)),
-         "node 9 was renamed to b and has a new key"),
-        (LAYOUT,
-         add_pool(LAYOUT, "pool-2", {NodeId(i): [drive_ref(i, 7).drive] for i in range(1, 7)}), "set 1 was formed"),
-        (LAYOUT, MOVING, "position 2 of partition 0 is about to move"),
-        (MOVING, cancel_move(MOVING, PositionRef(0, 2)), "position 2 of partition 0 is no longer moving"),
-        (MOVING, switch_move(MOVING, PositionRef(0, 2)), "position 2 of partition 0 went to drive 00000000 of node 3"),
-        (LAYOUT, SYSTEM, "the system set begins to move to 3 drives"),
-        (SYSTEM, cancel_system_change(SYSTEM), "the system set stays where it is"),
-        (LAYOUT, replace(SYSTEM, nodes=JOINED.nodes), "node 9 joined; the system set begins to move to 3 drives"),
+        (
+            JOINED,
+            change_node(JOINED, NodeId(9), name="b", fingerprint=bytes(32)),
+            "node 9 was renamed to b and has a new key",
+        ),
+        (LAYOUT, MOVING, "one partition replica is about to move"),
+        (
+            MOVING,
+            designate(MOVING, PositionRef(0, 2), None),
+            "one partition replica is no longer moving",
+        ),
+        (
+            MOVING,
+            begin_replacement(MOVING, PositionRef(0, 2), drive_ref(3, 8)),
+            "one partition replica went to drive 00000000 of node 3",
+        ),
+        (LAYOUT, SYSTEM, "the cluster's configuration begins to move to 3 drives"),
+        (SYSTEM, cancel_system_change(SYSTEM), "the cluster's configuration stays where it is"),
+        (
+            LAYOUT,
+            replace(SYSTEM, nodes=JOINED.nodes),
+            "node 9 joined; the cluster's configuration begins to move to 3 drives",
+        ),
     ],
-)  # fmt: skip
+)
 def test_each_change_has_a_description(old, new, message):
     assert describe_change(old, new) == message
 

@@ -10,7 +10,7 @@ from cluster.drives.drive import DriveState, DriveStatus, DriveUsage, IndexStatu
 from cluster.erasure.profile import parse_profile
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import find_shortage
-from cluster.layout.levels import THIRD_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.partitions import Code
 from cluster.topology.formation import first_layout
@@ -25,7 +25,7 @@ def planned_store(ssds: str) -> Inventory:
     disks = {bytes([number]) * 16: int(ssd) for number, ssd in enumerate(ssds, 1)}
     layout = first_layout(
         bytes(16),
-        {NodeEntry(1, "", supported_level=THIRD_LEVEL): list(disks)},
+        {NodeEntry(1, "", supported_level=SUPPORTED_LEVEL): list(disks)},
         parse_profile("4+2"),
     )
     layout = replace(

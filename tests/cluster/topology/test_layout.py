@@ -11,7 +11,7 @@ from cluster.layout.encoding import LAYOUT_MAGIC, MAX_LAYOUT_BYTES, decode_layou
 from cluster.layout.levels import FeatureLevelError
 from cluster.layout.members import NodeEntry
 from cluster.layout.partitions import SYSTEM, DriveRef, Partition
-from cluster.layout.validation import LayoutError, check_layout
+from cluster.layout.validation import MAX_SYSTEM_DRIVES, LayoutError, check_layout
 from tests.support.topology.layouts import drive, drive_ref, make_layout
 
 LAYOUT = make_layout(3, 4, 2, 1, sets=2, system=3)
@@ -45,13 +45,13 @@ def test_a_layout_round_trips(layout):
 
 
 def test_the_stored_bytes_are_pinned():
-    layout = make_layout(1, 1, 1, 0)
+    layout = replace(make_layout(1, 1, 1, 0), formed_level=3)
     start = b"\x01\xc4\x10" + b"c" * 16
-    node = b"\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00\xa0\x01"
+    node = b"\x01\xad10.0.0.1:9001\xc4\x00\xa6active\xa0\xa0\xc4\x00\xa0\x04"
     position = b"\xc4\x10" + drive(1000) + b"\x01\xc3\xc3\x01\xc0\xc0\x01\xa0"
     rest = (
         b"\x00\x01\x00\xb1isa_l_rs_cauchy/8\xce\x00\x01\x00\x00\xce\x00\x40\x00\x00"
-        b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00\x01"
+        b"\x90\x90\x90\x90\x00\x90\x00\xc3\xc0\xc2\xc4\x00\x04"
     )
     fields = (
         start + b"\x91\x9b" + node + b"\xa0\xc2"
@@ -59,11 +59,11 @@ def test_the_stored_bytes_are_pinned():
         + rest + b"\x90\x90\x90\x00\xc0\x01"
     )  # fmt: skip
     longer = fields.replace(b"\x9b" + node + b"\xa0\xc2", b"\x9d" + node + b"\xa0\xc2\xc0\x90")
-    assert encode_layout(layout) == b"SCLY\x01\xdc\x00\x21" + longer + b"\x90\x90\x90\x00\xa0"
-    assert decode_layout(b"SCLY\x01\xdc\x00\x20" + fields + b"\x90\x90\x90\x00") == layout  # 1.2
-    assert decode_layout(b"SCLY\x01\xdc\x00\x1c" + fields) == layout  # as version 1.1 wrote it
-    fields = start + b"\x91\x99" + node + b"\x91\x94\x00\x91\x99" + position + b"\xc0\xc3" + rest
-    assert decode_layout(b"SCLY\x01\xdc\x00\x16" + fields) == layout  # as version 1.0 wrote it
+    assert encode_layout(layout) == b"SCLY\x04\xdc\x00\x21" + longer + b"\x90\x90\x90\x03\xa0"
+    # Version 1.2 wrote fewer fields, and version 1.1 did not write the level at which the store was formed.
+    assert decode_layout(b"SCLY\x04\xdc\x00\x20" + fields + b"\x90\x90\x90\x03") == layout
+    with pytest.raises(FeatureLevelError, match="storectl migrate"):
+        decode_layout(b"SCLY\x04\xdc\x00\x1c" + fields)
 
 
 @given(st.data())
@@ -102,10 +102,8 @@ def test_a_field_that_a_later_version_appends_is_skipped():
     assert decode_layout(encode_layout(LAYOUT)[:5] + later) == LAYOUT
 
 
-TWICE = replace(
-    LAYOUT.partitions[1],
-    positions=(LAYOUT.partitions[0].positions[0], *LAYOUT.partitions[1].positions[1:]),
-)
+TWICE = replace(LAYOUT.partitions[1], positions=LAYOUT.partitions[1].positions[:1] * 3)
+TOO_MANY = tuple(drive_ref(1, number) for number in range(MAX_SYSTEM_DRIVES + 1))
 
 
 @pytest.mark.parametrize(
@@ -123,15 +121,13 @@ TWICE = replace(
         ({"partitions": (LAYOUT.partitions[0], TWICE)}, "appear twice"),
         ({"nodes": LAYOUT.nodes[:2]}, "unknown node"),
         ({"nodes": (*LAYOUT.nodes, LAYOUT.nodes[0])}, "twice"),
-        ({"pools": (Pool("a", (0,)),)}, "pool"),
-        ({"pools": (Pool("a", (0,)), Pool("a", (1,)))}, "the same name"),
         ({"system": ()}, "system drives"),
-        ({"system": LAYOUT.system[:2]}, "system drives"),
+        ({"system": TOO_MANY}, "system drives"),
         ({"system": LAYOUT.system[:1] * 3}, "twice among the system drives"),
         ({"system_set": 0}, "both"),
         ({"system_set": 2, "system": ()}, "system partition 2"),
         ({"system_next": LAYOUT.system[:1]}, "beginning"),
-        ({"system_next": LAYOUT.system[:2], "system_since": 1}, "number of next"),
+        ({"system_next": TOO_MANY, "system_since": 1}, "number of next"),
         (
             {"system_next": LAYOUT.system[:1], "system_previous": LAYOUT.system, "system_since": 1},
             "at once",

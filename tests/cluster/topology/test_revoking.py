@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from cluster.healing.rebalance.absences import find_overdue
 from cluster.healing.repair.damaged_body import find_written_off
 from cluster.healing.settings import HealingSettings
-from cluster.layout.levels import SECOND_LEVEL, THIRD_LEVEL, FeatureLevelError
 from cluster.layout.members import DriveEntry
 from cluster.topology.changes.history import describe_change
 from cluster.topology.changes.refusals import StillInUseError, WrongStepError
@@ -18,7 +17,7 @@ from tests.support.topology.layouts import drive_ref, make_layout
 def store(*shape, **options):
     layout = make_layout(*shape, **options)
     drives = tuple(DriveEntry(ref.drive, ref.node, 1 << 30) for ref in layout.all_drives())
-    return replace(layout, feature_level=THIRD_LEVEL, drives=drives)
+    return replace(layout, drives=drives)
 
 
 def test_a_revoked_node_keeps_its_positions_and_is_rebuilt_without_delay_even_in_maintenance():
@@ -30,8 +29,6 @@ def test_a_revoked_node_keeps_its_positions_and_is_rebuilt_without_delay_even_in
     assert find_written_off(after, ()) == drives_on(after, [1])
     with pytest.raises(WrongStepError):
         revoke_nodes(after, [1], set())
-    with pytest.raises(FeatureLevelError, match="cluster upgrade"):
-        revoke_nodes(replace(before, feature_level=SECOND_LEVEL), [1], set())
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,6 @@
 """Which nodes can stop, by the number of drives that are left."""
 
 import pytest
-from msgspec.structs import replace
 
 from cluster.topology.stopping import describe_shortfall, drives_on
 from tests.support.topology.layouts import make_layout
@@ -11,13 +10,13 @@ from tests.support.topology.layouts import make_layout
     ("shape", "stopping", "down", "full", "message"),
     [
         ((3, 2, 4, 2), [1], [], [], ""),
-        ((3, 2, 4, 2), [1], [2], [], "set 0 would have too few drives for reads and writes"),
+        ((3, 2, 4, 2), [1], [2], [], "the store would have too few drives for reads and writes"),
         ((3, 2, 4, 2), [1], [1, 2], [], ""),
         ((3, 2, 4, 2), [1], [], [2], "too few of the other drives have free space for writes"),
         ((3, 2, 4, 2), [1], [], [2, 3], ""),
-        ((2, 3, 3, 3), [1], [], [], "set 0 would have too few drives for writes"),
+        ((2, 3, 3, 3), [1], [], [], "the store would have too few drives for writes"),
         ((6, 1, 4, 2), [1], [2], [], ""),
-        ((6, 1, 4, 2), [1, 3], [2], [], "set 0 would have too few drives for reads and writes"),
+        ((6, 1, 4, 2), [1, 3], [2], [], "the store would have too few drives for reads and writes"),
     ],
 )
 def test_the_impact_of_stopping_nodes_is_reported(shape, stopping, down, full, message):
@@ -34,7 +33,7 @@ def test_free_space_elsewhere_does_not_help_the_keys_of_a_full_partition():
 
 
 @pytest.mark.parametrize(("sets", "name"), [(1, "the store"), (2, "a part of the store")])
-def test_no_set_is_named_at_feature_level_2(sets, name):
-    layout = replace(make_layout(6, 1, 2, 1, sets=sets), feature_level=2)
+def test_a_shortfall_names_no_partition(sets, name):
+    layout = make_layout(6, 1, 2, 1, sets=sets)
     message = describe_shortfall(layout, drives_on(layout, [1, 2]))
     assert message == f"{name} would have too few drives for reads and writes"

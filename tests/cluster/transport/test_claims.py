@@ -4,7 +4,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from cluster.base.ids import DriveId
 from cluster.base.meters import METERS
@@ -91,17 +90,6 @@ async def test_an_old_copy_at_the_address_of_a_seed_is_not_dialled():
         await until(lambda: not pair.judge._searching)
         assert pair.book.address_of(ONE) == pair.addresses[ONE]
         assert not pair.judge.statuses()
-
-
-async def test_no_node_is_challenged_at_feature_level_1():
-    async with open_pair("tcp") as pair:
-        pair.layout, pair.seen = (
-            replace(pair.layout, feature_level=1),
-            {DRIVE: CommitWatermark(7, 1)},
-        )
-        moved, guard, _ = await pair.start(ONE)
-        await moved.open_stream(TWO)
-        assert not guard._challenges
 
 
 async def test_a_quic_connection_does_not_follow_its_keys_to_another_address():

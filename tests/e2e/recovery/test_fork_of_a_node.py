@@ -7,7 +7,6 @@ import pytest
 
 from cli import exits
 from cluster.engine.local.format import COPIES
-from cluster.layout.levels import FIRST_LEVEL, SECOND_LEVEL
 from cluster.state.directory import AUTHORITY_FILE, FORK_FILE, NEXT_KEY_FILE, NODE_FILE
 from tests.support.e2e.node import NodeProcess, running_node
 from tests.support.e2e.node_copies import copy_of, fork, running
@@ -198,12 +197,11 @@ def test_a_clone_is_forked_at_the_paths_of_the_original_only_when_told_so(origin
         shutil.copytree(tmp_path / "kept", node.root)
 
 
-def test_a_fork_of_a_store_of_the_first_release_has_all_its_contents(tmp_path):
-    node = unpack_frozen_store(tmp_path, FIRST_LEVEL)
+def test_a_fork_of_an_upgraded_store_has_all_its_contents(tmp_path):
+    node = unpack_frozen_store(tmp_path, "level-3-upgraded")
     parent = json.loads(json.loads((node.drive(1) / COPIES[0]).read_text())["format"])["cluster"]
     fork(node, parent)
     with running(node):
         point_at_itself(node)
         assert_is_fork(node, parent)
-        assert node.status()["feature_level"] == SECOND_LEVEL
         assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-from functools import partial
 from urllib.parse import urlencode
 
 import attrs
@@ -13,7 +12,6 @@ from cluster.state.config import Config
 from tests.support.e2e.node import lose_directory
 from tests.support.node.admin_calls import call_admin
 from tests.support.objects.local_store import ThreadRuntime
-from tests.support.version_1 import add_pool
 
 
 @attrs.define
@@ -64,13 +62,6 @@ class Machine:
         assert await self.call("POST", "/drive/replace", **arguments) == (status, content)
         assert (self.node.layout, list(self.node.slots.by_id)) == before
         return status, content["error"]
-
-    async def add_set(self, profile=None):
-        """Forms a set of all free drives, as version 1.0 did."""
-        core = self.node.core
-        free = core.layout_drives.free_drives()
-        change = partial(add_pool, name="second", drives_of=free, profile=profile)
-        await core.agreement.propose(core.registers, change)
 
     async def wait_for_shards(self, bucket, key):
         """Waits until an object has all its shards, because a PUT does not wait for a late drive."""

@@ -5,7 +5,6 @@ from cluster.base.ids import BucketId, DataId, OpId, RowKey, UploadId
 from cluster.base.wire import Header
 from cluster.register.anti_entropy import (
     BucketFence,
-    CheckPage,
     DropFences,
     DropHints,
     DropMissingShards,
@@ -16,7 +15,6 @@ from cluster.register.anti_entropy import (
     HoldingsReport,
     Install,
     Lacking,
-    ListChecks,
     ListHints,
     ListMissing,
     ListMissingShards,
@@ -142,7 +140,6 @@ REQUESTS = [
     ListMissingShards(after=DataId(bytes(16)), limit=10, epoch=1),
     FindLacking(data=[DataId(b"d" * 16)], epoch=1),
     DropMissingShards(data=[DataId(b"d" * 16)], epoch=1),
-    ListChecks(after=DataId(bytes(16)), limit=10, epoch=1),
     ReadCounts(buckets=[BucketId(b"b" * 16)], epoch=1),
     DropChanges(rows=[RowAt(ROW, BALLOT)]),
     ReadHoldings(epoch=1, sizes=True),
@@ -171,7 +168,6 @@ REPLIES = [
     RowPage([], None),
     MissingShardPage([MissingShard(DataId(b"d" * 16), ROW, None), MissingShard(DataId(b"e" * 16), ROW, 3)], None),
     Lacking([DataId(b"d" * 16)]),
-    CheckPage([CHECK], DataId(b"d" * 16)),
     DriveCounts([Counts(1, 2, 3, 4, 5, 6)], [0b100]),
     HoldingsReport(9, [1 << 16], True, [0], [1000], 3, True, 500, 1),
     Done(),

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
 from cluster.erasure.profile import Profile
-from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.node.core import Core
 from cluster.transport.base import PeerDownError, Traffic
 from tests.support.drives.memory.drive import MemoryDrive
@@ -167,7 +166,6 @@ class ClusterWorld(World):
     grow_after_seconds = math.inf  # scenarios change the layout themselves
     rebuild_seconds = math.inf  # until a drive that is out of service is rebuilt on the others
     profile, make_oracle = PROFILE, PartitionOracle
-    feature_level = SUPPORTED_LEVEL
     damages_drives = True  # whether faults include permanent damage
 
     def __init__(self, rng: Random, nursery: trio.Nursery, trace, mutate=None) -> None:
@@ -198,7 +196,7 @@ class ClusterWorld(World):
             LossyDriveProxy(drive, rng, self.extremes.drop_replies) for drive in watched
         ]
         self.hosted = list(self.drive_proxies)  # includes drives without a position in the layout
-        formed = self.shape.form(CLUSTER, self.drives, self.profile, level=self.feature_level)
+        formed = self.shape.form(CLUSTER, self.drives, self.profile)
         self.layout = replace(formed, block=self.extremes.block, chunk=self.extremes.chunk)
         self.links = rng.choice(sorted(LINKS))
         self.network = SimNetwork(

@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from cluster.layout.levels import FIRST_LEVEL
 from tests.support.sim.cluster import NODES, ClusterWorld
 from tests.support.sim.network import LinkSettings
 from tests.support.sim.shapes import Shape
@@ -37,7 +36,7 @@ async def quiet_world(rng, trace, *, delay, commit, read=0.0, make_world=QuietWo
             drive.faults.commit_seconds, drive.faults.read_seconds = commit, read
         await world.settle()
         # The rebalancer of a new store lists its drives, and that epoch would disturb the measurements.
-        while world.feature_level > FIRST_LEVEL and not _lists_all_drives(world.newest_layout):  # noqa: ASYNC110
+        while not _lists_all_drives(world.newest_layout):  # noqa: ASYNC110
             await trio.sleep(0.1)
         bucket = await world.processes[NODES[0]].store.create_bucket("sim", "root", b"")
         await trio.sleep(2)  # lets the drives make their ballot ceilings durable

@@ -9,13 +9,8 @@ import trio
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
-from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import Layout
-from cluster.layout.levels import FIRST_LEVEL
-from cluster.layout.members import NodeEntry
-from cluster.layout.partitions import Code, Partition, Position
 from cluster.metadata.commit import RegisterSettings
 from cluster.node.coordinator import CoreSettings
 from cluster.node.core import Core
@@ -29,7 +24,7 @@ from tests.support.sim.run import SimRuntime
 from tests.support.sim.shapes import Shape
 
 CLUSTER = ClusterId(b"c" * 16)
-DRIVES_A_SET = 32  # the drive numbers that are reserved for each set
+DRIVES_A_SET = 32  # the drive numbers that are reserved for each batch of drives
 
 
 @attrs.define(kw_only=True)
@@ -40,8 +35,6 @@ class Plan:
     nodes: int = 3
     machines: tuple[str, ...] = ()  # the machine of each node; by default, each has its own
     shape: Shape | None = None  # replaces `nodes`; by default, there are k + m equal drives
-    sets: int = 1  # only version 1.0 made several, so such a store has feature level 1
-    later_profile: Profile | None = None  # of all sets but the first
     first_drives: int = 0  # if set, the store has one set over this many equal drives
     new_drives: int = 0  # further drives of a store with one set, which the layout does not name
     links: LinkSettings = attrs.field(factory=LinkSettings)
@@ -54,17 +47,14 @@ class Plan:
 
 
 class ScriptedCluster:
-    """The nodes, their drives, and the network. Position p of every set is on node p modulo the nodes, plus one."""
+    """The nodes, their drives, and the network. Drive p of a batch is on node p modulo the nodes, plus one."""
 
     def __init__(self, rng: Random, nursery: trio.Nursery, plan: Plan, log=lambda *_: None) -> None:
         self.rng, self.nursery, self.plan, self.log = rng, nursery, plan, log
         self.shape = plan.shape or Shape(plan.nodes, (1,) * plan.first_drives)
         self.nodes = list(self.shape.node_ids)
         self.runtime = SimRuntime(Random(rng.getrandbits(64)))
-        if plan.sets == 1 or self.shape.sizes:
-            self._form()
-        else:
-            self._form_as_version_1()
+        self._form()
         self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, log)
         self.processes: dict[NodeId, Incarnation] = {}
         for node in self.nodes:
@@ -79,32 +69,10 @@ class ScriptedCluster:
         first = drives[: len(capacities)]
         self.layout = self.shape.form(CLUSTER, first, plan.profile, machines=plan.machines)
 
-    def _form_as_version_1(self) -> None:
-        plan = self.plan
-        profiles = [plan.profile, *[plan.later_profile or plan.profile] * (plan.sets - 1)]
-        self.bare = [
-            [self._drive(set_id, position) for position in range(profile.n)]
-            for set_id, profile in enumerate(profiles)
-        ]
-        machines = plan.machines or [""] * plan.nodes
-        self.layout = Layout(
-            epoch=1, cluster=CLUSTER,
-            nodes=tuple(NodeEntry(n, f"n{n}", machine=m) for n, m in zip(self.nodes, machines, strict=True)),
-            partitions=tuple(map(self._set, range(plan.sets))), system_set=0, k=plan.profile.k, m=plan.profile.m,
-            codec=CODEC, feature_level=FIRST_LEVEL,
-        )  # fmt: skip
-
-    def _set(self, set_id: int) -> Partition:
-        positions = tuple(Position(d.drive_id, self.node_of(d.drive_id)) for d in self.bare[set_id])
-        later = self.plan.later_profile
-        if later is None or set_id == 0:
-            return Partition(set_id, positions)
-        return Partition(set_id, positions, Code(later.k, later.m))
-
-    def _drive(self, set_id: int, position: int) -> MemoryDrive:
+    def _drive(self, batch: int, position: int) -> MemoryDrive:
         return MemoryDrive(
-            DriveId(bytes([set_id * DRIVES_A_SET + position]) * 16), self.runtime, self.nursery,
-            set_id=set_id, position=position, limits=self.plan.limits, grace_ms=self.plan.grace_ms,
+            DriveId(bytes([batch * DRIVES_A_SET + position]) * 16), self.runtime, self.nursery,
+            position=position, limits=self.plan.limits, grace_ms=self.plan.grace_ms,
         )  # fmt: skip
 
     def node_of(self, drive: DriveId) -> NodeId:

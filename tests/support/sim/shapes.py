@@ -36,12 +36,12 @@ class Shape:
         """Returns the size of each drive in bytes."""
         return [size << 40 for size in self.sizes or [1] * profile.n]
 
-    def form(self, cluster, drives, profile, *, level=SUPPORTED_LEVEL, machines=()):
+    def form(self, cluster, drives, profile, *, machines=()):
         """Returns the first layout over these MemoryDrives. `machines` has a name for each node, or is empty."""
         blank = [""] * self.nodes
         named = zip(self.node_ids, machines or blank, self.zones or blank, strict=True)
         hosted = {
-            NodeEntry(node, f"n{node}", machine=machine, zone=zone, supported_level=level):
+            NodeEntry(node, f"n{node}", machine=machine, zone=zone, supported_level=SUPPORTED_LEVEL):
                 drives[node - 1 :: self.nodes]
             for node, machine, zone in named
         }  # fmt: skip

@@ -6,9 +6,16 @@ from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import Layout
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
-from cluster.topology.changes.positions import PositionRef, activated, change_positions, completed
+from cluster.topology.changes.positions import (
+    PositionRef,
+    activated,
+    change_positions,
+    completed,
+    position_at,
+)
 from cluster.topology.formation import interleave
 
 CLUSTER = ClusterId(b"c" * 16)
@@ -37,9 +44,20 @@ def make_layout(
         for s in range(sets)
     )
     layout = Layout(
-        epoch=1, cluster=CLUSTER, nodes=tuple(NodeEntry(NodeId(i + 1), f"10.0.0.{i + 1}:9001") for i in range(nodes)),
-        partitions=built, system_set=0, k=k, m=m, codec="isa_l_rs_cauchy/8",
-    )  # fmt: skip
+        epoch=1,
+        cluster=CLUSTER,
+        nodes=tuple(
+            NodeEntry(NodeId(i + 1), f"10.0.0.{i + 1}:9001", supported_level=SUPPORTED_LEVEL)
+            for i in range(nodes)
+        ),
+        partitions=built,
+        system_set=0,
+        k=k,
+        m=m,
+        codec="isa_l_rs_cauchy/8",
+        feature_level=SUPPORTED_LEVEL,
+        formed_level=SUPPORTED_LEVEL,
+    )
     if system:
         layout = replace(layout, system_set=SYSTEM, system=tuple(order[:system]))
     return layout
@@ -48,6 +66,12 @@ def make_layout(
 def with_system_apart(layout: Layout) -> Layout:
     """Moves the system set to a drive without a position, so that all positions may rebuild."""
     return replace(layout, system_set=SYSTEM, system=(drive_ref(1, 99),))
+
+
+def designate(layout, target, successor):
+    """Returns the next layout, in which a position names the drive that is to take it over, or none."""
+    position = replace(position_at(layout, target), learner=successor)
+    return change_positions(layout, {target: lambda *_: position})
 
 
 def activate(layout, target, evidence):

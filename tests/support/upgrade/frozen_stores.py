@@ -17,14 +17,14 @@ def unpack_frozen(name, root):
         archive.extractall(root)
 
 
-def unpack_frozen_store(root, level):
-    unpack_frozen(f"level-{level}", root)
+def unpack_frozen_store(root, name):
+    unpack_frozen(name, root)
     return sample_node(root)
 
 
 @contextlib.contextmanager
-def running_frozen_store(root, level, *, without_drive=None):
-    node = unpack_frozen_store(root, level)
+def running_frozen_store(root, name, *, without_drive=None):
+    node = unpack_frozen_store(root, name)
     if without_drive is not None:
         shutil.rmtree(node.drive(without_drive))
     try:

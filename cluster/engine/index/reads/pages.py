@@ -11,7 +11,6 @@ import msgspec
 from cluster.base.ids import RowKey, UploadId
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import HeadRow, IndexReads
-from cluster.engine.index.version_1_0 import sets_of_rows
 from cluster.layout.partitions import SYSTEM
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
@@ -38,7 +37,7 @@ class IndexPages:
             page = _FINDERS[request.kind](request, index)
             if request.set_id == SYSTEM:
                 return page
-            voted = find_voted_rows(index, holdings, request.set_id, [at.row for at in page.rows])
+            voted = find_voted_rows(holdings, request.set_id, [at.row for at in page.rows])
             return RowPage([at for at in page.rows if at.row in voted], page.next)
 
         def on_read(page: RowPage | None, error: str) -> None:
@@ -130,12 +129,8 @@ _FINDERS: dict[RowKind, Callable[[ListRows, IndexReads], RowPage]] = {
 }
 
 
-def find_voted_rows(
-    index: IndexReads, holdings: Holdings, set_id: int, rows: Sequence[RowKey]
-) -> set[RowKey]:
+def find_voted_rows(holdings: Holdings, set_id: int, rows: Sequence[RowKey]) -> set[RowKey]:
     """Returns those of the stored rows that belong to a set, and on which the drive votes."""
-    return {
-        row
-        for row, found in sets_of_rows(index, holdings, rows).items()
-        if set_id in {-1, found} and holdings.votes_on(found, row)
-    }
+    if set_id not in {-1, holdings.first_set}:
+        return set()
+    return {row for row in rows if holdings.votes_on(set_id, row)}

@@ -332,11 +332,6 @@ class SqlIndex(ABC, Generic[_Db]):
             for data_id, position, owner, size, digests, body in self._db.execute(sql, arguments)
         ]
 
-    def own_checks(self, data: Sequence[DataId]) -> dict[DataId, bytes]:
-        """See IndexReads."""
-        sql = f"SELECT data_id, packed FROM note WHERE kind={CheckKind.OWN:d} AND data_id IN"
-        return dict(self._among(sql, data))
-
     def unchecked_bodies(self, after: DataId, last: DataId) -> dict[DataId, RowKey]:
         """See IndexReads."""
         sql = (

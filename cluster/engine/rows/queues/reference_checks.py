@@ -1,32 +1,26 @@
-"""Durable reference checks, for bodies that are stored outside their register's set or appear to be unreferenced.
+"""Durable reference checks, for bodies that appear to be unreferenced, and for shared bodies.
 
 A reference check says which register to read, and when, to find out whether a body is still referenced. It proves
-nothing by itself, so duplicates are harmless. There are three kinds:
+nothing by itself, so duplicates are harmless. There are two kinds:
 
-- An OUTGOING check is written by a drive of the register, in the transaction that accepts the state that causes it. It
-  is deleted once the drives that hold the body have stored it.
-- An OWN check is kept by a drive that holds the body, for as long as it holds it. The first one is written with the
-  shard, in case no record ever references the body. A body in its register's own set starts without a check, because
-  its record is on the same drive. It has one only while no row there references it (see rows.unreferenced).
+- An OWN check is kept by a drive that holds the body. A body starts without one, because its record is on the same
+  drive. It gets one when no row there references it (see rows.unreferenced), or when its writer gives it up.
 - A SHARED check concerns a reference to a shared body, or such a body itself. It is written by a drive that accepts a
   state without the reference, and by the drives of every new referrer and body, in case nothing else ever does.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
-from functools import partial
-from itertools import islice
 
 import msgspec
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
-from cluster.base.ids import NO_DATA_ID, DataId, RowKey, UploadId, data_id_hlc
+from cluster.base.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.drives.drive import DriveError
 from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
 from cluster.engine.index.group_read import GroupRead
-from cluster.engine.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
+from cluster.engine.index.rows import CheckKind, CheckRow
 from cluster.engine.rows.drive_clock import DriveClock
-from cluster.layout.partitions import SYSTEM
 from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.age_rule import MAX_PUT_MS
 from cluster.register.holdings import DriveRole
@@ -37,8 +31,6 @@ from cluster.register.remote_bodies import (
     BodyVerdict,
     ReferenceCheck,
     checks_on_change,
-    checks_on_lists,
-    first_check,
     first_shared_check,
     make_check,
     unreferenced_check,
@@ -47,12 +39,11 @@ from cluster.register.remote_bodies import (
 
 CHECKS_AT_A_TIME = 256
 _NEVER_MS = 1 << 62
-# Referenced bodies are rechecked, because the outgoing check of a later state may have been lost with its drives.
+# Referenced bodies are rechecked, because the check of a later state may have been lost with its drives.
 RECHECK_MS = 30 * 24 * 3_600_000
 _CHOICE_MS = 2_000  # an accepted state is usually chosen within this time
 _UNDECIDED_MS = 120_000  # a check that could not be decided is due again within this time
 _UNNAMED_KEPT = 10_000
-_HOMELESS_KEPT = 10_000
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 _encoder = msgspec.msgpack.Encoder()
 
@@ -83,19 +74,15 @@ class ReferenceChecks:
         self._grace_ms = grace_ms
         self._no_checks = {kind: KnownEmpty(commits) for kind in CheckKind}
         self._unnamed: set[DataId] = set()  # bodies whose last verdict was UNNAMED
-        self._homeless: dict[
-            DataId, RowKey
-        ] = {}  # old bodies whose set is unknown, with their owners
 
-    # -- outgoing checks: written with the registers' changes
+    # -- shared checks: written with the registers' changes
 
     def on_write(self, row: RowKey, held: Register | None, write: WriteRow) -> None:
-        """Adds the outgoing checks that are needed when a new state replaces `held`."""
+        """Adds the checks of references that are needed when a new state replaces `held`."""
         home = write.holding.set_id
         new = write.register
-        checks = checks_on_change(row, home, held or BOTTOM, new.state, new.ballot)
-        for check in checks + checks_on_lists(row, home, new, write.message.bodies):
-            self._put(CheckKind.OUTGOING, check, _CHOICE_MS)
+        for check in checks_on_change(row, home, held or BOTTOM, new.state, new.ballot):
+            self._put(CheckKind.SHARED, check, _CHOICE_MS)
 
     def on_unreferenced(
         self,
@@ -106,18 +93,18 @@ class ReferenceChecks:
         upload: UploadId | None,
         chosen: Ballot,
     ) -> None:
-        """Adds checks for the remote parts of a closed upload that the state chosen at `chosen` does not reference."""
+        """Adds checks for the shared parts of a closed upload that the state chosen at `chosen` does not reference."""
         home = self._acceptor.holdings.set_of(tag)
         for part in unreferenced_remote_parts(parts, referred, home):
             # This ballot outranks the checks of earlier states.
-            self._put(CheckKind.OUTGOING, make_check(row, home, part, chosen, upload), 0)
+            self._put(CheckKind.SHARED, make_check(row, home, part, chosen, upload), 0)
 
     def on_dead(self, row: RowKey, flags: int, parts: Sequence[Part]) -> None:
-        """Adds checks for the remote bodies of a row that is removed because its bucket was deleted."""
+        """Adds checks for the shared parts of a row that is removed because its bucket was deleted."""
         home = self._acceptor.holdings.set_of(flags)
         for part in unreferenced_remote_parts(parts, (), home):
             check = make_check(row, home, part, BALLOT_ZERO, None, dead=True)
-            self._put(CheckKind.OUTGOING, check, 0)
+            self._put(CheckKind.SHARED, check, 0)
 
     def on_shared_write(self, row: RowKey, set_id: int, held: KeyState, state: KeyState) -> None:
         """Adds the first check of a new referrer or shared body, due once the age rule has decided about it."""
@@ -139,21 +126,6 @@ class ReferenceChecks:
 
     # -- own checks
 
-    def on_staged(self, row: ShardRow, home: int) -> None:
-        """Adds a check for a new shard, due once the age rule prevents any record from introducing its body."""
-        holdings = self._acceptor.holdings
-        sets = set(holdings.sets_for_shard(row.owner, row.position)) - {home}
-        # With several sets, the shard is a repair, which a check that knows its set has caused.
-        if len(sets) <= 1:
-            check = first_check(
-                row.data_id,
-                row.owner,
-                home,
-                set_id=min(sets, default=holdings.first_set),
-                positions=1 << row.position,
-            )
-            self._put(CheckKind.OWN, check, self._until_first_check(row.data_id))
-
     def _until_first_check(self, data_id: DataId) -> int:
         return self._first_check_ms - max(0, self._clock.hybrid_ms() - data_id_hlc(data_id))
 
@@ -168,17 +140,12 @@ class ReferenceChecks:
         return max(self._clock.hybrid_ms() - self._first_check_ms, 0)
 
     def add_unreferenced(
-        self, data_id: DataId, owner: RowKey, set_id: int | None, upload: UploadId | None
+        self, data_id: DataId, owner: RowKey, set_id: int, upload: UploadId | None
     ) -> None:
         """Adds a check for a body that no row on this drive references. `upload` is given for a known part.
 
-        It adds none for a partition in which it does not vote, because it may not have all of its records. A check must
-        name the set of its register, so an old body whose set is unknown is kept for `take_homeless` instead.
+        It adds none for a partition in which it does not vote, because it may not have all of its records.
         """
-        if set_id is None:
-            if data_id_hlc(data_id) < self.old_before_ms:
-                self._note_homeless(data_id, owner)
-            return
         place = self._acceptor.holdings.find(set_id, owner)
         if place is not None and place.role is DriveRole.VOTER:
             check = unreferenced_check(data_id, owner, set_id, place.position, upload)
@@ -191,27 +158,6 @@ class ReferenceChecks:
         # The limit only saves reading the checks of referenced bodies. Those of the others are due much sooner.
         until_ms = self._clock.now_ms() + MAX_PUT_MS
         return await self._reads.run_scan(lambda index: index.checked_bytes(until_ms, LOWEST_RANK))
-
-    def _note_homeless(self, data_id: DataId, owner: RowKey) -> None:
-        holdings = self._acceptor.holdings
-        sets = {place.set_id for place in holdings.held.values()} - {SYSTEM}
-        places = [place for one in sets if (place := holdings.find(one, owner)) is not None]
-        has_all_records = bool(places) and all(place.role is DriveRole.VOTER for place in places)
-        if has_all_records and len(self._homeless) < _HOMELESS_KEPT:
-            self._homeless[data_id] = owner
-
-    def take_homeless(self) -> dict[DataId, RowKey]:
-        """Removes and returns some old bodies whose set is unknown.
-
-        The next scrub finds those that are not collected.
-        """
-        page = list(islice(self._homeless, CHECKS_AT_A_TIME))
-        return {data_id: self._homeless.pop(data_id) for data_id in page}
-
-    def collect_homeless(self, data_id: DataId) -> None:
-        """Marks such a body as garbage."""
-        self._commits.batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
-        self._commits.schedule()
 
     async def add_checks(self, checks: Sequence[ReferenceCheck]) -> None:
         """Durably stores those of the given checks that concern this drive. Raises DriveError."""
@@ -252,27 +198,10 @@ class ReferenceChecks:
         found = await self._reads.run_scan(lambda index: index.due_without_shard(until_ms, limit))
         return len(found) == limit or not self._unnamed.issuperset(found)
 
-    async def has_outgoing(self, matters: Callable[[ReferenceCheck], bool]) -> bool:
-        """Returns whether any undelivered check satisfies `matters`. This may read all checks. Raises DriveError."""
-        after = NO_DATA_ID
-        while rows := await self._reads.run_scan(partial(_read_outgoing, after)):
-            checks = [self._read(row) for row in rows]
-            if any(map(matters, checks)):
-                return True
-            after = DataId(checks[-1].data_id)
-        return False
-
     def _read(self, row: bytes) -> ReferenceCheck:
         check = _decoder.decode(row)
         is_dead = bucket_of(RowKey(check.owner)) in self._acceptor.control.dead
         return msgspec.structs.replace(check, dead=True) if is_dead else check
-
-    def mark_sent(self, due: DueCheck, positions: int, again_ms: int) -> None:
-        """Records delivery to the drives in the bitmap `positions`. The others are retried after `again_ms`."""
-        check = _decoder.decode(due.row)
-        left = check.positions & ~positions
-        rest = msgspec.structs.replace(check, positions=left) if left else None
-        self._replace(CheckKind.OUTGOING, due, rest, again_ms)
 
     def apply_verdict(self, due: DueCheck, verdict: BodyVerdict, again_ms: int) -> None:
         """Marks the body as garbage, or keeps it and queues its shard for repair if that is missing.
@@ -332,7 +261,3 @@ class ReferenceChecks:
             row = CheckRow(due_ms, rest.rank, _encoder.encode(rest))
         self._commits.batch.replaced_checks[int(kind), DataId(due.check.data_id)] = due.row, row
         self._commits.schedule()
-
-
-def _read_outgoing(after: DataId, index: IndexReads) -> Sequence[bytes]:
-    return index.checks_after(int(CheckKind.OUTGOING), after, CHECKS_AT_A_TIME)

@@ -8,21 +8,17 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from cluster.base.ids import DataId, PartitionId
+from cluster.base.ids import DataId
 from cluster.drives.drive import Backlog
 from cluster.engine.index.group_commit import GroupCommit, KnownEmpty
 from cluster.engine.index.group_read import GroupRead
-from cluster.engine.index.rows import CheckKind, IndexReads
-from cluster.engine.index.version_1_0 import sets_of_bodies
+from cluster.engine.index.rows import IndexReads
 from cluster.engine.rows.queues.hints import find_hinted_drives
-from cluster.layout.partitions import set_of
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import (
-    CheckPage,
     DropMissingShards,
     FindLacking,
     Lacking,
-    ListChecks,
     ListMissingShards,
     ListShards,
     MissingShard,
@@ -30,26 +26,22 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.holdings import Holdings
 from cluster.register.messages import Done, Failed, Reply, ReplyTo
-from cluster.register.remote_bodies import ReferenceCheck
 
 _PAGES_PASSED = 8  # of shards, for one page of those that are in the requested partitions
-_decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 
-RepairRequest: TypeAlias = (
-    ListMissingShards | FindLacking | DropMissingShards | ListChecks | ListShards
-)
+RepairRequest: TypeAlias = ListMissingShards | FindLacking | DropMissingShards | ListShards
 
 
 class QueuePage(msgspec.Struct, frozen=True):
     """A page of the repair queue."""
 
-    wanted: list[tuple[MissingShard, int]]  # each with the set of its shard
+    wanted: list[MissingShard]
     unwanted: list[tuple[DataId, int]]  # shards that do not belong on the drive
     next: DataId | None
 
 
 class RepairQueue:
-    """The handler of healing's requests about the drive's shards, its repair queue and its own reference checks."""
+    """The handler of healing's requests about the drive's shards and its repair queue."""
 
     def __init__(
         self,
@@ -80,7 +72,7 @@ class RepairQueue:
             self._reply_when_durable(self._commits.newest, reply, Done())
         else:
             self._reads.submit(
-                partial(_answer, request), lambda found, error: reply(found or Failed(error))
+                partial(_find_lacking, request), lambda found, error: reply(found or Failed(error))
             )
 
     def _list(self, request: ListMissingShards, reply: ReplyTo) -> None:
@@ -99,7 +91,7 @@ class RepairQueue:
                 return
             if holdings is self._acceptor.holdings:
                 self.drop(found.unwanted)
-            repairs = [one for one, set_id in found.wanted if request.set_id in {-1, set_id}]
+            repairs = found.wanted if request.set_id in {-1, holdings.first_set} else []
             reply(MissingShardPage(repairs, found.next))
 
         self._reads.submit_scan(
@@ -126,45 +118,28 @@ class RepairQueue:
 
 
 def read_queue_page(holdings: Holdings, after: DataId, limit: int, index: IndexReads) -> QueuePage:
-    """Reads a page of the repair queue. Blocking.
-
-    An entry whose set is unknown is unwanted. The drive has no row of its key, and queues it again if one arrives.
-    """
+    """Reads a page of the repair queue. Blocking."""
     entries = index.missing_shards_after(after, limit)
-    sets = sets_of_bodies(index, holdings, {data_id: owner for data_id, _, owner in entries})
     page = QueuePage([], [], entries[-1][0] if len(entries) == limit else None)
     for data_id, position, owner in entries:
-        found = sets.get(data_id)
-        if found is None and owner in index.losses:
-            continue
-        if found is None or (
-            holdings.record is not None
-            and found.shards not in holdings.sets_for_shard(owner, position)
-        ):
-            # The entry of a stored shard tells the cleanup that it is corrupt, and is removed with it.
-            if found is None or not holdings.stale or index.shard(data_id, position) is None:
-                page.unwanted.append((data_id, position))
-        else:
-            home = None if found.home == found.shards else found.home
-            page.wanted.append((MissingShard(data_id, owner, home), found.shards))
+        if holdings.record is None or holdings.keeps_shard(owner, position):
+            page.wanted.append(MissingShard(data_id, owner, None))
+        elif not holdings.stale or index.shard(data_id, position) is None:
+            # The entry of a stored shard stays, because it tells the cleanup that the shard is corrupt.
+            page.unwanted.append((data_id, position))
     return page
 
 
 def _read_stored(holdings: Holdings, request: ListShards, index: IndexReads) -> MissingShardPage:
-    """Reads a page of the shards of some partitions. One whose set is unknown counts for each set that may have it."""
+    """Reads a page of the shards of some partitions."""
     wanted = set(request.partitions)
     listed = list[MissingShard]()
     after = request.after
-    asked = {set_of(PartitionId(one)) for one in wanted}
     for _ in range(_PAGES_PASSED):
         shards = index.shards_after(after, request.limit)
-        sets = sets_of_bodies(index, holdings, {one.data_id: one.owner for one in shards})
         for shard in shards:
-            found = sets.get(shard.data_id)
-            candidates = asked if found is None else {found.shards}
-            if any(holdings.locate(one, shard.owner) in wanted for one in candidates):
-                home = None if found is None or found.home == found.shards else found.home
-                listed.append(MissingShard(shard.data_id, shard.owner, home))
+            if holdings.locate(holdings.first_set, shard.owner) in wanted:
+                listed.append(MissingShard(shard.data_id, shard.owner, None))
         if len(shards) < request.limit:
             return MissingShardPage(listed, None)
         after = shards[-1].data_id
@@ -181,9 +156,5 @@ def measure_backlog(index: IndexReads, holdings: Holdings, without: Collection[D
     return replace(backlog, behind=find_hinted_drives(index, holdings))
 
 
-def _answer(request: FindLacking | ListChecks, index: IndexReads) -> Reply:
-    if isinstance(request, FindLacking):
-        return Lacking(index.lacking(request.data))
-    packed = index.checks_after(int(CheckKind.OWN), request.after, request.limit)
-    checks = [_decoder.decode(check) for check in packed]
-    return CheckPage(checks, DataId(checks[-1].data_id) if len(checks) == request.limit else None)
+def _find_lacking(request: FindLacking, index: IndexReads) -> Reply:
+    return Lacking(index.lacking(request.data))

@@ -1,19 +1,14 @@
 """Every drive keeps reference checks durably, and its own checks as long as the body."""
 
-import msgspec
 import pytest
-import trio
 from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.ids import DataId
 from cluster.drives.drive import DriveError
 from cluster.engine.index.rows import CheckKind
 from cluster.engine.rows import unreferenced
 from cluster.register.anti_entropy import (
     FIRST_ROW,
-    CheckPage,
-    ListChecks,
     ListRows,
     RowKind,
     RowPage,
@@ -31,19 +26,17 @@ from tests.support.drives.benches import (
     learn,
     stage,
     stored,
-    tombstone,
 )
 from tests.support.drives.shards import SMALL
 from tests.support.waiting import until
 
 OTHER = object_row(BUCKET, b"other")
-HOME = 7  # another set than the drive's, which is 0
 FAR = 10**9
 
 
 def check(shard, ballot, *, seen=False, set_id=0, positions=0b1):
     return ReferenceCheck(
-        shard.data_id, set_id, HOME, shard.owner, ballot.pack(), b"", seen, False, positions
+        shard.data_id, set_id, 0, shard.owner, ballot.pack(), b"", seen, False, positions
     )
 
 
@@ -55,16 +48,6 @@ async def own_checks(bench):
     return [due.check for due in await checks_of(bench).due(CheckKind.OWN)]
 
 
-async def outgoing_checks(bench):
-    # A check is sent when its state has had time to be chosen.
-    checks = checks_of(bench)
-    now_ms, checks._clock.now_ms = checks._clock.now_ms, lambda: now_ms() + 5_000
-    try:
-        return [due.check for due in await checks.due(CheckKind.OUTGOING)]
-    finally:
-        checks._clock.now_ms = now_ms
-
-
 async def settle(bench, verdict, again_ms=FAR):
     checks = checks_of(bench)
     for due in await checks.due(CheckKind.OWN):
@@ -74,19 +57,6 @@ async def settle(bench, verdict, again_ms=FAR):
         return not await own_checks(bench)
 
     await until(is_settled)
-
-
-async def test_checks_are_listed_in_order_whether_they_are_due_or_not(bench):
-    ballot = at(bench, 1)
-    noted = [check(header(number), ballot) for number in (1, 2, 3)]
-    async with bench.open() as drive:
-        await drive.check_references(noted)
-        await settle(bench, BodyVerdict.LATER)
-        request = ListChecks(after=DataId(bytes(16)), limit=2, epoch=1)
-        first = await expect(drive, request, CheckPage)
-        assert first.checks == noted[:2]
-        request = replace(request, after=first.next)
-        assert await expect(drive, request, CheckPage) == CheckPage(noted[2:], None)
 
 
 async def test_a_check_is_durable_and_one_for_another_drive_is_ignored(bench):
@@ -122,10 +92,9 @@ async def test_the_more_informative_of_two_checks_is_kept(bench):
 
 
 async def test_collecting_a_shard_also_removes_its_check(bench):
-    shard = replace(header(1, at(bench, 1)), home=HOME)
+    shard = header(1, at(bench, 1))
     async with bench.open() as drive:
         await stage(drive, shard, SMALL)
-        assert await own_checks(bench) == []  # no check is due before the body is old enough
         await drive.check_references([check(shard, at(bench, 2))])
         await settle(bench, BodyVerdict.COLLECT)
 
@@ -206,8 +175,7 @@ async def test_a_body_that_no_chosen_record_names_is_checked_and_counted(bench, 
         await expect_checks()
         await settle(bench, BodyVerdict.KEEP)
         assert await checks_of(bench).count_unreferenced_bytes() == 0
-        request = ListChecks(after=DataId(bytes(16)), limit=10, epoch=1)
-        assert not (await expect(drive, request, CheckPage)).checks
+        assert not await checks_of(bench).has_undecided()
 
 
 @pytest.mark.parametrize("verdict", [BodyVerdict.UNNAMED, BodyVerdict.LATER])
@@ -229,7 +197,7 @@ async def test_a_new_drive_waits_for_undecided_bodies_but_not_for_those_of_faile
 
 
 @pytest.mark.parametrize("is_given_up", [False, True])
-async def test_a_move_does_not_wait_for_the_upload_of_a_body_in_its_own_set(bench, is_given_up):
+async def test_a_move_does_not_wait_for_the_upload_of_a_body(bench, is_given_up):
     """The check has outlived its shard, or a writer has sent it to a drive that never had one."""
     body = header(1)
     async with bench.open() as drive:
@@ -243,18 +211,6 @@ async def test_a_move_does_not_wait_for_the_upload_of_a_body_in_its_own_set(benc
         assert not await checks.has_undecided()
 
 
-async def test_a_body_of_another_set_keeps_the_check_that_names_its_home_set(bench):
-    mine, remote = header(1), replace(header(2), home=HOME)
-    async with bench.open() as drive:
-        await stage(drive, mine, SMALL)
-        await stage(drive, remote, SMALL)
-        bench.crash()
-    async with bench.open():
-        assert [found.home for found in await own_checks(bench)] == [HOME]  # it is old enough
-        await search(bench, 2)
-        assert sorted(found.home for found in await own_checks(bench)) == [0, HOME]
-
-
 async def test_unreferenced_bodies_of_a_deleted_bucket_are_collected_without_a_check(bench):
     shard = header(1)
     async with bench.open() as drive:
@@ -262,64 +218,3 @@ async def test_unreferenced_bodies_of_a_deleted_bucket_are_collected_without_a_c
         await expect(drive, Fence(bucket=BUCKET, bucket_epoch=2, dead=True), Done)
         await search(bench, 1)
         assert [found.dead for found in await own_checks(bench)] == [True]
-
-
-def elsewhere(ballot, shard, staged):
-    state = stored(ballot, shard, staged=staged)
-    (version,) = state.versions
-    (part,) = version.parts
-    part = msgspec.structs.replace(part, set_id=1, k=2, m=1)
-    return msgspec.structs.replace(
-        state, versions=(msgspec.structs.replace(version, parts=(part,)),)
-    )
-
-
-async def test_a_register_keeps_hints_until_they_are_delivered(bench):
-    first, second = at(bench, 1), at(bench, 2)
-    shard = header(1, first)
-    async with bench.open() as drive:
-        await expect(drive, accept(first, elsewhere(first, shard, 0b101)), Accepted)
-        (found,) = await outgoing_checks(bench)
-        assert (found.set_id, found.home, found.owner, found.positions) == (1, 0, ROW, 0b010)
-        await expect(drive, learn(first), Done)
-        await expect(drive, accept(second, tombstone(second), base=first), Accepted)
-        bench.crash()
-    async with bench.open() as drive:
-        (found,) = await outgoing_checks(bench)
-        assert (found.positions, found.seen) == (0b111, True)
-        checks = checks_of(bench)
-        checks._clock.now_ms = lambda: FAR * 10_000
-        (due,) = await checks.due(CheckKind.OUTGOING)
-        checks.mark_sent(due, 0b101, 0)
-
-        async def is_told():
-            left = await checks.due(CheckKind.OUTGOING)
-            return [due.check.positions for due in left] == [0b010]
-
-        await until(is_told)
-        (left,) = await checks.due(CheckKind.OUTGOING)
-        checks.mark_sent(due, -1, 0)  # an old answer does not remove what is left
-        await trio.sleep(0.02)
-        assert await checks.due(CheckKind.OUTGOING) == [left]
-        checks.mark_sent(left, 0b010, 0)
-
-        async def is_forgotten():
-            return not await checks.due(CheckKind.OUTGOING)
-
-        await until(is_forgotten)
-
-
-async def test_the_hints_of_a_deleted_bucket_are_marked_as_such(bench):
-    ballot = at(bench, 1)
-    shard = header(1, ballot)
-    async with bench.open() as drive:
-        await expect(drive, accept(ballot, elsewhere(ballot, shard, 0b111)), Accepted)
-        assert await outgoing_checks(bench) == []
-        await expect(drive, Fence(bucket=BUCKET, bucket_epoch=2, dead=True), Done)
-
-        async def is_told():
-            await drive.collect()
-            found = await outgoing_checks(bench)
-            return [(n.dead, n.positions) for n in found] == [(True, 0b111)]
-
-        await until(is_told)

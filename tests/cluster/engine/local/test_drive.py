@@ -12,7 +12,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
-from cluster.base.ids import DataId, UploadId
+from cluster.base.ids import UploadId
 from cluster.drives.drive import (
     SHARD_MISSING,
     DriveError,
@@ -30,7 +30,7 @@ from cluster.engine.local.health import ShardDamaged
 from cluster.engine.local.shards.files import shard_path
 from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.engine.rows import chosen_flags, superseded
-from cluster.register.anti_entropy import CheckPage, DropMissingShards, FindLacking, ListChecks
+from cluster.register.anti_entropy import DropMissingShards, FindLacking
 from cluster.register.keys import object_row, part_row
 from cluster.register.messages import CHOSEN, Accepted, Done, Failed, Page, Promise, Scan, Value
 from cluster.register.records import BodyId, KeyState
@@ -518,13 +518,6 @@ async def test_after_a_crash_torn_files_are_removed_and_complete_ones_regain_the
                     await trio.sleep(0.01)
             assert (found.owner, found.payload_bytes) == (shard.owner, sum(map(len, LARGE)))
         assert (await drive.status()).missing_shards == 1  # its first block is bad
-        request = ListChecks(after=DataId(bytes(16)), limit=10, epoch=1)
-        page = await expect(drive, request, CheckPage)
-        homes = {check.data_id: check.home for check in page.checks}
-        assert homes.pop(away.data_id) == 3
-        assert set(homes.values()) <= {
-            0
-        }  # no record names these bodies, and the scrubber may have been there
         await begun.close(bytes(32))
         for shard in (whole, lost, header(5)):
             assert len(await drive.read_blocks(shard, 0, [BLOCK])) == 1

@@ -1,6 +1,7 @@
 """Sample messages of nodes that form a cluster."""
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.node.join.bootstrap import ClusterBootstrap
 from cluster.node.join.server import BootstrapNode, JoiningNode
@@ -10,7 +11,12 @@ CLUSTER = ClusterId(b"c" * 16)
 
 
 def entry(number):
-    return NodeEntry(node=NodeId(number), address=f"n{number}:1", fingerprint=bytes([number]) * 32)
+    return NodeEntry(
+        node=NodeId(number),
+        address=f"n{number}:1",
+        fingerprint=bytes([number]) * 32,
+        supported_level=SUPPORTED_LEVEL,
+    )
 
 
 def drives(number, count):

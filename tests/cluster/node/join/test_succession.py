@@ -68,7 +68,6 @@ def test_only_a_directory_that_is_mounted_as_before_is_a_new_volume(before, now,
         ("shared", "b:1", {}, (3,), 2),
         ("shared", "b:3", {}, (), None),
         ("unique", "a:1", {"revoked": (1,)}, (), None),
-        ("unique", "a:1", {"feature_level": 3}, (), 1),
     ],
 )
 def test_the_address_or_a_unique_name_finds_the_predecessor(
@@ -82,7 +81,7 @@ def test_the_address_or_a_unique_name_finds_the_predecessor(
         NodeEntry(2, "b:1", name="shared"),
         NodeEntry(3, "b:2", name="shared"),
     )
-    layout = replace(formed.layout(), **{"nodes": nodes, "feature_level": 4} | fields)
+    layout = replace(formed.layout(), nodes=nodes, **fields)
     found = find_predecessor(layout, running, attrs.evolve(EMPTY, name=name, address=address))
     assert (found and found.node) == expected
 

@@ -1,6 +1,7 @@
 """Real nodes in one process replace their certificate authority, and the old one admits no intruder meanwhile."""
 
 import shutil
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -21,12 +22,14 @@ from cluster.state.backup import (
     note_backup,
     restore_backup,
 )
+from cluster.topology.changes.members import change_node
 from cluster.transport.base import PeerDownError
 from cluster.transport.claims import MUST_CLAIM
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials, make_authority
 from tests.support.node.joined_nodes import fails_to_start, start
 from tests.support.node.shifted_clock import ShiftedRuntime
+from tests.support.sim.mutants import edited
 from tests.support.transport.networks import issue
 from tests.support.waiting import until
 
@@ -34,11 +37,11 @@ pytestmark = pytest.mark.usefixtures("short_polls")
 
 
 @pytest.fixture(params=[True, False])
-def is_recorded(request, monkeypatch):
-    """Whether the layout records former authorities, which it does not below feature level 3."""
-    if not request.param:
-        monkeypatch.setattr("cluster.topology.changes.members.THIRD_LEVEL", SUPPORTED_LEVEL + 1)
-    return request.param
+def is_recorded(request):
+    """Whether the layout records former authorities. That of a node that was away may not have them yet."""
+    unrecorded = edited(change_node, "former += (before.authority,)", "pass")
+    with nullcontext() if request.param else unrecorded:
+        yield request.param
 
 
 async def rotate(node, *, master_key=False):
@@ -82,7 +85,7 @@ async def test_the_old_authority_admits_only_members_that_have_not_switched_yet(
         async with start(tmp_path, "late", first) as late:
             await first.rotation.start(master_key=False, authority=True)
             await until(lambda: has_ready(first, "prepare", 2))
-            entry = NodeEntry(7, "127.0.0.1:1")
+            entry = NodeEntry(7, "127.0.0.1:1", supported_level=SUPPORTED_LEVEL)
             with pytest.raises(UnavailableError, match="about to be replaced"):
                 await first.member.join_server.admit(
                     JoiningNode(entry=entry, drives=(), token=None)

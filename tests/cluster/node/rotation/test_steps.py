@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from cluster.access.records import ROOT, User, user_name
 from cluster.access.registries import EntryKind
@@ -13,7 +12,6 @@ from cluster.access.resolve import user_origin
 from cluster.access.rotation import Rotation
 from cluster.base.errors import ConfigError, ExistsError
 from cluster.base.meters import METERS
-from cluster.layout.levels import FeatureLevelError
 from cluster.node.key_deletion import _find_waited_date_ms
 from cluster.node.rotation import RotationAdvanced
 from cluster.node.startup import open_node
@@ -232,14 +230,6 @@ async def test_drives_restored_from_before_a_rotation_do_not_lose_the_new_key(tm
     async with restored.running() as node:
         await store.check(node)
     assert (restored.state.path / "cluster.key.old").read_text().strip() == backup.next_key.hex()
-
-
-async def test_a_rotation_is_refused_at_feature_level_1(tmp_path):
-    async with Store(tmp_path).running() as node:
-        agreement = node.core.agreement
-        agreement.current = replace(agreement.current, feature_level=1)
-        with pytest.raises(FeatureLevelError, match="storectl cluster upgrade"):
-            await node.rotation.start(master_key=True)
 
 
 async def test_a_node_deletes_a_key_when_its_waiting_period_has_ended(tmp_path, monkeypatch):

@@ -482,7 +482,7 @@ class MemoryDrive:
 
     async def collect(self) -> None:
         """Removes superseded shards whose grace period is over, and searches for unreferenced bodies."""
-        await self._rows.cleanup.look_for_strays(list(self.disk.index.shards.values()))
+        self._rows.cleanup.look_for_strays(list(self.disk.index.shards.values()))
         await self._rows.search_unreferenced()
         await self._registers.rows.unreferenced.search_old(*_ALL_BODIES)
 

@@ -307,11 +307,6 @@ class MemoryIndex:
         bodies = sorted({data_id for data_id, _ in self.shards if data_id > after})[:limit]
         return [shard for data_id in bodies for shard in self.shards_of(data_id)]
 
-    def own_checks(self, data: Sequence[DataId]) -> dict[DataId, bytes]:
-        """See IndexReads."""
-        found = {data_id: self.checks.get((CheckKind.OWN, data_id)) for data_id in data}
-        return {data_id: check.packed for data_id, check in found.items() if check is not None}
-
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
         """See IndexReads."""
         return self.shards.get((data_id, position))

@@ -57,7 +57,6 @@ from cluster.engine.local.scrub.direct_file import DirectFile
 from cluster.engine.os_errors import DamagedIndexError, is_damaged_page
 from cluster.engine.rows.layout_copy import read_layout
 from cluster.layout.document import Layout
-from cluster.layout.levels import THIRD_LEVEL
 from cluster.register.anti_entropy import FIRST_ROW
 from cluster.register.keys import AFTER_ALL
 
@@ -356,8 +355,8 @@ class IndexRepair:
         if name in tables.ESSENTIAL:
             raise _unbounded(damage, f"every row depends on its table `{name}`")
         layout = read_layout(access.value("layout") or b"")
-        if layout is None or layout.feature_level < THIRD_LEVEL:
-            raise _unbounded(damage, "single pages are repaired only from feature level 3")
+        if layout is None:
+            raise _unbounded(damage, "the drive has no layout")
         if max(len(self.losses.ranges), len(self.detachments)) >= _MAX_RANGES:
             raise _unbounded(damage, "too many other pages are lost")
         if name in tables.QUEUES_OF_MOVES and is_being_filled(layout, self._drive):

@@ -31,7 +31,7 @@ from cluster.engine.local.index_damage.recovery import IndexRecovery
 from cluster.engine.local.index_damage.tree_scrub import IndexTrees
 from cluster.erasure.profile import Profile
 from cluster.layout.encoding import encode_layout
-from cluster.layout.levels import SECOND_LEVEL, SUPPORTED_LEVEL
+from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
 from cluster.register.counts import Counts
 from cluster.register.holdings import HoldingsRecord
@@ -449,14 +449,6 @@ def test_damaged_free_pages_are_overwritten(sample, directory):
     assert not find_mismatches(file.read_cached(0, 8 << 20))
     assert not directory.repair.cuts
     verify(directory, sample, ())
-
-
-def test_no_page_is_dropped_while_an_older_version_could_open_the_drive(sample, directory):
-    layout = encode_layout(replace(LAYOUT, feature_level=SECOND_LEVEL))
-    directory.apply(Batch(ctl={"layout": layout}))
-    damage(directory, find(sample, "head", "leaf")[:1])
-    with pytest.raises(apsw.CorruptError, match="feature level 3"):
-        read(directory, lambda index: index.scan(b"", None, 1000))
 
 
 class DisconnectedFiles(FileOps):

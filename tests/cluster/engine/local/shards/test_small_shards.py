@@ -25,9 +25,9 @@ from tests.support.drives.benches import (
 from tests.support.waiting import until
 
 
-@pytest.mark.parametrize(("level", "nodes", "kib"), [(1, 3, 16), (2, 1, 16), (2, 3, 64)])
-def test_only_an_upgraded_cluster_keeps_larger_shards_in_the_index(level, nodes, kib):
-    layout = SimpleNamespace(feature_level=level, nodes=range(nodes), block=BLOCK)
+@pytest.mark.parametrize(("nodes", "kib"), [(1, 16), (3, 64)])
+def test_only_a_cluster_keeps_larger_shards_in_the_index(nodes, kib):
+    layout = SimpleNamespace(nodes=range(nodes), block=BLOCK)
     assert row_shard_limit(layout) == kib * 1024
 
 

@@ -1,7 +1,4 @@
-"""Simulates remote bodies, which are stored in another erasure set than their registers.
-
-Two sets on three nodes undergo crashes and network partitions. No data may be lost or leaked.
-"""
+"""The base of the worlds whose clients write and upload on every node, under crashes and network partitions."""
 
 import contextlib
 from functools import partial
@@ -10,7 +7,6 @@ from random import Random
 import trio
 
 from cluster.base.errors import ClusterError, NotFoundError
-from cluster.engine.index.rows import CheckKind
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.metadata.commit import RegisterSettings
@@ -26,21 +22,19 @@ from tests.support.sim.content import content, part_request, put_request
 from tests.support.sim.scripted import Plan, ScriptedCluster
 from tests.support.sim.shapes import CLUSTERS, Shape
 from tests.support.sim.world import with_retries
-from tests.support.version_1 import bodies_leave_weak_sets
 
 KEYS = (b"a", b"b", b"c")
 SIZES = (100, 20_000, 70_000, 150_000)
 LIMITS = Limits(op_ttl_ms=2_000, max_put_ms=5_000, ceiling_lease_ms=1000)
-SHAPES = (*CLUSTERS, None)  # for the worlds that are built on this one; see make_plan
+SHAPES = (*CLUSTERS, Shape())
 ANY_EPOCH = 1 << 62
 
 
 def make_plan(rng: Random, shape: Shape | None = None) -> Plan:
-    """Returns the plan of a store of this shape, or else of a store of version 1.0 with two sets."""
+    """Returns the plan of a store of this shape, which by default has k + m drives on three nodes."""
     return Plan(
         profile=rng.choice([Profile(2, 1), Profile(2, 1), Profile(4, 2)]),
         shape=shape,
-        sets=1 if shape else 2,
         limits=LIMITS,
         grace_ms=3_000,
         registers=RegisterSettings(
@@ -63,14 +57,13 @@ def make_plan(rng: Random, shape: Shape | None = None) -> Plan:
     )
 
 
-class AwayWorld(ScriptedCluster):
-    """A cluster with clients on every node, in which the home set of most keys is usually full."""
+class ClientWorld(ScriptedCluster):
+    """A cluster with clients on every node."""
 
     def __init__(self, rng, nursery, log, shape=None) -> None:
         super().__init__(rng, nursery, make_plan(rng, shape), log)
         self._numbers = iter(range(1, 1_000_000))
         self.outcomes: list[str] = []
-        self.away = 0  # the number of remote bodies that were stored
 
     # -- clients
 
@@ -109,7 +102,7 @@ class AwayWorld(ScriptedCluster):
         self.log(kind, key, value)
         match kind:
             case "put":
-                self._note(await store.put(bucket, key, put_request(value, self.rng)))
+                await store.put(bucket, key, put_request(value, self.rng))
             case "delete":
                 await store.delete(bucket, key)
             case "upload":
@@ -120,12 +113,9 @@ class AwayWorld(ScriptedCluster):
                 source = await object_source(found)
                 request = put_request((int(number), int(size)), self.rng, source=source)
                 try:
-                    self._note(await store.put(bucket, key, request))
+                    await store.put(bucket, key, request)
                 finally:
                     await source.aclose()
-
-    def _note(self, version) -> None:
-        self.away += any(part.set_id != 0 for part in version.parts)
 
     async def _upload(self, store, bucket, key, value) -> None:
         """Uploads parts, some twice, and then completes, aborts or abandons the upload."""
@@ -146,18 +136,9 @@ class AwayWorld(ScriptedCluster):
             await store.abort_upload(bucket, key, upload)
             return
         summary = BodySummary(etag=f"{value[0]}-{value[1]}", attributes=b"")
-        self._note(await store.complete_upload(bucket, key, upload, choices, lambda _, __: summary))
+        await store.complete_upload(bucket, key, upload, choices, lambda _, __: summary)
 
     # -- faults and cleanup
-
-    async def vary_free_space(self) -> None:
-        """Keeps the registers' set full most of the time, so that new bodies go to either set."""
-        while True:
-            for set_id, drives in enumerate(self.bare):
-                is_full = set_id == 0 and self.rng.random() < 0.8
-                for drive in drives:
-                    drive.faults.full = is_full
-            await trio.sleep(self.rng.uniform(1, 6))
 
     async def fill_drives(self) -> None:
         """Keeps a changing selection of the drives full."""
@@ -168,7 +149,7 @@ class AwayWorld(ScriptedCluster):
             await trio.sleep(self.rng.uniform(1, 6))
 
     async def chaos(self) -> None:
-        """Injects faults into one node at a time, because each node has m drives of every set."""
+        """Injects faults into one node at a time, because each node has m drives of every partition."""
         while True:
             await trio.sleep(self.rng.uniform(0.1, 2))
             node, long = self.rng.choice(self.nodes), self.rng.choice([0.05, 0.5, 2, 8])
@@ -222,16 +203,6 @@ class AwayWorld(ScriptedCluster):
 
     # -- final checks
 
-    async def check(self) -> None:
-        process = self.processes[self.nodes[0]]
-        bucket = await with_retries(lambda: process.store.get_bucket("sim"))
-        referred = {}
-        for key in KEYS:
-            await with_retries(partial(self._read, process.store, bucket, key))
-            home = process.store.context.key_ref(bucket, key)
-            referred |= await self._parts_of(process, home)
-        self._check_shards(referred)
-
     async def _read(self, store, bucket, key) -> None:
         try:
             found = await store.get(bucket, key)
@@ -267,61 +238,3 @@ class AwayWorld(ScriptedCluster):
             part_state = (await with_retries(partial(registers.read, ref))).state
             parts += [part for version in part_state.versions for part in version.parts]
         return {(part.set_id, part.data_id): (part, home.set_id) for part in parts}
-
-    def _check_shards(self, referred: dict) -> None:
-        for (set_id, data_id), (part, home) in referred.items():
-            if home == set_id:
-                continue
-            held = [p for p, d in enumerate(self.bare[set_id]) if d.disk.holds(data_id, p)]
-            if len(held) < part.k:
-                raise ViolationError(f"{data_id.hex()}: {len(held)} of {part.k} shards are left")
-            for position, drive in enumerate(self.bare[set_id]):
-                is_queued = (data_id, position) in drive.disk.index.heal
-                if position not in held and not is_queued:
-                    raise ViolationError(
-                        f"{data_id.hex()}: no repair is queued for the shard at {position}"
-                    )
-        for set_id, drives in enumerate(self.bare):
-            for drive in drives:
-                index = drive.disk.index
-                for data_id, _ in index.shards:
-                    is_away = (CheckKind.OWN, data_id) in index.checks
-                    if is_away and (set_id, data_id) not in referred:
-                        raise ViolationError(f"{data_id.hex()} is left in set {set_id}")
-                    if not is_away and (set_id, data_id) in referred:
-                        _, home = referred[set_id, data_id]
-                        if home != set_id:
-                            raise ViolationError(
-                                f"{data_id.hex()} does not name the set of its register"
-                            )
-
-
-async def scenario(rng, trace, *, step_count=8):
-    """Runs clients under faults, waits for garbage collection, and checks the store."""
-    async with trio.open_nursery() as nursery:
-        world = AwayWorld(rng, nursery, trace.log)
-        await world.settle()
-        nursery.start_soon(world.run_cleanup)
-        await with_retries(
-            lambda: world.processes[world.nodes[0]].store.create_bucket("sim", "root", b"")
-        )
-        with bodies_leave_weak_sets(), trio.CancelScope() as faults:
-            async with trio.open_nursery() as clients:
-
-                async def run_clients():
-                    async with trio.open_nursery() as inner:
-                        for _ in range(rng.randint(2, 4)):
-                            inner.start_soon(world.client, step_count)
-                    faults.cancel()
-
-                clients.start_soon(run_clients)
-                clients.start_soon(world.chaos)
-                clients.start_soon(world.vary_free_space)
-        await world.end_faults()
-        await world.close_uploads()
-        await trio.sleep(9)
-        await world.last_writes()
-        await trio.sleep(25)  # covers the age rule, several passes and the grace period
-        await world.check()
-        nursery.cancel_scope.cancel()
-    return world

@@ -1,0 +1,117 @@
+"""Nodes of the previous release and of this version serve one cluster, and each reads what the other wrote."""
+
+import os
+import subprocess
+
+import pytest
+
+from cli import exits
+from cluster.layout.levels import SUPPORTED_LEVEL
+from tests.support.checkout import ROOT
+from tests.support.e2e.cluster import Place, running_cluster
+from tests.support.e2e.commands import json_output
+from tests.support.e2e.ledger import filled_ledger
+from tests.support.tier.processes import ask, run
+from tests.support.waiting import block_until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+RELEASE = "352f161f"  # the commit of 1.3.0
+
+
+@pytest.fixture
+def release(tmp_path_factory):
+    """A checkout of the previous release."""
+    archive = subprocess.run(
+        ["git", "archive", RELEASE], cwd=ROOT, capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip("this checkout lacks the history of the repository")
+    directory = tmp_path_factory.mktemp("release")
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    return directory
+
+
+def install(cluster, ledger, node, source=None):
+    """Follows docs/how-to/upgrade.md, to install `source` or else this checkout."""
+    json_output(node, "node", "maintenance", "on", "--wait")
+    ledger.use([one for one in cluster.nodes if one is not node])
+    assert node.stop() == exits.OK
+    node.source = source
+    node.start()
+    cluster.wait_ready()
+    ledger.use(cluster.nodes)
+    ledger.wait_for_progress()
+
+
+def test_an_upgrade_that_is_undone_once_fails_no_request(tmp_path, release):
+    with (
+        running_cluster(tmp_path, workers=2, place_of=lambda _: Place(source=release)) as cluster,
+        filled_ledger(cluster.nodes) as ledger,
+    ):
+        first, *others = cluster.nodes
+        with ledger.working():
+            for source in None, release, None:
+                for node in cluster.nodes:
+                    install(cluster, ledger, node, source)
+                    ledger.check()
+            run(first, "cluster", "upgrade", "--yes")
+            assert first.status()["feature_level"] == SUPPORTED_LEVEL
+            ledger.wait_for_progress()
+        assert not ledger.failures
+
+        ledger.check_quota()
+        ledger.check_events()
+        first.wait_caught_up()
+        first.kill()
+        ledger.use(others)
+        ledger.check()
+
+
+def test_each_version_reads_what_the_other_wrote_under_load(tmp_path, release):
+    def place_of(number):
+        return Place(source=release if number else None)
+
+    with (
+        running_cluster(tmp_path, place_of=place_of) as cluster,
+        filled_ledger(cluster.nodes) as ledger,
+    ):
+        current, older, stopped = cluster.nodes
+        ask(current, "PUT", "/mixed")
+        bodies = {}
+        with ledger.working():
+            for name, writer in ("current", current), ("older", older):
+                for size in (100, 100_000, 5_000_000):  # inline, in the index, and in files
+                    path = f"/mixed/{name}-{size}"
+                    bodies[path] = os.urandom(size)
+                    ask(writer, "PUT", path, bodies[path])
+                ledger.wait_for_progress()
+        assert not ledger.failures
+
+        # Without the third node, every read needs the drives of both versions.
+        current.wait_caught_up()
+        stopped.kill()
+        for reader in current, older:
+            ledger.use([reader])
+            ledger.check()
+            for path, body in bodies.items():
+                assert ask(reader, "GET", path)[1] == body
+
+
+def test_a_revocation_warns_of_a_member_that_keeps_its_cluster_secret(tmp_path, release):
+    def place_of(number):
+        return Place(source=release if number == 1 else None)
+
+    with running_cluster(tmp_path, drives=1, erasure="2+1", place_of=place_of) as cluster:
+        first, older, stolen = cluster.nodes
+        (name,) = (row["name"] for row in json_output(stolen, "node", "list") if row["is_asked"])
+        stolen.kill()
+        run(first, "node", "revoke", name, "--yes", "--force")
+
+        def is_warned():
+            return any("may still admit" in warning for warning in first.status()["warnings"])
+
+        assert is_warned()
+        assert older.stop() == exits.OK
+        older.source = None
+        older.start()
+        block_until(lambda: not is_warned())
