@@ -11,19 +11,28 @@ from cluster.healing.anti_entropy import tombstones
 from cluster.objects.buckets.records import record_ref
 from cluster.register.holdings import Holdings
 from cluster.topology.changes.system_set import begin_system_change
-from tests.sim.quiet_changes import FIRST, SECOND, THIRD, quiet_changes
+from tests.sim.quiet_changes import FIRST, SECOND, THIRD, QuietChanges
 from tests.sim.seeds import find_violation
 from tests.support.sim.checkers import ViolationError
 from tests.support.sim.mutants import edited, replaced
+from tests.support.sim.oracle import Oracle
+from tests.support.sim.quiet import quiet_world
 from tests.support.sim.run import simulate
 
 pytestmark = pytest.mark.sim
 
 
+class PurgeWorld(QuietChanges):
+    """Its oracle also requires a purged tombstone on the drives that are joining the system set."""
+
+    make_oracle = Oracle
+
+
 @asynccontextmanager
 async def cleaned_world(rng, trace):
     """Yields a quiet world whose drives run their cleanup, without which none could return to the system set."""
-    async with quiet_changes(rng, trace) as (world, _), trio.open_nursery() as nursery:
+    opened = quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=PurgeWorld)
+    async with opened as (world, _), trio.open_nursery() as nursery:
         nursery.start_soon(world.collect)
         yield world
         nursery.cancel_scope.cancel()

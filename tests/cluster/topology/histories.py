@@ -11,6 +11,7 @@ import attrs
 
 from cluster.base.ids import DriveId
 from cluster.layout.votes import voters_of
+from cluster.topology.changes import positions as changes
 from cluster.topology.changes.positions import Evidence, PositionRef, begin_replacement, position_at
 from cluster.topology.changes.refusals import LayoutRefusedError, WrongStepError
 from tests.support.topology.layouts import (
@@ -182,7 +183,10 @@ def plan_replacement(layout, place, new):
     """Designates the successor of a working drive, if its partition is at rest and can do without it."""
     positions = layout.partition(place.partition).positions
     is_at_rest = all(position.is_settled for position in positions)
-    if not is_at_rest or len(positions) < 3 or position_at(layout, place).learner is not None:
+    is_needed = (
+        len(positions) <= changes.Quorum(len(positions)).accept
+    )  # a mutant replaces this quorum
+    if not is_at_rest or is_needed or position_at(layout, place).learner is not None:
         raise WrongStepError("the drive stays")
     return designate(layout, place, new)
 
