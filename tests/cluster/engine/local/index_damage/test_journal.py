@@ -10,7 +10,6 @@ from random import Random
 
 import apsw
 import pytest
-from msgspec.structs import replace
 
 from cluster.access.key_encryption_keys import KEY_ENCRYPTION_KEYS_DOCUMENT
 from cluster.access.master_key import ESCROW_DOCUMENT
@@ -31,7 +30,6 @@ from cluster.engine.local.index_damage.journal.writer import JOURNAL_DUE, Rewrit
 from cluster.engine.local.index_damage.journal_tasks import is_too_long
 from cluster.engine.os_errors import DamagedIndexError
 from cluster.layout.encoding import encode_layout
-from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.register.counts import Counts
 from cluster.register.keys import object_row, system_row
 from cluster.register.messages import LIVE
@@ -96,14 +94,14 @@ def dump(directory):
 class Store:
     """An open drive that makes random commits, and remembers its content after each."""
 
-    def __init__(self, root, seed=0, layout=ALONE):
+    def __init__(self, root, seed=0, layout=ALONE, *, has_journal=True):
         root.mkdir()
         self.root, self.rng, self.files = root, Random(seed), Files()
         self.directory, self.states = open_drive(root, self.files), [0]
         self._rowids, self._bodies = itertools.count(1), {}
         self.commit(Batch(ctl={"layout": layout}))
         self.write(10)
-        if layout == ALONE:
+        if layout == ALONE and has_journal:
             self.rewrite()
         self.write(10)
 
@@ -379,8 +377,7 @@ def test_a_journal_without_an_index_outlasts_a_fault_that_passes(store, knows_co
 
 
 def test_a_cut_interrupts_the_first_journal(tmp_path):
-    layout = replace(make_layout(1, 1, 1, 0), feature_level=SUPPORTED_LEVEL)
-    store = Store(tmp_path / "drive", layout=encode_layout(layout))
+    store = Store(tmp_path / "drive", has_journal=False)
     directory = store.directory
     directory.checkpoint(0, 0)
     assert directory.rewrite_journal()
