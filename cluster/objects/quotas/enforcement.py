@@ -37,6 +37,8 @@ _IDLE_SECONDS = 10.0  # between two removals of unused entries from memory
 # The unfinished uploads of a process may hold this share of a quota, or so many bytes, before it tells the others.
 _UNREPORTED_SHARE = 1 / 64
 _UNREPORTED_BYTES = 1 << 20
+_RECOUNTS = 8  # of a usage that may include a commit twice, before a write gets SlowDown
+_RECOUNT_SECONDS = 0.05  # before the first of them, and a multiple of that before the others
 _PREFIX = b"usage/"  # of the names of ledgers
 _LEDGERS_AT_A_TIME = 1000
 
@@ -75,12 +77,20 @@ class _Tally(_Reading):
     written: Usage = NO_USAGE  # by this process, since that read began
     reserved: Usage = NO_USAGE
     arriving_bytes: int = 0  # of the unfinished uploads of other processes
+    begun: Usage = NO_USAGE  # the sum of the reservations of all commits that have begun
+    ended: Usage = NO_USAGE  # and of those that have ended
+    doubtful: Usage = NO_USAGE  # the commits that ran during the read, which `stored` may include
     users: int = 0  # the requests that rely on it now
 
     @property
-    def used(self) -> Usage:
-        """What is stored, and what this process is about to store."""
+    def most_used(self) -> Usage:
+        """What is stored and what this process is about to store, if the read has missed all doubtful commits."""
         return self.stored + self.written + self.reserved
+
+    @property
+    def least_used(self) -> Usage:
+        """The same if the read has seen them all."""
+        return self.most_used - self.doubtful
 
 
 @attrs.frozen
@@ -123,9 +133,9 @@ class _Reservation:
         Raises OverloadedError if only the uploads of other processes are in the way, because these may yet fail.
         """
         for limit in self.limits:
-            check_quota(limit.kind, limit.name, limit.quota, limit.tally.used, added)
+            check_quota(limit.kind, limit.name, limit.quota, limit.tally.least_used, added)
         for limit in self.limits:
-            needed_bytes = limit.tally.used.bytes + limit.tally.arriving_bytes + added.bytes
+            needed_bytes = limit.tally.least_used.bytes + limit.tally.arriving_bytes + added.bytes
             if added.bytes > 0 and 0 < limit.quota.bytes < needed_bytes:
                 raise OverloadedError(
                     f"unfinished uploads hold the rest of the quota of {limit.kind} {limit.name}"
@@ -141,6 +151,38 @@ class _Reservation:
         self.held += added
         for limit in self.limits:
             limit.tally.reserved += added
+
+    @asynccontextmanager
+    async def committing(self, added: Usage) -> AsyncIterator[None]:
+        """Reserves what the commit in the block will add. Raises as `refresh` and `check`."""
+        await self._resolve_doubt(added)
+        self.grow(added)
+        for limit in self.limits:
+            limit.tally.begun += added
+        try:
+            yield
+        finally:
+            for limit in self.limits:
+                limit.tally.ended += added
+
+    async def _resolve_doubt(self, added: Usage) -> None:
+        """Reads the usage again for as long as it depends on the doubtful commits whether `added` fits."""
+        for attempt in range(1, _RECOUNTS + 1):
+            self.check(added)
+            if self._surely_fits(added):
+                return
+            await trio.sleep(attempt * _RECOUNT_SECONDS)
+            self.expire_readings()
+            await self.refresh()
+        raise OverloadedError("other writes are competing for the rest of a quota")
+
+    def _surely_fits(self, added: Usage) -> bool:
+        try:
+            for limit in self.limits:
+                check_quota(limit.kind, limit.name, limit.quota, limit.tally.most_used, added)
+        except QuotaExceededError:
+            return False
+        return True
 
     async def confirm(self) -> None:
         """Checks the reservation against current readings, since its last bytes may have come after a long pause.
@@ -253,10 +295,10 @@ class Quotas:
         if bucket.quota is None:
             return await write()
         async with self._reserve(bucket) as reservation:
-            if known is not None:
-                expected = usage_change(key, mutation, known)
-                reservation.grow(Usage(max(expected.bytes, 0), max(expected.objects, 0)))
-            done = await write()
+            expected = NO_USAGE if known is None else usage_change(key, mutation, known)
+            added = Usage(max(expected.bytes, 0), max(expected.objects, 0))
+            async with reservation.committing(added):
+                done = await write()
             if done.wrote:
                 change = usage_change(key, mutation, done.base)
                 for limit in reservation.limits:
@@ -345,7 +387,7 @@ class Quotas:
         return account.ledger
 
     async def _read_tally(self, tally: _Tally, bucket: Bucket, kind: str) -> None:
-        """Reads the usage. A write that is in flight meanwhile may count twice until the next reading.
+        """Reads the usage, and notes the commits of this process that it may or may not include.
 
         Other requests rely on the result, so it includes the buckets that were created after this request began. The
         request's own bucket counts even if the ledger does not list it yet.
@@ -355,11 +397,13 @@ class Quotas:
             ledger = await self.find_ledger(bucket.owner)
             placements |= ledger.placements(bucket.creator if kind == "user" else None)
         included = tally.written
+        ended_before = tally.ended
         counts = await read_usage(self._registers, placements)
         # An upload is withdrawn before it is committed, so in this order it cannot count twice.
         tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, placements)
         tally.stored = stored_usage(add_counts(counts))
         tally.written -= included
+        tally.doubtful = tally.begun - ended_before
 
     def _prune(self) -> None:
         now = trio.current_time()

@@ -385,6 +385,24 @@ async def test_uploads_that_begin_together_on_two_nodes_share_one_quota(one, two
     assert (await used(one)).bytes <= 10 * MIB
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_parallel_uploads_that_fit_are_never_refused(seed):
+    async def fill(one, two):
+        bucket = await limited(one, Quota(bytes=12 * 700_000))
+
+        async def send(store, keys):
+            for key in keys:
+                await store.put(bucket, b"%d" % key, put_request(bytes(700_000)))
+
+        async with trio.open_nursery() as nursery:
+            for first in range(4):
+                nursery.start_soon(send, one, range(first, 12, 4))
+        with pytest.raises(QuotaExceededError):
+            await send(one, [12])
+
+    with_two_nodes(fill, seed)()
+
+
 @with_two_nodes
 async def test_an_aborted_upload_stops_counting_on_other_nodes(one, two):
     bucket = await limited(one, Quota(bytes=10 * MIB))
