@@ -1,6 +1,7 @@
 """The commands of `storectl cluster` that back up the cluster's secrets, restore them, or replace lost ones."""
 
 import copy
+import math
 import os
 import sys
 from collections.abc import Callable, Iterator
@@ -20,6 +21,7 @@ from cli.output.text import escaped
 from cli.target import announce_found_node
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
 from cluster.admin.api.rotation import ExportMasterKeys
+from cluster.base.capacity import spare_memory_bytes
 from cluster.base.errors import ConfigError, SealedError
 from cluster.state.directory import StateDirectory
 from cluster.state.durable_files import write_private
@@ -35,6 +37,7 @@ PASSPHRASE = click.option(
     type=click.Path(path_type=Path),
     help="A file with the passphrase. Without it, STORECTL_PASSPHRASE is used, or you are prompted.",
 )
+_MARGIN_BYTES = 16 << 20  # for what a node in the same container allocates meanwhile
 _FILE = click.argument("file", type=click.Path(path_type=Path))
 
 
@@ -73,6 +76,7 @@ def prepare_backup(
         if file.exists():
             fail(f"{file} exists: name another file", exits.FAILED)
         collect()  # so that a problem is reported before the prompt for the passphrase
+        _require_memory()
         passphrase = backups.check_passphrase(_read_passphrase(passphrase_file, is_new=True))
 
     def write() -> None:
@@ -217,7 +221,20 @@ def read_backup(file: Path, passphrase_file: Path | None) -> "Backup":
         data = file.read_bytes()
     except OSError as error:
         raise ConfigError(f"{file} cannot be read: {error.strerror}") from error
+    _require_memory()
     return decrypt_backup(data, _read_passphrase(passphrase_file, is_new=False))
+
+
+def _require_memory() -> None:
+    """Raises ConfigError if deriving the key of a backup could make the kernel end a node in the same container."""
+    from cluster.state.backup import KEY_DERIVATION_BYTES  # noqa: PLC0415 - slow to load
+
+    missing = KEY_DERIVATION_BYTES + _MARGIN_BYTES - spare_memory_bytes()
+    if missing > 0:
+        raise ConfigError(
+            f"the passphrase of a backup needs {math.ceil(missing / (1 << 20))} MiB more than the memory limit leaves: "
+            "raise the limit for this command, or run it outside the node's container, with the same state directory"
+        )
 
 
 def _read_passphrase(file: Path | None, *, is_new: bool) -> str:

@@ -4,6 +4,7 @@ Containers and systemd set limits through cgroups. The limits of all ancestor cg
 """
 
 import functools
+import math
 import os
 from collections.abc import Iterator
 from contextlib import suppress
@@ -14,16 +15,38 @@ from cluster.base.errors import ConfigError
 _WORKER_BYTES = 2 << 30  # memory per worker, including page cache
 _MAX_DEFAULT_WORKERS = 16  # for the default: one storage process cannot keep more busy
 _ARGON2_LIMIT_BYTES = 192 << 20  # a busy node, and the 64 MiB of one hash
+_MEMORY_LIMITS = ("memory.max", "memory.high", "memory.limit_in_bytes")
 _ROOT = Path("/")
 
 
 def memory_bytes(root: Path = _ROOT) -> int:
     """Returns the memory that this process and its children may use."""
     total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    names = ("memory.max", "memory.high", "memory.limit_in_bytes")
     for cgroup in _find_cgroups(root, "memory"):
-        total = min([total, *_read_numbers(cgroup, *names)])
+        total = min([total, *_read_numbers(cgroup, *_MEMORY_LIMITS)])
     return total
+
+
+def spare_memory_bytes(root: Path = _ROOT) -> float:
+    """Returns how much more this process can allocate within the limits of its cgroups, or infinity without any.
+
+    The page cache counts as spare, because the kernel reclaims it.
+    """
+    spare = math.inf
+    for cgroup in _find_cgroups(root, "memory"):
+        for limit in _read_numbers(cgroup, *_MEMORY_LIMITS):
+            spare = min(spare, limit - _read_unreclaimable(cgroup))
+    return spare
+
+
+def _read_unreclaimable(cgroup: Path) -> int:
+    try:
+        lines = (cgroup / "memory.stat").read_text().splitlines()
+    except OSError:
+        return 0
+    counters = dict(line.split() for line in lines)
+    names = ("anon", "shmem") if "anon" in counters else ("total_rss", "total_shmem")  # v2, or v1
+    return sum(int(counters.get(name, 0)) for name in names)
 
 
 def require_memory_for_argon2(purpose: str, instead: str) -> None:

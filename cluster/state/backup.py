@@ -47,6 +47,7 @@ RESTORE_NEWEST = (
     "restore`)"
 )
 _AUTHORITY_LINE = b"authority:"
+KEY_DERIVATION_BYTES = 128 << 20  # the memory that scrypt takes with the parameters of `_cipher`
 _KIND = "storectl cluster backup, version 1"
 _KIND_OF_A_ROTATION = "storectl cluster backup, version 2"
 
@@ -344,5 +345,5 @@ def _unpack(kind: str, cluster: ClusterId, plaintext: bytes) -> Backup:
 
 
 def _cipher(passphrase: str, salt: bytes) -> AESGCM:
-    # OWASP, "Password Storage Cheat Sheet": N = 2^17, r = 8, p = 1, which takes 128 MiB.
+    # OWASP, "Password Storage Cheat Sheet": N = 2^17, r = 8, p = 1.
     return AESGCM(Scrypt(salt=salt, length=32, n=1 << 17, r=8, p=1).derive(passphrase.encode()))

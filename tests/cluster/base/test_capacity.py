@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from cluster.base.capacity import fitting_workers, memory_bytes, usable_cores
+from cluster.base.capacity import fitting_workers, memory_bytes, spare_memory_bytes, usable_cores
 
 SERVICE = "system.slice/storectl.service"
 OLD = "5:memory:/docker/abc\n4:cpu,cpuacct:/docker/abc\n1:name=systemd:/\n"
@@ -23,6 +23,24 @@ def lay_out(root, own, files):
     for name, text in (files | {"proc/self/cgroup": own}).items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
+
+
+@pytest.mark.parametrize(
+    ("own", "files"),
+    [
+        ("0::/\n", {"memory.max": "4096", "memory.stat": "anon 1000\nfile 3000\nshmem 96\n"}),
+        (
+            OLD,
+            {
+                "memory/memory.limit_in_bytes": "4096",
+                "memory/memory.stat": "shmem 1\ntotal_cache 3000\ntotal_rss 1000\ntotal_shmem 96\n",
+            },
+        ),
+    ],
+)
+def test_the_page_cache_counts_as_spare_memory(tmp_path, own, files):
+    lay_out(tmp_path, own, files)
+    assert spare_memory_bytes(tmp_path) == 3000
 
 
 LIMITED = {
