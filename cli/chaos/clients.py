@@ -20,7 +20,7 @@ from cluster.state.secrets import KeyPair
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
-BUCKET = "chaos"
+CHAOS_BUCKET = "chaos"
 SIZES = (100, 4_096, 30_000, 300_000, 3_000_000)
 _TRIES = 6
 _FIRST_PAUSE = 0.1
@@ -116,7 +116,7 @@ class ClientStats:
 class ChaosClient(threading.Thread):
     """A client with its own set of object keys. It retries on another node if one does not answer."""
 
-    bucket = BUCKET
+    bucket = CHAOS_BUCKET
     slots = 60  # keys that it uses at a time
     is_content_shared = False  # see Records
     longest_pause = 0.05  # seconds between two operations

@@ -5,7 +5,7 @@ import time
 from contextlib import closing, suppress
 
 from cli.chaos import faults
-from cli.chaos.clients import BUCKET, SIZES, ClientConnection
+from cli.chaos.clients import CHAOS_BUCKET, SIZES, ClientConnection
 from cli.chaos.cluster import ChaosCluster, ChaosDrive
 from cli.chaos.records import Wrong, body_of
 
@@ -46,7 +46,7 @@ def fill_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
 
 def _put(client: ClientConnection, key: str, body: bytes) -> bool:
     with suppress(*_CLIENT_ERRORS):
-        return client.ask("PUT", f"/{BUCKET}/{key}", body)[0] == 200
+        return client.ask("PUT", f"/{CHAOS_BUCKET}/{key}", body)[0] == 200
     return False
 
 
@@ -54,7 +54,7 @@ def _get(client: ClientConnection, key: str, deadline: float) -> bytes | None:
     """Reads an object, retrying until the deadline. Returns None if it could not be read."""
     while True:
         with suppress(*_CLIENT_ERRORS):
-            status, body = client.ask("GET", f"/{BUCKET}/{key}")
+            status, body = client.ask("GET", f"/{CHAOS_BUCKET}/{key}")
             if status == 200:
                 return body
         if time.monotonic() > deadline:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import attrs
 
-from cli.chaos.clients import BUCKET, ChaosClient, ClientConnection, ClientStats
+from cli.chaos.clients import CHAOS_BUCKET, ChaosClient, ClientConnection, ClientStats
 from cli.chaos.cluster import ChaosCluster, ChaosDrive
 from cli.chaos.records import Wrong
 from cli.chaos.scenarios import SCENARIOS, Scenario
@@ -113,7 +113,7 @@ class ChaosRun:
         keys = self._cluster.keys()
         endpoints = [node.endpoint for node in self._cluster.nodes]
         with closing(ClientConnection(endpoints[0], keys)) as first:
-            for bucket in (BUCKET, SharingClient.bucket):
+            for bucket in (CHAOS_BUCKET, SharingClient.bucket):
                 first.ask("PUT", f"/{bucket}")
         send_request(
             self._cluster.nodes[0].state, SetBucketDedup(SharingClient.bucket, enabled=True)

@@ -19,7 +19,7 @@ from s3.objects.metadata import ObjectMeta, ReplicaState, decode
 
 PENDING = "PENDING"
 COMPLETED = "COMPLETED"
-FAILED = "FAILED"
+_FAILED = "FAILED"
 # Rules write with the key of a remote, so setting them needs this action, as it needs iam:PassRole in AWS.
 USE_REMOTE = "admin:UseRemote"
 QUEUE_PREFIX = "replication:"  # of its queues in the change feed
@@ -160,7 +160,7 @@ def replication_status(bucket: Bucket, key: bytes, version: Version) -> str:
         if rule is None or not (state or replication.is_pending(rule, key.decode(), version, meta)):
             continue
         if meta.encryption.algorithm == CUSTOMER or (state is not None and state.has_failed):
-            return FAILED
+            return _FAILED
         statuses.add(COMPLETED if state is not None and state.is_current(meta) else PENDING)
     if PENDING in statuses:
         return PENDING
@@ -172,7 +172,7 @@ def awaits_replication(bucket: Bucket, key: bytes, version: Version) -> bool:
 
     A version that was refused counts, because it is tried again. One with SSE-C does not, because it is never sent.
     """
-    if replication_status(bucket, key, version) not in {PENDING, FAILED}:
+    if replication_status(bucket, key, version) not in {PENDING, _FAILED}:
         return False
     return decode(version.attributes).encryption.algorithm != CUSTOMER
 

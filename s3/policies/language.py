@@ -52,7 +52,7 @@ _STATEMENT_FIELDS = frozenset(
 )
 _PRINCIPAL_FIELDS = frozenset({"Principal", "NotPrincipal"})
 # The condition keys for which s3.authorization.facts provides values.
-KEYS = frozenset(
+CONDITION_KEYS = frozenset(
     {
         "aws:currenttime",
         "aws:epochtime",
@@ -484,7 +484,11 @@ def parse_conditions(
 
 def is_condition_key(key: str) -> bool:
     """Returns whether identity policies and bucket policies support a key, which is in lower case."""
-    return key in KEYS or key in LDAP_KEYS or key.startswith((REQUEST_TAG, EXISTING_TAG, CLAIM))
+    return (
+        key in CONDITION_KEYS
+        or key in LDAP_KEYS
+        or key.startswith((REQUEST_TAG, EXISTING_TAG, CLAIM))
+    )
 
 
 def _condition(operator: str, name: str, given: Any) -> Condition:

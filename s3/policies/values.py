@@ -10,7 +10,7 @@ from ipaddress import IPv6Network
 
 from s3.policies.acl import CANNED
 from s3.policies.conditions import Condition
-from s3.policies.language import CLAIM, KEYS, LDAP_KEYS
+from s3.policies.language import CLAIM, CONDITION_KEYS, LDAP_KEYS
 from s3.policies.patterns import Pattern
 from s3.policies.principals import IAM_ARN, WEB_IDENTITY
 
@@ -84,7 +84,7 @@ def impossible_values(condition: Condition, is_key: Callable[[str], bool]) -> It
     if not condition.values:
         yield f"{key} is compared with an empty list"
     for family, keys in _KEYS_BY_OPERATOR.items():
-        if condition.operator.startswith(family) and key in (KEYS | LDAP_KEYS) - keys:
+        if condition.operator.startswith(family) and key in (CONDITION_KEYS | LDAP_KEYS) - keys:
             yield f"an operator of the type {family} cannot read {key}: use one that fits its values"
     for value in condition.values:
         if isinstance(value, IPv6Network) and value.network_address.ipv4_mapped:

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Collection
 from urllib.parse import unquote_plus
 
-from cli.chaos.clients import BUCKET
+from cli.chaos.clients import CHAOS_BUCKET
 from cli.chaos.records import Wrong
 from cli.chaos.versions.client import VERSIONS_BUCKET
 from cli.chaos.versions.model import Outcome, Put
@@ -139,7 +139,7 @@ class FinalChecks:
             usages = send_request(self._stores.state, ListBucketUsage())
             return [one for one in usages if one.bucket != VERSIONS_BUCKET and not is_right(one)]
 
-        for bucket in BUCKET, WEBSITE:
+        for bucket in CHAOS_BUCKET, WEBSITE:
             self._s3.put_bucket_logging(Bucket=bucket, BucketLoggingStatus={})
         self._await_none("is miscounted", miscounted)
 

@@ -12,7 +12,7 @@ import botocore.config
 import botocore.session
 
 from cli.chaos import faults
-from cli.chaos.clients import BUCKET
+from cli.chaos.clients import CHAOS_BUCKET
 from cli.chaos.cluster import ChaosCluster
 from cli.chaos.scenarios import SCENARIOS, Scenario
 from cli.chaos.sharing import SharingClient
@@ -184,7 +184,7 @@ class Stores:
 
     def _create_buckets(self):
         s3 = self.s3
-        for bucket in BUCKET, SharingClient.bucket, ENCRYPTED, TIERED, EXPIRING:
+        for bucket in CHAOS_BUCKET, SharingClient.bucket, ENCRYPTED, TIERED, EXPIRING:
             s3.create_bucket(Bucket=bucket)
         for bucket in LIMITED, WEBSITE, LOGS, LOAD_BUCKET:
             s3.create_bucket(Bucket=bucket)
@@ -200,7 +200,7 @@ class Stores:
             )
         send_request(self.state, SetBucketDedup(SharingClient.bucket, enabled=True))
         send_request(self.state, SetBucketQuota(LIMITED, bytes=QUOTA_BYTES))
-        send_request(self.state, SetBucketQuota(BUCKET, bytes=1 << 30))
+        send_request(self.state, SetBucketQuota(CHAOS_BUCKET, bytes=1 << 30))
         for bucket in EXPIRING, LOGS:
             _set_lifecycle(s3, bucket, Expiration={"Days": 2})
         _set_lifecycle(s3, REPLICATED, NoncurrentVersionExpiration={"NoncurrentDays": 1})
@@ -224,7 +224,7 @@ class Stores:
         set_rules(s3, REPLICATED, "remote", rule(REPLICA))
         send_request(self.state, AddTier(TIER, TierLocation(remote="remote", bucket=COLD)))
         _set_lifecycle(s3, TIERED, Transitions=[{"Days": 0, "StorageClass": TIER}])
-        for bucket in BUCKET, WEBSITE:
+        for bucket in CHAOS_BUCKET, WEBSITE:
             target = {"TargetBucket": LOGS, "TargetPrefix": f"{bucket}/"}
             s3.put_bucket_logging(Bucket=bucket, BucketLoggingStatus={"LoggingEnabled": target})
 
@@ -233,7 +233,7 @@ class Stores:
             send_request(state, AddTarget("soak", webhook))
         queue = {"QueueArn": target_arn("soak", "webhook"), "Events": _EVENTS}
         rules = {"NotificationConfiguration": {"QueueConfigurations": [queue]}}
-        written = BUCKET, SharingClient.bucket, ENCRYPTED, TIERED, REPLICATED, EXPIRING
+        written = CHAOS_BUCKET, SharingClient.bucket, ENCRYPTED, TIERED, REPLICATED, EXPIRING
         for bucket in *written, VERSIONS_BUCKET:
             s3.put_bucket_notification_configuration(Bucket=bucket, **rules)
         self.remote_s3.put_bucket_notification_configuration(Bucket=REPLICA, **rules)

@@ -21,7 +21,7 @@ from cluster.layout.document import Layout
 from cluster.layout.partitions import Code
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket
-from cluster.objects.quotas.ledger import Holder, Ledger
+from cluster.objects.quotas.ledger import Ledger, QuotaHolder
 from cluster.objects.sharing.spaces import find_spaces
 from cluster.register.shared import SpacePart
 
@@ -71,11 +71,11 @@ def assign_quotas(buckets: Sequence[Bucket], ledgers: Mapping[str, Ledger]) -> B
     return BucketQuotas(by_bucket, HeldQuota("deleted", min(sizes)) if sizes else None)
 
 
-def _find_quotas(bucket: Bucket, ledger: Ledger) -> dict[Holder, HeldQuota]:
+def _find_quotas(bucket: Bucket, ledger: Ledger) -> dict[QuotaHolder, HeldQuota]:
     identities = {
-        Holder.ACCOUNT: (bucket.owner, None),
-        Holder.USER: (bucket.owner, bucket.creator),
-        Holder.BUCKET: bucket.bucket_id,
+        QuotaHolder.ACCOUNT: (bucket.owner, None),
+        QuotaHolder.USER: (bucket.owner, bucket.creator),
+        QuotaHolder.BUCKET: bucket.bucket_id,
     }
     limits = ledger.find_byte_limits(bucket)
     return {holder: HeldQuota(identities[holder], size) for holder, size in limits.items()}

@@ -14,7 +14,7 @@ from cluster.objects.model import Bucket, Quota
 from cluster.objects.quotas.usage import Usage
 
 
-class Holder(enum.Enum):
+class QuotaHolder(enum.Enum):
     """Who has one of the three quotas that can apply to a bucket."""
 
     ACCOUNT = enum.auto()
@@ -44,12 +44,12 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
             if creator is None or creator == entry.creator
         }
 
-    def find_byte_limits(self, bucket: Bucket) -> dict[Holder, int]:
+    def find_byte_limits(self, bucket: Bucket) -> dict[QuotaHolder, int]:
         """Returns the quotas in bytes that apply to a bucket, the widest holder first."""
         quotas = {
-            Holder.ACCOUNT: self.quota,
-            Holder.USER: self.users.get(bucket.creator),
-            Holder.BUCKET: bucket.quota,
+            QuotaHolder.ACCOUNT: self.quota,
+            QuotaHolder.USER: self.users.get(bucket.creator),
+            QuotaHolder.BUCKET: bucket.quota,
         }
         return {holder: quota.bytes for holder, quota in quotas.items() if quota and quota.bytes}
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from cluster.metadata.usage import read_usage
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Sharing
-from cluster.objects.quotas.ledger import Holder
+from cluster.objects.quotas.ledger import QuotaHolder
 from cluster.register.shared import SPACE_BYTES, SpacePart
 
 
@@ -29,15 +29,15 @@ class Savings(msgspec.Struct, frozen=True):
         return max(0, self.referenced - self.stored)
 
 
-def find_spaces(bucket: Bucket) -> dict[Holder, bytes]:
+def find_spaces(bucket: Bucket) -> dict[QuotaHolder, bytes]:
     """Returns the spaces whose bodies a bucket may refer to. There are none if it has never deduplicated."""
     if bucket.sharing is None:
         return {}
     space = bucket.sharing.space
     return {
-        Holder.ACCOUNT: space,
-        Holder.USER: _derive_space(space, b"user/" + bucket.creator.encode()),
-        Holder.BUCKET: _derive_space(space, b"bucket/" + bucket.bucket_id),
+        QuotaHolder.ACCOUNT: space,
+        QuotaHolder.USER: _derive_space(space, b"user/" + bucket.creator.encode()),
+        QuotaHolder.BUCKET: _derive_space(space, b"bucket/" + bucket.bucket_id),
     }
 
 
@@ -47,11 +47,11 @@ def _derive_space(space: bytes, name: bytes) -> bytes:
 
 async def choose_space(context: StoreContext, bucket: Bucket) -> bytes:
     """Returns the space for the new data of a bucket that deduplicates. Raises UnavailableError."""
-    holder = Holder.ACCOUNT
+    holder = QuotaHolder.ACCOUNT
     if bucket.quota is not None:
         ledger = await context.quotas.find_ledger(bucket.owner)
         limits = ledger.find_byte_limits(bucket)
-        holder = min(limits, key=limits.__getitem__, default=Holder.ACCOUNT)
+        holder = min(limits, key=limits.__getitem__, default=QuotaHolder.ACCOUNT)
     return find_spaces(bucket)[holder]
 
 
@@ -77,7 +77,7 @@ async def read_savings(context: StoreContext, buckets: Iterable[Bucket]) -> dict
     for bucket in buckets:
         spaces = find_spaces(bucket)
         for space in spaces.values():
-            accounts[space] = spaces[Holder.ACCOUNT]
+            accounts[space] = spaces[QuotaHolder.ACCOUNT]
     sets = context.layout().used_sets
     parts = SpacePart.REFERRERS, SpacePart.BODIES
     wanted = {part.bucket(space): sets for space in accounts for part in parts}

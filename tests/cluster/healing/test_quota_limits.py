@@ -6,7 +6,7 @@ from cluster.base.ids import BucketId
 from cluster.healing.gc.quota_limits import HeldQuota, assign_quotas, limit_for_drive
 from cluster.layout.partitions import Code
 from cluster.objects.model import Bucket, Quota, Sharing
-from cluster.objects.quotas.ledger import Holder, Ledger
+from cluster.objects.quotas.ledger import Ledger, QuotaHolder
 from cluster.objects.sharing.spaces import find_spaces
 from cluster.register.shared import SpacePart
 
@@ -51,8 +51,8 @@ def test_shared_bodies_get_the_quota_of_their_space():
     limited = make_bucket("a", "root", quota=Quota(10), sharing=sharing)
     quotas = assign_quotas([limited, make_bucket("b", "root", sharing=sharing)], LEDGERS)
     spaces = find_spaces(limited)
-    assert quotas.find(SpacePart.BODIES.bucket(spaces[Holder.BUCKET])) == HeldQuota(b"a", 10)
-    assert quotas.find(SpacePart.BODIES.bucket(spaces[Holder.ACCOUNT])) is None
+    assert quotas.find(SpacePart.BODIES.bucket(spaces[QuotaHolder.BUCKET])) == HeldQuota(b"a", 10)
+    assert quotas.find(SpacePart.BODIES.bucket(spaces[QuotaHolder.ACCOUNT])) is None
 
 
 @pytest.mark.parametrize(("code", "drives"), [(Code(1, 0), 1), (Code(4, 2), 6), (Code(4, 2), 60)])

@@ -21,7 +21,7 @@ from cli.client import send_request
 from cluster.admin.api.buckets import SetBucketQuota
 from cluster.engine.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 from cluster.engine.index.whole_tables import check_whole
-from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, SALT_BYTES
+from cluster.engine.local.index_damage.journal.entries import JOURNAL_FILE, JOURNAL_SALT_BYTES
 from cluster.engine.local.settings import DriveSettings
 from cluster.node.restored_copy import MISSING_OBJECTS_FILE, OLDER_OBJECTS_FILE
 from tests.support.docs.code_blocks import blocks_of
@@ -303,10 +303,10 @@ def test_a_key_falls_back_to_the_version_whose_data_the_copy_has(tmp_path, is_la
             for version in versions["/versions/pruned"][:2]:
                 client.ask("DELETE", "/versions/pruned", query=f"versionId={version}")
         journal = node.drive(1) / JOURNAL_FILE
-        salt = journal.read_bytes()[:SALT_BYTES]
+        salt = journal.read_bytes()[:JOURNAL_SALT_BYTES]
         node.kill()
         node.start()
-        block_until(lambda: journal.read_bytes()[:SALT_BYTES] != salt)
+        block_until(lambda: journal.read_bytes()[:JOURNAL_SALT_BYTES] != salt)
         list(copy_slowly(node.root, backup, Random(0)))
         shutil.rmtree(backup / "drive1/shards")
         (tmp_path / "shards").rename(backup / "drive1/shards")
@@ -365,10 +365,10 @@ def test_a_copy_that_outlasts_the_grace_period_has_each_key_or_names_it(
     rsync(f"{node.root}/./drive1/{first}")
 
     replace_all()
-    salt = journal.read_bytes()[:SALT_BYTES]
+    salt = journal.read_bytes()[:JOURNAL_SALT_BYTES]
     node.kill()
     node.start()
-    block_until(lambda: journal.read_bytes()[:SALT_BYTES] != salt)
+    block_until(lambda: journal.read_bytes()[:JOURNAL_SALT_BYTES] != salt)
     replace_all()
     if is_paused:
         # No event shows that nothing was collected.

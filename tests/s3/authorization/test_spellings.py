@@ -9,7 +9,7 @@ import pytest
 
 from s3.authorization.facts import ARGUMENT_KEYS
 from s3.policies.decision import UnknownFactError
-from s3.policies.language import EXISTING_TAG, KEYS, REQUEST_TAG, Grants, Statement
+from s3.policies.language import CONDITION_KEYS, EXISTING_TAG, REQUEST_TAG, Grants, Statement
 from s3.policies.patterns import compile_pattern
 from tests.support.s3.client import etag
 from tests.support.s3.sample_requests import (
@@ -25,7 +25,8 @@ from tests.support.s3.sample_requests import (
 
 # How a request is signed is a difference that policies are meant to see.
 ALL_KEYS = sorted(
-    KEYS - {"s3:authtype"} | {f"{REQUEST_TAG}team", f"{REQUEST_TAG}old", f"{EXISTING_TAG}old"}
+    CONDITION_KEYS - {"s3:authtype"}
+    | {f"{REQUEST_TAG}team", f"{REQUEST_TAG}old", f"{EXISTING_TAG}old"}
 )
 SSE, KEY_ID = "x-amz-server-side-encryption", "x-amz-server-side-encryption-aws-kms-key-id"
 LOCK = {"x-amz-object-lock-mode": "GOVERNANCE", "x-amz-object-lock-retain-until-date": UNTIL}
@@ -243,4 +244,4 @@ async def test_every_condition_key_has_a_request_that_gives_it_a_value():
             )
             seen |= {key for *_, values in (await observe(sent))[2] for key, _ in values}
     assert set(ALL_KEYS) - seen == set()
-    assert set().union(*ARGUMENT_KEYS.values()) <= KEYS | {REQUEST_TAG}
+    assert set().union(*ARGUMENT_KEYS.values()) <= CONDITION_KEYS | {REQUEST_TAG}

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from s3.authorization.facts import PermissionFacts, RequestFacts
 from s3.buckets.settings import BucketSettings, encode_settings
 from s3.policies.conditions import PolicyError
-from s3.policies.language import KEYS, NO_GRANTS, REQUEST_TAG, grants_of, parse_policy
+from s3.policies.language import CONDITION_KEYS, NO_GRANTS, REQUEST_TAG, grants_of, parse_policy
 from s3.policies.public import is_public
 from s3.request import Credential, Identity, Need
 from tests.support.s3.bucket_policies import block, policy
@@ -381,7 +381,7 @@ def facts(access_key="AK", user="ann", **headers):
 
 def test_every_condition_key_has_a_value():
     known = facts(referer="https://x")
-    for key in KEYS:
+    for key in CONDITION_KEYS:
         values = known.get(key)
         assert values is None or all(isinstance(value, str) for value in values)
     wanted = {

@@ -17,7 +17,7 @@ from cluster.engine.local.file_system.file_ops import FileOps
 
 JOURNAL_FILE = "journal"
 JOURNAL_VERSION = 1
-SALT_BYTES = 8
+JOURNAL_SALT_BYTES = 8
 _HEAD = struct.Struct(">8sII")  # the salt, and the length and the CRC32C of the entry
 _FOOT = struct.Struct(">I")  # the length again
 _SEARCH_BYTES = 1 << 20
@@ -109,7 +109,7 @@ class JournalReader:
         self._read_ahead = read_ahead
         self._buffer = bytearray()
         self._buffer_offset = 0
-        self.salt = bytes(self._read(0, SALT_BYTES))
+        self.salt = bytes(self._read(0, JOURNAL_SALT_BYTES))
 
     def read_entries(self, offset: int = 0) -> Iterator[tuple[Entry, int]]:
         """Yields the entries from an offset on, each with the offset after it.
@@ -120,7 +120,7 @@ class JournalReader:
             yield frame
             _, offset = frame
         for start in range(offset + 1, self.size, _SEARCH_BYTES):
-            if self.salt in self._read(start, _SEARCH_BYTES + SALT_BYTES):
+            if self.salt in self._read(start, _SEARCH_BYTES + JOURNAL_SALT_BYTES):
                 raise DamagedJournalError(f"it fails its checksum at byte {offset}")
 
     def read_frame(self, offset: int) -> tuple[Entry, int] | None:
@@ -146,7 +146,7 @@ class JournalReader:
         if first is None or first[0] != JournalStart(JOURNAL_VERSION, drive):
             return None
         for start in reversed(range(0, self.size, _SEARCH_BYTES)):
-            data = self._read(start, _SEARCH_BYTES + SALT_BYTES)
+            data = self._read(start, _SEARCH_BYTES + JOURNAL_SALT_BYTES)
             candidate = data.rfind(self.salt)
             while candidate >= 0:
                 frame = self.read_frame(start + candidate)

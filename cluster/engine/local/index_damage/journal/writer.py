@@ -21,8 +21,8 @@ from cluster.engine.index.writes import list_changes
 from cluster.engine.local.file_system.file_ops import FileOps
 from cluster.engine.local.index_damage.journal.entries import (
     JOURNAL_FILE,
+    JOURNAL_SALT_BYTES,
     JOURNAL_VERSION,
-    SALT_BYTES,
     JournalCommit,
     JournalEnd,
     JournalMark,
@@ -354,7 +354,7 @@ class Journal:
         with ExitStack() as stack, ExitStack() as on_error:
             stack.callback(self._end_rewrite)
             self._files.unlink(path)
-            salt = os.urandom(SALT_BYTES)  # noqa: TID251 - no client may guess it
+            salt = os.urandom(JOURNAL_SALT_BYTES)  # noqa: TID251 - no client may guess it
             new = _JournalFile(self._files.create(path), salt, 0, self._files)
             on_error.callback(new.close)
             new.append(encode_entry(JournalStart(JOURNAL_VERSION, self._drive)))
