@@ -33,6 +33,8 @@ MAX_COSTLY_OPERATIONS = 8  # a drive runs one scan at a time, so more would only
 MAX_DELETIONS = 384  # far below the 4,096 reads that a drive lets wait
 MAX_COMPLETIONS = 64
 MAX_DOCUMENT_MEMORY = 32 << 20
+_LEAST_DOCUMENT_MEMORY = 6 << 20  # so that the share of one key holds the largest document
+_AMPLE_BYTES = 512 << 20
 LARGE_COPIES = 4
 SMALL_COPIES = 16
 COPIES_PER_TIER = 16
@@ -48,11 +50,15 @@ class Shares:
     from a tier read into no such buffer, and have their own limit, so that a tier that hangs delays no other copy.
     """
 
-    def __init__(self) -> None:
-        self.costly_operations = fixed_budget(MAX_COSTLY_OPERATIONS)
+    def __init__(self, memory_bytes: float = math.inf) -> None:
+        """The limits are lower in a process that may use less than 512 MiB of `memory_bytes`."""
+        share = min(1.0, memory_bytes / _AMPLE_BYTES)
+        # The node itself takes most of a small limit, so what is left shrinks faster than the limit.
+        self.costly_operations = fixed_budget(max(1, int(MAX_COSTLY_OPERATIONS * share**2)))
         self.deletions = fixed_budget(MAX_DELETIONS)  # the keys on which DeleteObjects is working
         self.completions = fixed_budget(MAX_COMPLETIONS)
-        self.documents = fixed_budget(MAX_DOCUMENT_MEMORY)  # in bytes; see DocumentMemory
+        document_bytes = max(_LEAST_DOCUMENT_MEMORY, int(MAX_DOCUMENT_MEMORY * share**2))
+        self.documents = fixed_budget(document_bytes)  # see DocumentMemory
         # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
         self.long_parses = fixed_budget(1)
         self.large_copies = fixed_budget(LARGE_COPIES)

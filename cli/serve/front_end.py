@@ -36,6 +36,7 @@ from s3.http.server import HttpServer, ServerSettings
 from s3.operations import S3Operation, all_actions
 from s3.request import Context
 from s3.service import S3Service, S3ServiceSettings
+from s3.shares import Shares
 
 _LAST_WORK_SECONDS = 10.0  # for the tasks of extensions, after the last request
 
@@ -63,9 +64,9 @@ class FrontEnd:
         self._log = log
         self._shared = shared
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
-        self._max_connections = files_for_clients(own_drives)
+        self._max_connections = min(files_for_clients(own_drives), shared.fitting_connections)
         extensions = list(extensions)
-        context = _make_context(config, core, runtime, extensions)
+        context = _make_context(config, core, runtime, extensions, Shares(shared.worker_bytes))
         credentials = Authenticator(core, refusal=refusal)
         self._site = S3PortSite(
             core=core,
@@ -128,7 +129,10 @@ class FrontEnd:
         """Returns the limits of the S3 port in this process."""
         most = self._max_connections
         if most < config.max_connections:
-            reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"
+            if most == self._shared.fitting_connections:
+                reason = "the memory limit allows no more"
+            else:
+                reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"
             self._log.line("few_connections", most=most, reason=reason)
         return client_limits(config, min(config.max_connections, most))
 
@@ -152,13 +156,17 @@ def list_s3_operations(extensions: Iterable[Extension]) -> list[S3Operation[Any]
     return [operation for extension in extensions for operation in extension.s3_operations]
 
 
-def find_dialect(extensions: Iterable[Extension]) -> S3Dialect | None:
+def find_s3_dialect(extensions: Iterable[Extension]) -> S3Dialect | None:
     """Returns the dialect of the first extension that has one."""
     return next((extension.s3_dialect for extension in extensions if extension.s3_dialect), None)
 
 
 def _make_context(
-    config: Config, core: Coordinator, runtime: SystemRuntime, extensions: Sequence[Extension]
+    config: Config,
+    core: Coordinator,
+    runtime: SystemRuntime,
+    extensions: Sequence[Extension],
+    shares: Shares,
 ) -> Context:
     """Returns what the handlers of S3 operations get with each request."""
     default_cors = (extension.default_cors for extension in extensions if extension.default_cors)
@@ -166,7 +174,7 @@ def _make_context(
         actions=all_actions(list_s3_operations(extensions)),
         ignores_public_acls=any(extension.ignores_public_acls for extension in extensions),
         default_cors=next(default_cors, None),
-        dialect=find_dialect(extensions),
+        dialect=find_s3_dialect(extensions),
         keeps_raw_metadata=any(extension.keeps_raw_metadata for extension in extensions),
         contributions=[
             contribution for extension in extensions for contribution in extension.contributions
@@ -182,6 +190,7 @@ def _make_context(
         key_encryption_keys=core.key_encryption_keys,
         find_id=core.directory.find_id,
         find_registered=core.registries.find_settings,
+        shares=shares,
     )
 
 

@@ -20,7 +20,7 @@ import trio
 from cli.serve.front_end import (
     FrontEnd,
     client_limits,
-    find_dialect,
+    find_s3_dialect,
     list_s3_operations,
     load_certificate,
 )
@@ -166,7 +166,7 @@ class _Running:
             *(operation for extension in extensions for operation in extension.admin_operations),
             settings_operation(lambda: self._config),
             diagnosis_operation(
-                lambda: self._config, all_actions(s3_operations), find_dialect(extensions)
+                lambda: self._config, all_actions(s3_operations), find_s3_dialect(extensions)
             ),
         ]
         return node_operations(admin_operations, self._find_s3_port, s3_operations)

@@ -16,6 +16,7 @@ from s3.http.rate_limits import RateTable
 # Up to this many workers, the storage process is one of them. Beyond that, serving the gateways keeps it busy.
 _FEW_WORKERS = 2
 _WORKER_BYTES = 256 << 20  # memory per worker under load
+_CONNECTION_BYTES = 256 << 10  # of the memory limit for each client connection
 _PORT_BYTES = 2
 _BUFFER_SHARE = 1 / 8  # slow uploads can take as much again
 
@@ -28,7 +29,9 @@ class SharedState:
         self.workers = workers
         self.gateways = _count_gateways(workers)
         self.storage_serves = self.gateways < workers
-        self._default_buffer_mib = fit_buffers(memory_bytes() // workers)
+        self.worker_bytes = memory_bytes() // workers
+        self.fitting_connections = memory_bytes() // _CONNECTION_BYTES
+        self._default_buffer_mib = fit_buffers(self.worker_bytes)
         # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
         # carry the error into ballots.
         self.boot_ns = boot_time_ns()

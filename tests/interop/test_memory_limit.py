@@ -1,17 +1,20 @@
 """A node with one drive works within the minimum of docs/reference/requirements.md, which the kernel enforces."""
 
+import base64
 import contextlib
+import hashlib
 import os
 import subprocess
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import httpx2
 import pytest
 
 from tests.interop.installed import PROGRAMS
-from tests.support.e2e.client import ask
+from tests.support.e2e.client import ask, client_of
 from tests.support.e2e.node import running_node
 from tests.support.e2e.real_clients import CLEAN_ENVIRONMENT
 from tests.support.load.clients import KIB, MIB, OK, Clients, Request, create_bucket
@@ -78,6 +81,26 @@ def test_the_node_outlives_hostile_callers(node):
         caller(target, time.monotonic() + HOSTILE_SECONDS)
         assert node.process.poll() is None, kind
         assert ask(node, "GET", "/")[0] == 200
+
+
+def test_the_node_outlives_large_listings_and_documents(node):
+    keys = [f"{'&' * 1000}{number}" for number in range(1000)]
+    objects = "".join(f"<Object><Key>{'k' * 1000}{number}</Key></Object>" for number in range(1000))
+    document = f"<Delete>{objects}</Delete>".encode()
+    digest = {"content-md5": base64.b64encode(hashlib.md5(document).digest()).decode()}
+
+    def send(request):
+        with client_of(node) as client:
+            return client.ask(*request)[0]
+
+    assert send(("PUT", "/large")) == 200
+    with ThreadPoolExecutor(16) as pool:
+        assert set(pool.map(send, [("PUT", f"/large/{key}") for key in keys])) == {200}
+        listing = "GET", "/large", b"", "versions="
+        deletion = "POST", "/large", document, "delete=", digest
+        for request in listing, deletion:
+            assert set(pool.map(send, [request] * 16)) <= {200, 503}
+            assert send(request) == 200
 
 
 def test_what_needs_argon2_is_refused_with_the_way_out(node, tmp_path):
