@@ -223,6 +223,16 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return tuple(self.by_set)
 
     @cached_property
+    def mask(self) -> int:
+        """The bits of a key's hash that are the index of its partition."""
+        return (1 << self.partitions[0].bits) - 1
+
+    @cached_property
+    def code(self) -> Code:
+        """The erasure code of new bodies."""
+        return self.partitions[0].code or Code(self.k, self.m)
+
+    @cached_property
     def masks(self) -> Mapping[int, int]:
         """For each set that has been split, the bits of a key's hash that are the index of its partition."""
         return {one.set_id: (1 << one.bits) - 1 for one in self.partitions if one.bits}

@@ -4,6 +4,7 @@ An erasure set is a key space with one erasure code. It is cut into partitions b
 has its own ordered list of n drives (ADR 55).
 """
 
+import enum
 from typing import Literal
 
 import msgspec
@@ -14,6 +15,13 @@ SET_BITS = 16  # the low bits of a partition's id, which are the id of its set
 # The id of the pseudo set, and of its only partition, that holds the system registers. As the value of
 # `Layout.system_set`, it means that `Layout.system` lists their drives.
 SYSTEM = PartitionId(-1)
+
+
+class KeySpace(enum.IntEnum):
+    """The two kinds of registers, which are placed independently. Each value is the id of its first partition."""
+
+    OBJECTS = 0
+    SYSTEM = -1
 
 
 class DriveRef(msgspec.Struct, frozen=True, array_like=True):
