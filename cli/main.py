@@ -32,7 +32,7 @@ _GROUPS = {
     "key": ("cli.commands.access", "key"),
     "layout": ("cli.commands.layout", "layout"),
     "ldap": ("cli.commands.ldap", "ldap"),
-    "migrate": ("cli.migrate.command", "migrate_command"),
+    "migrate": ("cli.migrate_command", "migrate_command"),
     "minio": ("cli.minio.command", "minio"),
     "node": (__name__, "node"),
     "object": ("cli.commands.cluster", "object_group"),

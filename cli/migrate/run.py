@@ -20,18 +20,13 @@ from cli.migrate.context import Migration
 from cli.migrate.minio.export import IamExport, read_iam_export
 from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
-from cli.migrate.report import Finding, MigrationReport
+from cli.migrate.report import Finding
 from cli.migrate.server import ServerSource
 from cli.migrate.settings import report_unlike_minio
 from cli.migrate.source import MigrationSource
-from cli.migrate.volume.base import Volume
-from cli.migrate.volume.identities import read_identities
-from cli.migrate.volume.opening import open_volume
 from cli.output.console import paragraph, print_json
 from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
-from cluster.state.config import expand_directories
-from cluster.state.directory import HIDDEN_HOME
 from s3.ops.gaps import FILL_GAP
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
@@ -63,20 +58,6 @@ def open_export(path: Path, state: Path | None) -> MinioImport:
         fail(str(error), exits.CONFIG)
     call_node(state, ListPolicies())
     return MinioImport(export, state)
-
-
-def open_minio_volume(patterns: str) -> Volume:
-    """Opens directories, which are separated by commas. Ends the command if they are not a usable volume."""
-    try:
-        return open_volume(expand_directories(tuple(patterns.split(","))))
-    except ConfigError as error:
-        fail(str(error), exits.CONFIG)
-
-
-def open_identities(volume: Volume, report: MigrationReport, state: Path | None) -> MinioImport:
-    """Reads the identities on a volume. Ends the command if the target cannot be administered."""
-    call_node(state, ListPolicies())
-    return MinioImport(read_identities(volume, report), state)
 
 
 def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Path]) -> RemoteS3:
@@ -127,7 +108,7 @@ async def _find_import(
     if imported.deployment_id and not source_id and isinstance(source, ServerSource):
         # An ordinary migration would undo changes, and a catch-up would leave out most objects of another MinIO.
         raise ConfigError(_UNKNOWN_SOURCE)
-    # Where a volume has no id, it is taken for the same MinIO, because a catch-up undoes nothing.
+    # A source without an id is taken for the same MinIO, because a catch-up undoes nothing.
     known_ids = {imported.deployment_id, source_id} - {""}
     return imported if len(known_ids) < 2 else None
 
@@ -135,13 +116,17 @@ async def _find_import(
 def run_catch_up(
     run: Migration,
     imported: ImportedVolume,
-    drives: Sequence[Path],
+    other_homes: Sequence[Path],
     buckets: Sequence[str],
     minio: MinioImport | None,
     *,
     as_json: bool,
 ) -> NoReturn:
-    """Like `run_migration`, for a target that has imported the source. `drives` are those of the source, if any."""
+    """Like `run_migration`, for a target that has imported the source.
+
+    What is added is noted in the home directory of the target. If that is not at the path that the target reports, as
+    happens outside its container, it is looked for at `other_homes`.
+    """
     if run.deletes:
         fail(
             "TARGET has imported this MinIO in place, so --delete would remove all that clients have written since",
@@ -154,8 +139,7 @@ def run_catch_up(
             exits.USAGE,
         )
     run.report.add(Finding(is_loss=False, reason=_ONLY_ADDS, subject="identities and settings"))
-    # Outside the container of the node, the volume has another path.
-    homes = [Path(imported.home), *(drive / HIDDEN_HOME for drive in drives[:1])]
+    homes = [Path(imported.home), *other_homes]
     home = next((home for home in homes if home.is_dir()), None)
     try:
         with open_catch_up(imported, home, is_dry_run=run.is_dry_run) as catch_up:

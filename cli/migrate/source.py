@@ -1,4 +1,4 @@
-"""What a migration needs of its source, which is an S3 server or a volume of MinIO's. All reads raise RemoteError."""
+"""What a migration needs of its source, which the caller opens. All reads raise RemoteError."""
 
 import abc
 from collections.abc import Callable, Mapping, Sequence

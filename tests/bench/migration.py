@@ -20,8 +20,8 @@ from pathlib import Path
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import running_node
 from tests.support.migrate.stores import connect, migration, put_parts
-from tests.support.migrate.volumes import as_source, drives_in
 from tests.support.minio.server import running_minio
+from tests.support.minio.volumes import as_source, drives_in
 
 # The name of a bucket, and the number and size of its objects.
 DATA = (("small", 1500, 8 << 10), ("medium", 200, 1 << 20), ("large", 4, 64 << 20))

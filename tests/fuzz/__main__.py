@@ -25,7 +25,7 @@ INSTRUMENTED = [
     "cluster.node.join.tokens", "cluster.transport.greeting", "cluster.transport.mux.frames",
     "cluster.transport.quic.listener", "cluster.transport.quic.path", "cluster.rpc.framing",
     "aioquic.quic.packet", "cli.migrate.minio.identities", "ext.minio.translation", "zipfile",
-    "cli.migrate.volume",
+    "cli.minio.volume_reader",
 ]  # fmt: skip
 with atheris.instrument_imports(include=INSTRUMENTED):
     from tests.fuzz.targets import TARGETS

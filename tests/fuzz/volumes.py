@@ -8,14 +8,14 @@ import h11
 from cli.migrate.attributes import import_headers
 from cli.migrate.minio.identities import convert_export
 from cli.migrate.report import MigrationReport
-from cli.migrate.volume.base import ErasureSet
-from cli.migrate.volume.erasure_mode import ErasureVolume
-from cli.migrate.volume.fingerprint import fingerprint_volume
-from cli.migrate.volume.gaps import GapError
-from cli.migrate.volume.identities import read_identities
-from cli.migrate.volume.opening import open_volume
+from cli.minio.volume_reader.base import ErasureSet
+from cli.minio.volume_reader.erasure_mode import ErasureVolume
+from cli.minio.volume_reader.fingerprint import fingerprint_volume
+from cli.minio.volume_reader.gaps import GapError
+from cli.minio.volume_reader.identities import read_identities
+from cli.minio.volume_reader.opening import open_volume
 from cluster.base.errors import ConfigError
-from tests.support.migrate.volumes import unpack_sample, with_checksum
+from tests.support.minio.volumes import unpack_sample, with_checksum
 
 _OWN_OBJECTS = (
     "buckets/plain/.metadata.bin", "config/iam/users/ann/identity.json", "config/iam/groups/team/members.json",

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from tests.support.e2e.client import Client
 from tests.support.migrate.stores import LATER, ODD_KEYS, configure, connect
-from tests.support.migrate.volumes import ROOT_USER, SAMPLES, contents
 from tests.support.minio.server import running_minio
+from tests.support.minio.volumes import ROOT_USER, SAMPLES, contents
 
 WITHOUT_KMS = {
     "MINIO_ROOT_USER": ROOT_USER,

@@ -14,14 +14,14 @@ from pathlib import Path
 import pytest
 
 from cli.migrate.report import MigrationReport
-from cli.migrate.volume.fingerprint import fingerprint_volume
-from cli.migrate.volume.opening import open_volume
+from cli.minio.volume_reader.fingerprint import fingerprint_volume
+from cli.minio.volume_reader.opening import open_volume
 from tests.interop.sample_volumes import ERASURE, WITHOUT_KMS, call_admin, fill_store
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import running_node
 from tests.support.migrate.stores import connect, migrate, migration
-from tests.support.migrate.volumes import as_source, contents, drives_in, file_states
 from tests.support.minio.server import PROGRAM, running_minio
+from tests.support.minio.volumes import as_source, contents, drives_in, file_states
 
 pytestmark = pytest.mark.interop
 BUCKETS = "plain", "suspended", "versioned"

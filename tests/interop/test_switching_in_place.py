@@ -17,9 +17,9 @@ from tests.interop.sample_volumes import WITHOUT_KMS, call_admin, fill_store
 from tests.support.e2e.client import Client
 from tests.support.identity.slapd import PEOPLE, READER, READER_PASSWORD, running_slapd
 from tests.support.migrate.stores import connect, migrate, migration, put_parts, run_to_end
-from tests.support.migrate.volumes import as_source, contents, drives_in
 from tests.support.minio.importing import ImportingServer, advised_variable
 from tests.support.minio.server import PROGRAM, running_minio
+from tests.support.minio.volumes import as_source, contents, drives_in
 from tests.support.notifications.receivers import Receiver
 from tests.support.waiting import block_until
 

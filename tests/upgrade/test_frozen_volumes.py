@@ -8,8 +8,8 @@ import pytest
 from cluster.engine.index.sqlite import INDEX_FILE
 from cluster.layout.levels import SUPPORTED_LEVEL
 from tests.support.migrate.stores import connect
-from tests.support.migrate.volumes import contents, drives_in
 from tests.support.minio.importing import ImportingServer
+from tests.support.minio.volumes import contents, drives_in
 from tests.support.upgrade.frozen_stores import assert_unchanged, unpack_frozen
 from tests.support.upgrade.sample_store import CONTENTS
 from tests.support.upgrade.sample_volume import FIRST_VOLUME_LEVEL

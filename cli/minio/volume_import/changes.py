@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from cli.migrate.catch_up import note_held
 from cli.migrate.report import Finding, MigrationReport
-from cli.migrate.volume.base import VolumeKey
-from cli.migrate.volume.fingerprint import extend_fingerprint, fingerprint_volume
 from cli.minio.volume_import.activity import LOST_VOLUME
 from cli.minio.volume_import.description import describe_import
 from cli.minio.volume_import.reading import STRANDED
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
+from cli.minio.volume_reader.base import VolumeKey
+from cli.minio.volume_reader.fingerprint import extend_fingerprint, fingerprint_volume
 from cluster.base.errors import CorruptError
 from cluster.objects.listing import list_versions
 from cluster.objects.model import NULL, VersionPosition, version_text

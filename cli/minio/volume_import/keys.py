@@ -9,9 +9,9 @@ from collections.abc import Sequence
 
 import attrs
 
-from cli.migrate.volume.base import VolumeKey
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.records import make_versions
+from cli.minio.volume_reader.base import VolumeKey
 from cluster.base.supervision import run_for_each
 from cluster.healing.settings import healing_ref
 from cluster.metadata.register_client import RegisterRef

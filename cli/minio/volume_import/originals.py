@@ -7,14 +7,14 @@ from typing import TypeVar
 
 import trio
 
-from cli.migrate.volume.base import Volume, VolumeKey
-from cli.migrate.volume.buckets import VolumeBucket, read_volume_bucket
-from cli.migrate.volume.erasure_mode import ErasureVolume
-from cli.migrate.volume.files import KeyRange
-from cli.migrate.volume.gaps import GapError, may_pass
-from cli.migrate.volume.opening import open_volume
 from cli.minio.volume_import.records import limit_history
 from cli.minio.volume_import.state import WalkPosition
+from cli.minio.volume_reader.base import Volume, VolumeKey
+from cli.minio.volume_reader.buckets import VolumeBucket, read_volume_bucket
+from cli.minio.volume_reader.erasure_mode import ErasureVolume
+from cli.minio.volume_reader.files import KeyRange
+from cli.minio.volume_reader.gaps import GapError, may_pass
+from cli.minio.volume_reader.opening import open_volume
 from cluster.base.errors import ConfigError, NotImportedError, UnavailableError
 
 _T = TypeVar("_T")

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 import attrs
 from msgspec.structs import replace
 
-from cli.migrate.volume.base import VolumeKey
-from cli.migrate.volume.files import KeyRange
 from cli.minio.volume_import.keys import BucketImport
 from cli.minio.volume_import.originals import BATCH_VERSIONS
+from cli.minio.volume_reader.base import VolumeKey
+from cli.minio.volume_reader.files import KeyRange
 from cluster.objects.import_source import ListedPage, PageQuery
 from cluster.objects.listing import position_after
 from cluster.objects.model import Listing, VersionListing, is_page_due

@@ -16,11 +16,11 @@ from itertools import accumulate
 import attrs
 import trio
 
-from cli.migrate.volume.data import PlainData, StripedData
-from cli.migrate.volume.gaps import GAP_DATA
-from cli.migrate.volume.versions import VolumeVersion
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.records import is_original_of
+from cli.minio.volume_reader.data import PlainData, StripedData
+from cli.minio.volume_reader.gaps import GAP_DATA
+from cli.minio.volume_reader.versions import VolumeVersion
 from cluster.base.errors import NotImportedError
 from cluster.base.requesters import current_requester
 from cluster.objects.context import StoreContext

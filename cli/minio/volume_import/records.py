@@ -6,9 +6,9 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from cli.migrate.plan import UNREADABLE_ETAG
-from cli.migrate.volume.base import VolumeKey
-from cli.migrate.volume.gaps import GAP_TOO_LARGE
-from cli.migrate.volume.versions import UnreadableVersion, VolumeVersion
+from cli.minio.volume_reader.base import VolumeKey
+from cli.minio.volume_reader.gaps import GAP_TOO_LARGE
+from cli.minio.volume_reader.versions import UnreadableVersion, VolumeVersion
 from cluster.base.clock import Ballot
 from cluster.base.ids import UploadId
 from cluster.objects.model import NULL, version_text

@@ -9,12 +9,12 @@ import attrs
 import trio
 from msgspec.structs import replace
 
-from cli.migrate.volume.base import VolumeKey
 from cli.minio.volume_import.events import IMPORT_GAPS, IMPORTED_KEYS
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.reading import OriginalData
 from cli.minio.volume_import.record_file import ImportRecord, spread_import_record
 from cli.minio.volume_import.state import ImportState, WalkPosition, import_document
+from cli.minio.volume_reader.base import VolumeKey
 from cluster.base.errors import NotFoundError
 from cluster.base.supervision import Emit
 from cluster.drives.shared_space import divide_shared_space

@@ -8,9 +8,6 @@ import msgspec
 
 from cli.migrate.attributes import describe_dropped
 from cli.migrate.report import Finding, MigrationReport
-from cli.migrate.volume.base import VolumeKey
-from cli.migrate.volume.fingerprint import extend_fingerprint
-from cli.migrate.volume.versions import VolumeVersion
 from cli.minio.volume_import.events import (
     REPORT_FILE,
     MinioImported,
@@ -21,6 +18,9 @@ from cli.minio.volume_import.keys import BucketImport
 from cli.minio.volume_import.originals import position_behind
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase, WalkPosition
+from cli.minio.volume_reader.base import VolumeKey
+from cli.minio.volume_reader.fingerprint import extend_fingerprint
+from cli.minio.volume_reader.versions import VolumeVersion
 from cluster.objects.spill.registers import finish_move
 
 

@@ -5,11 +5,11 @@ from contextlib import closing
 
 import pytest
 
-from cli.migrate.volume import gaps
+from cli.minio.volume_reader import gaps
 from tests.support.e2e.client import Client
 from tests.support.e2e.node import running_node
 from tests.support.migrate.stores import connect, migrate, migration, run_to_end
-from tests.support.migrate.volumes import (
+from tests.support.minio.volumes import (
     as_source,
     contents,
     expected_contents,

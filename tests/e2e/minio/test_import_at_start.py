@@ -9,23 +9,23 @@ import httpx2
 import pytest
 
 from cli.migrate.report import MigrationReport
-from cli.migrate.volume.fingerprint import fingerprint_volume
-from cli.migrate.volume.opening import open_volume
+from cli.minio.volume_reader.fingerprint import fingerprint_volume
+from cli.minio.volume_reader.opening import open_volume
 from cli.s3_client import S3Refusal, send_s3
 from cli.serve.directories import launch_in
 from cluster.base.errors import ConfigError
 from tests.support.e2e.moves import mounted
 from tests.support.migrate.stores import migrate
-from tests.support.migrate.volumes import (
-    as_source,
-    flip_byte,
-)
 from tests.support.minio.importing import (
     advised_variable,
     clone_key,
     date_last_use,
     server_on,
     server_on_plain_files,
+)
+from tests.support.minio.volumes import (
+    as_source,
+    flip_byte,
 )
 from tests.support.waiting import block_until
 

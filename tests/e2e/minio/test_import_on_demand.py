@@ -8,8 +8,8 @@ from contextlib import closing
 import pytest
 
 from tests.support.migrate.stores import connect
-from tests.support.migrate.volumes import contents, expected_contents, flip_byte
 from tests.support.minio.importing import clone_key, server_on
+from tests.support.minio.volumes import contents, expected_contents, flip_byte
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.e2e

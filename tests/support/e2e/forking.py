@@ -27,6 +27,8 @@ _LOADED_ON_DEMAND = (
     "cli.declared.files",
     "cli.declared.planning",
     "cli.migrate.run",
+    "cli.minio.volume_reader.identities",
+    "cli.minio.volume_reader.opening",
     "cli.remote",
     "cli.serve.start",
     "encodings.idna",

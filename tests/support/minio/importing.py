@@ -15,7 +15,7 @@ from tests.support.e2e.client import Client
 from tests.support.e2e.cluster import free_port
 from tests.support.e2e.forking import ForkedProcess, run_forked
 from tests.support.e2e.node import NO_RESERVE
-from tests.support.migrate.volumes import ROOT_USER, file_states, unpack_sample, write_file_mode
+from tests.support.minio.volumes import ROOT_USER, file_states, unpack_sample, write_file_mode
 from tests.support.waiting import block_until
 
 

@@ -5,8 +5,8 @@ from contextlib import closing
 from pathlib import Path
 
 from tests.support.migrate.stores import connect
-from tests.support.migrate.volumes import contents
 from tests.support.minio.importing import server_on
+from tests.support.minio.volumes import contents
 from tests.support.upgrade.sample_store import CONTENTS, pattern
 
 FIRST_VOLUME_LEVEL = 4

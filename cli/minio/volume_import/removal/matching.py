@@ -4,9 +4,9 @@ from collections import defaultdict, deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from cli.migrate.volume.data import StripedData
-from cli.migrate.volume.versions import UnreadableVersion, VolumeVersion
 from cli.minio.volume_import.records import is_original_of
+from cli.minio.volume_reader.data import StripedData
+from cli.minio.volume_reader.versions import UnreadableVersion, VolumeVersion
 from cluster.objects.model import Version, version_text
 from ext.remotes.listing import ListedVersion
 

@@ -11,8 +11,6 @@ import attrs
 import trio
 
 from cli.migrate.report import Finding, MigrationReport
-from cli.migrate.volume.base import VolumeKey
-from cli.migrate.volume.file_mode import FileVolume
 from cli.minio.volume_import.changes import count_external
 from cli.minio.volume_import.originals import position_behind
 from cli.minio.volume_import.reading import MINIO_BLOCK_BYTES, STRANDED
@@ -22,6 +20,8 @@ from cli.minio.volume_import.removal.space import KEYS_AT_ONCE
 from cli.minio.volume_import.removal.stored_key import StoredKey
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
+from cli.minio.volume_reader.base import VolumeKey
+from cli.minio.volume_reader.file_mode import FileVolume
 from cluster.base.errors import ClusterError, NotImportedError, StorageFullError
 from cluster.base.supervision import run_for_each
 from cluster.objects.model import Version

@@ -10,11 +10,11 @@ import trio
 import xxhash
 from msgspec.structs import replace
 
-from cli.migrate.volume.base import VolumeKey
-from cli.migrate.volume.versions import VolumeVersion
 from cli.minio.volume_import.reading import RunningETag
 from cli.minio.volume_import.removal.matching import VersionPair, pair_versions
 from cli.minio.volume_import.run import ImportRun
+from cli.minio.volume_reader.base import VolumeKey
+from cli.minio.volume_reader.versions import VolumeVersion
 from cluster.base.clock import Ballot
 from cluster.base.errors import (
     CorruptError,

@@ -4,8 +4,6 @@ from collections.abc import Sequence
 from functools import partial
 
 from cli.migrate.report import MigrationReport
-from cli.migrate.volume.base import VolumeKey
-from cli.migrate.volume.versions import UnreadableVersion
 from cli.minio.volume_import.activity import require_stopped
 from cli.minio.volume_import.changes import count_external, find_changes
 from cli.minio.volume_import.removal.api import RemovalSurvey
@@ -15,6 +13,8 @@ from cli.minio.volume_import.removal.stored_key import StoredKey
 from cli.minio.volume_import.removal.unlinking import stat_files
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.state import ImportPhase
+from cli.minio.volume_reader.base import VolumeKey
+from cli.minio.volume_reader.versions import UnreadableVersion
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.supervision import run_for_each
 

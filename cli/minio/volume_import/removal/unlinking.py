@@ -12,11 +12,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from cli.migrate.volume.base import Volume, VolumeKey
-from cli.migrate.volume.file_mode import FileVolume
-from cli.migrate.volume.files import open_below, path_of_key
-from cli.migrate.volume.gaps import GapError
 from cli.minio.volume_import.activity import DISCARDED_DIRECTORY
+from cli.minio.volume_reader.base import Volume, VolumeKey
+from cli.minio.volume_reader.file_mode import FileVolume
+from cli.minio.volume_reader.files import open_below, path_of_key
+from cli.minio.volume_reader.gaps import GapError
 from cluster.state.durable_files import sync_directory
 from ext.minio.launch.volumes import MINIO_DIRECTORY, has_minio_files
 

@@ -18,17 +18,17 @@ from cli.declared.steps import PlanStep
 from cli.migrate.context import Migration
 from cli.migrate.report import MigrationReport
 from cli.migrate.run import MinioImport, migrate_store
-from cli.migrate.volume.base import Volume
-from cli.migrate.volume.configuration import report_stored_restrictions
-from cli.migrate.volume.fingerprint import fingerprint_volume
-from cli.migrate.volume.identities import read_identities
-from cli.migrate.volume.source import VolumeSource
 from cli.minio.volume_import.activity import require_unused
 from cli.minio.volume_import.events import REPORT_FILE, append_to_report, describe_findings
 from cli.minio.volume_import.run import ImportRun
 from cli.minio.volume_import.start.sample import sample_keys
 from cli.minio.volume_import.start.socket_client import SocketS3
 from cli.minio.volume_import.state import ImportPhase
+from cli.minio.volume_reader.base import Volume
+from cli.minio.volume_reader.configuration import report_stored_restrictions
+from cli.minio.volume_reader.fingerprint import fingerprint_volume
+from cli.minio.volume_reader.identities import read_identities
+from cli.minio.volume_reader.source import VolumeSource
 from cli.output.text import plural
 from cli.serve.launch import Planner
 from cluster.admin.api.base import AdminError

@@ -11,11 +11,11 @@ from itertools import islice
 import msgspec
 
 from cli.migrate.report import MigrationReport
-from cli.migrate.volume.base import Volume, VolumeKey
-from cli.migrate.volume.file_mode import FileVolume
-from cli.migrate.volume.files import KeyRange
 from cli.minio.volume_import.originals import Originals
 from cli.minio.volume_import.records import make_versions
+from cli.minio.volume_reader.base import Volume, VolumeKey
+from cli.minio.volume_reader.file_mode import FileVolume
+from cli.minio.volume_reader.files import KeyRange
 from cli.output.text import format_size
 from cluster.base.clock import MAX_HLC, Ballot
 from cluster.base.errors import ConfigError

@@ -10,11 +10,11 @@ import trio
 
 from cli.migrate.report import Finding
 from cli.migrate.source import MigrationSource, OriginalVersion, SourceListing
-from cli.migrate.volume.base import Volume, VolumeKey
-from cli.migrate.volume.buckets import VolumeBucket, read_volume_bucket
-from cli.migrate.volume.data import PlainData, StripedData
-from cli.migrate.volume.gaps import GapError
-from cli.migrate.volume.versions import VolumeVersion
+from cli.minio.volume_reader.base import Volume, VolumeKey
+from cli.minio.volume_reader.buckets import VolumeBucket, read_volume_bucket
+from cli.minio.volume_reader.data import PlainData, StripedData
+from cli.minio.volume_reader.gaps import GapError
+from cli.minio.volume_reader.versions import VolumeVersion
 from cluster.base.errors import ConfigError
 from ext.remotes.attributes import VersionAttributes
 from ext.remotes.listing import ListedKey, ListedVersion

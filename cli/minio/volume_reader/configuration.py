@@ -5,8 +5,8 @@ import os
 import msgspec
 
 from cli.migrate.report import Finding, MigrationReport
-from cli.migrate.volume.base import Volume
-from cli.migrate.volume.gaps import GapError, as_gap
+from cli.minio.volume_reader.base import Volume
+from cli.minio.volume_reader.gaps import GapError, as_gap
 from ext.minio.launch.restrictions import find_restrictions
 from ext.minio.launch.variables import CORS_VARIABLE
 

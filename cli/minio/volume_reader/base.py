@@ -8,9 +8,9 @@ from pathlib import Path
 import attrs
 
 from cli.migrate.report import Finding
-from cli.migrate.volume.files import FileKind, KeyRange, TreeEntry, scan_drives, walk_drives
-from cli.migrate.volume.gaps import GAP_SPECIAL, GapError
-from cli.migrate.volume.versions import UnreadableVersion
+from cli.minio.volume_reader.files import FileKind, KeyRange, TreeEntry, scan_drives, walk_drives
+from cli.minio.volume_reader.gaps import GAP_SPECIAL, GapError
+from cli.minio.volume_reader.versions import UnreadableVersion
 from cluster.base.errors import ConfigError
 from ext.remotes.listing import ListedVersion
 

@@ -7,11 +7,11 @@ from typing import Annotated
 
 import msgspec
 
-from cli.migrate.volume.base import ErasureSet, Volume
-from cli.migrate.volume.erasure_mode import ErasureVolume
-from cli.migrate.volume.file_mode import FileVolume
-from cli.migrate.volume.files import read_regular
-from cli.migrate.volume.gaps import GAP_FORMAT, THROUGH_MINIO, GapError, as_gap
+from cli.minio.volume_reader.base import ErasureSet, Volume
+from cli.minio.volume_reader.erasure_mode import ErasureVolume
+from cli.minio.volume_reader.file_mode import FileVolume
+from cli.minio.volume_reader.files import read_regular
+from cli.minio.volume_reader.gaps import GAP_FORMAT, THROUGH_MINIO, GapError, as_gap
 from cluster.base.errors import ConfigError
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 

@@ -5,17 +5,17 @@ from contextlib import suppress
 
 import msgspec
 
-from cli.migrate.volume.base import Volume, VolumeKey
-from cli.migrate.volume.data import PlainData
-from cli.migrate.volume.files import (
+from cli.minio.volume_reader.base import Volume, VolumeKey
+from cli.minio.volume_reader.data import PlainData
+from cli.minio.volume_reader.files import (
     FileKind,
     TreeEntry,
     empty_directory_time_ns,
     open_regular,
     read_regular,
 )
-from cli.migrate.volume.gaps import GapError, as_gap
-from cli.migrate.volume.versions import UnreadableVersion, VolumeVersion, describe_stored
+from cli.minio.volume_reader.gaps import GapError, as_gap
+from cli.minio.volume_reader.versions import UnreadableVersion, VolumeVersion, describe_stored
 from ext.minio.content_types import content_type_of
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 

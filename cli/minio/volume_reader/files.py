@@ -12,7 +12,7 @@ from typing import BinaryIO, NamedTuple
 
 import attrs
 
-from cli.migrate.volume.gaps import (
+from cli.minio.volume_reader.gaps import (
     GAP_METADATA,
     GAP_NAME,
     GAP_SPECIAL,

@@ -9,8 +9,8 @@ from urllib.parse import parse_qsl
 
 import attrs
 
-from cli.migrate.volume import gaps
-from cli.migrate.volume.data import PlainData, StripedData
+from cli.minio.volume_reader import gaps
+from cli.minio.volume_reader.data import PlainData, StripedData
 from ext.remotes.attributes import VersionAttributes, lock_of_response
 from ext.remotes.listing import ListedVersion
 from s3.objects.lock import Lock, date_text

@@ -9,8 +9,8 @@ import msgspec
 from cli.migrate.minio.export import IamExport
 from cli.migrate.minio.identities import DIAGNOSTIC_ACTIONS
 from cli.migrate.report import Finding, MigrationReport
-from cli.migrate.volume.base import Volume, require_no_loss
-from cli.migrate.volume.gaps import GapError, as_gap
+from cli.minio.volume_reader.base import Volume, require_no_loss
+from cli.minio.volume_reader.gaps import GapError, as_gap
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 from s3.policies.language import BUILT_IN, allow_everywhere
 

@@ -9,10 +9,10 @@ import hashlib
 import msgspec
 
 from cli.migrate.report import MigrationReport
-from cli.migrate.volume.base import Volume, VolumeKey
-from cli.migrate.volume.buckets import read_volume_bucket
-from cli.migrate.volume.identities import read_identities
-from cli.migrate.volume.versions import VolumeVersion
+from cli.minio.volume_reader.base import Volume, VolumeKey
+from cli.minio.volume_reader.buckets import read_volume_bucket
+from cli.minio.volume_reader.identities import read_identities
+from cli.minio.volume_reader.versions import VolumeVersion
 
 _encode = msgspec.json.Encoder(order="sorted").encode
 

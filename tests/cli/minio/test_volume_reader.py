@@ -13,14 +13,14 @@ import pytest
 from cli.migrate.minio.export import read_iam_export
 from cli.migrate.minio.identities import convert_export
 from cli.migrate.report import MigrationReport
-from cli.migrate.volume import gaps
-from cli.migrate.volume.buckets import read_volume_bucket
-from cli.migrate.volume.files import scan_drives
-from cli.migrate.volume.fingerprint import fingerprint_volume
-from cli.migrate.volume.identities import read_identities
-from cli.migrate.volume.opening import open_volume
+from cli.minio.volume_reader import gaps
+from cli.minio.volume_reader.buckets import read_volume_bucket
+from cli.minio.volume_reader.files import scan_drives
+from cli.minio.volume_reader.fingerprint import fingerprint_volume
+from cli.minio.volume_reader.identities import read_identities
+from cli.minio.volume_reader.opening import open_volume
 from cluster.base.errors import ConfigError
-from tests.support.migrate.volumes import (
+from tests.support.minio.volumes import (
     ROOT_USER,
     expected_contents,
     flip_byte,

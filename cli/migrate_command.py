@@ -1,17 +1,28 @@
-"""The command line of `storectl migrate`."""
+"""The command line of `storectl migrate`.
+
+The command opens the source, which is an S3 server or the volume of a stopped MinIO, and hands it to `cli.migrate`.
+"""
 
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, TextIO
+from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
 from cli import exits
+from cli.client import call_node
 from cli.commands.options import JSON, NAMED_STATE
 from cli.exits import fail
 from cli.profiles import normalize_url
+from cluster.admin.api.iam import ListPolicies
 from cluster.base.errors import ConfigError
+from cluster.state.config import expand_directories
+from cluster.state.directory import HIDDEN_HOME
+
+if TYPE_CHECKING:
+    from cli.migrate.source import MigrationSource
+    from cli.minio.volume_reader.base import Volume
 
 _READABLE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
@@ -130,38 +141,64 @@ def migrate_command(
     from cli.migrate import run  # noqa: PLC0415
     from cli.migrate.context import Migration  # noqa: PLC0415
     from cli.migrate.report import MigrationReport  # noqa: PLC0415
-    from cli.migrate.server import ServerSource  # noqa: PLC0415
-    from cli.migrate.volume.source import VolumeSource  # noqa: PLC0415
+    from cli.minio.volume_reader.identities import read_identities  # noqa: PLC0415
+    from cli.minio.volume_reader.source import VolumeSource  # noqa: PLC0415
 
     target = _url(target)
     report = MigrationReport(findings, version_ids)
-    volume = None
-    store: ServerSource | VolumeSource
-    if "://" not in source and (
-        "/" in source or "{" in source or Path(source.split(",", maxsplit=1)[0]).is_dir()
-    ):
-        volume = run.open_minio_volume(source)
-        store = VolumeSource(volume, source_access_key)
+    volume = _open_volume(source) if _names_directories(source) else None
+    store: MigrationSource
+    if volume is None:
+        store = _open_server_source(source, target, source_access_key, source_secret_file, trust)
     else:
-        if _url(source) == target:
-            fail("SOURCE and TARGET are the same server", exits.USAGE)
-        if not source_access_key:
-            fail(
-                "give the access key by --source-access-key or STORECTL_SOURCE_ACCESS_KEY",
-                exits.USAGE,
-            )
-        secret = _secret(source_secret_file, "--source-secret-file", "STORECTL_SOURCE_SECRET_KEY")
-        store = ServerSource(run.open_server(_url(source), source_access_key, secret, trust))
+        store = VolumeSource(volume, source_access_key)
     secret = _secret(secret_file, "--secret-file", "STORECTL_SECRET_KEY")
     server = run.open_server(target, access_key, secret, trust)
     minio = run.open_export(iam_export, state) if iam_export else None
     migration = Migration(source=store, target=server, report=report, **options)
     if imported := run.find_import(store, server, buckets):
-        drives = [] if volume is None else volume.drives
-        run.run_catch_up(migration, imported, drives, buckets, minio, as_json=as_json)
+        homes = [] if volume is None else [volume.drives[0] / HIDDEN_HOME]
+        run.run_catch_up(migration, imported, homes, buckets, minio, as_json=as_json)
     if volume is not None and minio is None and not buckets:
-        minio = run.open_identities(volume, report, state)
+        call_node(state, ListPolicies())  # ends the command if the target cannot be administered
+        minio = run.MinioImport(read_identities(volume, report), state)
     run.run_migration(migration, buckets, minio, as_json=as_json)
+
+
+def _names_directories(source: str) -> bool:
+    """Returns whether SOURCE means directories. Otherwise it is a URL, which may lack its scheme."""
+    if "://" in source:
+        return False
+    first_name = source.partition(",")[0]
+    return "/" in source or "{" in source or Path(first_name).is_dir()
+
+
+def _open_volume(patterns: str) -> "Volume":
+    """Opens directories, which are separated by commas. Ends the command if they are not a usable volume."""
+    from cli.minio.volume_reader.opening import open_volume  # noqa: PLC0415
+
+    try:
+        return open_volume(expand_directories(tuple(patterns.split(","))))
+    except ConfigError as error:
+        fail(str(error), exits.CONFIG)
+
+
+def _open_server_source(
+    source: str, target_url: str, access_key: str, secret_file: Path | None, trust: Sequence[Path]
+) -> "MigrationSource":
+    """Ends the command if the source is the target, or if its key is missing."""
+    from cli.migrate.run import open_server  # noqa: PLC0415
+    from cli.migrate.server import ServerSource  # noqa: PLC0415
+
+    url = _url(source)
+    if url == target_url:
+        fail("SOURCE and TARGET are the same server", exits.USAGE)
+    if not access_key:
+        fail(
+            "give the access key by --source-access-key or STORECTL_SOURCE_ACCESS_KEY", exits.USAGE
+        )
+    secret = _secret(secret_file, "--source-secret-file", "STORECTL_SOURCE_SECRET_KEY")
+    return ServerSource(open_server(url, access_key, secret, trust))
 
 
 def _url(text: str) -> str:

@@ -6,9 +6,9 @@ import attrs
 import msgspec
 
 from cli.migrate.report import Finding
-from cli.migrate.volume.base import Volume, VolumeKey
-from cli.migrate.volume.files import KeyRange
-from cli.migrate.volume.gaps import GAP_FORMAT, GAP_METADATA, GapError, as_gap
+from cli.minio.volume_reader.base import Volume, VolumeKey
+from cli.minio.volume_reader.files import KeyRange
+from cli.minio.volume_reader.gaps import GAP_FORMAT, GAP_METADATA, GapError, as_gap
 from ext.minio.capacity import MinioQuota
 from s3.errors import S3Error
 from s3.protocol.xml import Element, parse_xml  # noqa: TID251 - the target checks the documents

@@ -10,11 +10,11 @@ from typing import BinaryIO, NamedTuple
 
 import attrs
 
-from cli.migrate.volume.files import open_regular
-from cli.migrate.volume.gaps import GAP_DATA, GAP_ETAG, GapError, as_gap
-from cli.migrate.volume.highwayhash import HIGHWAY_BYTES, highway_hash
-from cli.migrate.volume.parity import interpolate_shard
-from cli.migrate.volume.xl_meta import XlLayout
+from cli.minio.volume_reader.files import open_regular
+from cli.minio.volume_reader.gaps import GAP_DATA, GAP_ETAG, GapError, as_gap
+from cli.minio.volume_reader.highwayhash import HIGHWAY_BYTES, highway_hash
+from cli.minio.volume_reader.parity import interpolate_shard
+from cli.minio.volume_reader.xl_meta import XlLayout
 
 _PIECE_BYTES = 1 << 20
 

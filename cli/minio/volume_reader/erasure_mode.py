@@ -5,10 +5,10 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from cli.migrate.volume import gaps
-from cli.migrate.volume.base import ErasureSet, Volume, VolumeKey, require_no_loss
-from cli.migrate.volume.data import HeldShard, StripedData
-from cli.migrate.volume.files import (
+from cli.minio.volume_reader import gaps
+from cli.minio.volume_reader.base import ErasureSet, Volume, VolumeKey, require_no_loss
+from cli.minio.volume_reader.data import HeldShard, StripedData
+from cli.minio.volume_reader.files import (
     MAX_METADATA_FILE_BYTES,
     SLASH_SUFFIX,
     FileKind,
@@ -17,8 +17,8 @@ from cli.migrate.volume.files import (
     open_regular,
     path_of_key,
 )
-from cli.migrate.volume.versions import VolumeVersion, describe_gap_version, describe_stored
-from cli.migrate.volume.xl_meta import XlVersion, parse_xl_meta
+from cli.minio.volume_reader.versions import VolumeVersion, describe_gap_version, describe_stored
+from cli.minio.volume_reader.xl_meta import XlVersion, parse_xl_meta
 from ext.minio.launch.volumes import MINIO_DIRECTORY
 from ext.remotes.listing import ListedVersion
 

@@ -11,8 +11,8 @@ import attrs
 import msgspec
 import xxhash
 
-from cli.migrate.volume.files import MAX_METADATA_FILE_BYTES
-from cli.migrate.volume.gaps import GAP_FORMAT, GAP_TOO_LARGE, GapError, as_gap
+from cli.minio.volume_reader.files import MAX_METADATA_FILE_BYTES
+from cli.minio.volume_reader.gaps import GAP_FORMAT, GAP_TOO_LARGE, GapError, as_gap
 
 _MAGIC = b"XL2 "
 _VERSION = b"\1\0\3\0"
