@@ -1,6 +1,6 @@
 """The file import.json, which a store has in each volume if it does not depend on MinIO's files there.
 
-Version 1.2 wrote it when it had copied them, at a feature level that has no register for an import. It is also written
+Version 1.2 wrote it when it had copied them, because it had no register for an import. It is also written
 if the operator chooses to ignore files that the store never imported. Everything here blocks.
 """
 

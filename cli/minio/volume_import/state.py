@@ -31,7 +31,7 @@ class WalkPosition(NamedTuple):
 
 
 class ImportState(msgspec.Struct, frozen=True, kw_only=True):
-    """The system document `minio-import` (level 4).
+    """The system document `minio-import`.
 
     Attributes:
         buckets: The ids of the buckets that the import has created. A later bucket of the same name inherits nothing.

@@ -35,11 +35,9 @@ from cluster.admin.api.base import AdminError
 from cluster.admin.service import AdminService
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.supervision import run_for_each
-from cluster.layout.levels import FOURTH_LEVEL
 from cluster.node.running import Node
 from cluster.objects.model import NULL_VERSION, Bucket, VersionEntry, VersionPosition
 from cluster.state.directory import HIDDEN_HOME, SOCKET
-from cluster.topology.changes.members import raise_feature_level
 from ext.admin_api import admin_socket
 from s3.delegation import DelegatedS3
 from s3.http.server import HttpServer, ServerSettings
@@ -78,7 +76,6 @@ class Preparation:
             planners.append(_plan_without_identities)
             for bucket in await node.store.list_buckets():
                 await _discard_bucket(node, bucket)
-        await _raise_level(node)
         await run.save(phase=ImportPhase.PREPARING)
         async with self._open_private_socket() as directory:
             await originals.run(
@@ -192,11 +189,3 @@ async def _discard_bucket(node: Node, bucket: Bucket) -> None:
         await run_for_each(page.entries, delete, _DELETIONS_AT_ONCE)
         start = page.resume
     await node.store.delete_bucket(bucket)
-
-
-async def _raise_level(node: Node) -> None:
-    """Upgrades an empty store, which version 1.2 has formed before it refused the volume or was interrupted."""
-    if node.layout.feature_level < FOURTH_LEVEL:
-        await node.entry_recorded.wait()
-        change = partial(raise_feature_level, level=FOURTH_LEVEL)
-        await node.core.agreement.propose(node.registers, change)
