@@ -45,7 +45,7 @@ class S3Dialect(Protocol):
 async def require_reachable_key(
     dialect: S3Dialect, route: Route, objects: Objects, get_bucket: GetBucket
 ) -> None:
-    """Refuses to add a version to a key by which the clients of the dialect mean another one (ADR 116).
+    """Refuses to add a version to a key by which the clients of the dialect mean another one (ADR 97).
 
     Imports and delegated requests are not translated, and so can name such a key. Raises S3Error or ClusterError.
     """

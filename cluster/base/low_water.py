@@ -1,4 +1,4 @@
-"""Lets the kernel collect the packets of a body, because each wake-up costs a turn of the event loop (ADR 107)."""
+"""Lets the kernel collect the packets of a body, because each wake-up costs a turn of the event loop (ADR 32)."""
 
 import socket
 from contextlib import suppress

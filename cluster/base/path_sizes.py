@@ -9,7 +9,7 @@ tests/e2e/s3/test_path_sizes.py stores and reads objects on both sides of every 
 INLINE_LIMIT = 4 << 10
 # A shard is a row of the index in every store, which saves the two syncs of a file.
 ROW_SHARD_BYTES = 16 << 10
-# A shard of one block travels with the messages of its record. In a cluster it is a row, too (ADR 75).
+# A shard of one block travels with the messages of its record. In a cluster it is a row, too (ADR 34).
 SMALL_SHARD_BYTES = 64 << 10
 
 # -- How a request handles them.

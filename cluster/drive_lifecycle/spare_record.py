@@ -1,4 +1,4 @@
-"""Keeps a spare copy of node.json for a node whose state directory is on the disk of a drive (ADR 79).
+"""Keeps a spare copy of node.json for a node whose state directory is on the disk of a drive (ADR 11).
 
 When that disk fails, its mount point looks like the directory of a first start. The copy tells the start that there is
 a store, and where its other drives are. It holds no secret. All functions block.

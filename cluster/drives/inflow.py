@@ -1,4 +1,4 @@
-"""Measures how fast the shards of one peer arrive, and whether the network limits them (ADR 107). Performs no I/O."""
+"""Measures how fast the shards of one peer arrive, and whether the network limits them (ADR 32). Performs no I/O."""
 
 import math
 

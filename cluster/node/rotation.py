@@ -1,4 +1,4 @@
-"""Starts a rotation of the cluster's secrets, and does this node's part in each of its steps (ADR 68, ADR 69).
+"""Starts a rotation of the cluster's secrets, and does this node's part in each of its steps (ADR 68).
 
 All progress is in the rotation register, and every step can be repeated. So any node may crash at any time, and the
 command that has started the rotation need not go on running.

@@ -1,4 +1,4 @@
-"""Finds the drives that share a disk with the node's state directory, and keeps the spare record (ADR 79)."""
+"""Finds the drives that share a disk with the node's state directory, and keeps the spare record (ADR 11)."""
 
 import os
 from collections.abc import Awaitable, Callable

@@ -196,7 +196,7 @@ async def _receive_blocks(node: RemoteNode, call: Call, batch: _Batch, read: _Tr
 
 
 async def store_small_shard(node: RemoteNode, drive: DriveId, request: rpc.StoreShard) -> None:
-    """Makes a shard durable, in the messages that also carry the PREPARE of its record (ADR 75). Raises DriveError.
+    """Makes a shard durable, in the messages that also carry the PREPARE of its record (ADR 34). Raises DriveError.
 
     After a cancellation, the write may still take effect.
     """

@@ -1,4 +1,4 @@
-"""The files of the certificate authority (CA) in a state directory, while a rotation replaces it (ADR 69).
+"""The files of the certificate authority (CA) in a state directory, while a rotation replaces it (ADR 68).
 
 The node trusts the next CA before it uses it, and the previous one afterwards. All functions block, and raise OSError.
 """

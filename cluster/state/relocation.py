@@ -1,4 +1,4 @@
-"""Moves the state directory of a stopped node (ADR 79). All functions block.
+"""Moves the state directory of a stopped node (ADR 11). All functions block.
 
 Two marks ensure that at most one of the directories can start a node at any time, and that a move can be repeated after
 an interruption. The new directory is marked as incomplete first, and loses that mark last. The old one is marked as

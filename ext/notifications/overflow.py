@@ -1,4 +1,4 @@
-"""The policy for a target's queues at their limit: the oldest events are dropped, and the feed counts them (ADR 61)."""
+"""The policy for a target's queues at their limit: the oldest events are dropped, and the feed counts them (ADR 45)."""
 
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -1,4 +1,4 @@
-"""Replaces the writes that overflow a destination's queue by a scan that finds their versions again (ADR 61)."""
+"""Replaces the writes that overflow a destination's queue by a scan that finds their versions again (ADR 45)."""
 
 from collections.abc import Sequence
 from contextlib import suppress

@@ -302,7 +302,7 @@ class RequestAccess:
         if is_root and not (is_foreign or own.statements or protection.policy):
             return Decision.ALLOW
         if self._context.dialect and need.key and need.key.startswith(b"/"):
-            # A policy for MinIO names keys without the slash, also if this bucket keeps it (ADR 116).
+            # A policy for MinIO names keys without the slash, also if this bucket keeps it (ADR 97).
             stripped = replace(need, key=need.key.lstrip(b"/"))
             decision = self._decide(stripped, attributes, optimistic=optimistic, anywhere=anywhere)
             if decision is Decision.EXPLICIT_DENY:

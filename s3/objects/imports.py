@@ -33,7 +33,7 @@ CHANGED = "x-amz-storectl-changed"
 TAKES_IMPORTS = "x-amz-storectl-imports"  # in the response to HeadBucket
 WITH_IDS = "2"  # its value if the server accepts all forms of the header IMPORTED_VERSION
 CALLER_ACCOUNT = "x-amz-storectl-caller-account"  # there too, unless the request is unsigned
-# "keep" or "drop", there and in CreateBucket (ADR 116). A server that always keeps them ignores it.
+# "keep" or "drop", there and in CreateBucket (ADR 97). A server that always keeps them ignores it.
 SLASHES_HEADER = "x-storectl-leading-slashes"
 REPLICA_ATTRIBUTES = "storectl-replica"  # the sub-resource of PutReplicaAttributes
 # AWS uses these actions for the same purposes.

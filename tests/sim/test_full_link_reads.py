@@ -1,4 +1,4 @@
-"""On full or slow links, GETs take longer, but none fails and each shard is fetched once (ADR 107)."""
+"""On full or slow links, GETs take longer, but none fails and each shard is fetched once (ADR 32)."""
 
 from functools import partial
 from random import Random

@@ -1,4 +1,4 @@
-"""Repairs, moves and recoding make progress on slow and on full links, and yield to clients there (ADR 106)."""
+"""Repairs, moves and recoding make progress on slow and on full links, and yield to clients there (ADR 90)."""
 
 import math
 

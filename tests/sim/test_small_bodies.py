@@ -1,4 +1,4 @@
-"""Small shards travel with the messages of their record (ADR 75), and each message takes the path for its size."""
+"""Small shards travel with the messages of their record (ADR 34), and each message takes the path for its size."""
 
 from collections import defaultdict
 from functools import partial

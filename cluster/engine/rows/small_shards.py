@@ -1,4 +1,4 @@
-"""Reads the small shards that a drive sends along with their records (ADR 75).
+"""Reads the small shards that a drive sends along with their records (ADR 34).
 
 One statement reads all shards that have been requested by the time it begins.
 """

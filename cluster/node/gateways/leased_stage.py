@@ -1,4 +1,4 @@
-"""Writes one shard file in a gateway, under a lease from the storage process (ADR 77)."""
+"""Writes one shard file in a gateway, under a lease from the storage process (ADR 24)."""
 
 import errno
 import os

@@ -1,4 +1,4 @@
-"""The storage process's side of the shard files that one gateway writes (ADR 77)."""
+"""The storage process's side of the shard files that one gateway writes (ADR 24)."""
 
 import os
 from collections.abc import Callable, Mapping

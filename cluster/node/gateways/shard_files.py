@@ -1,4 +1,4 @@
-"""Lets a gateway read and write the shard files of its node, so that their bytes bypass the storage process (ADR 77).
+"""Lets a gateway read and write the shard files of its node, so that their bytes bypass the storage process (ADR 24).
 
 Reads need no coordination, because shard files are immutable and every block is verified. A write needs a lease from
 the storage process. Each drive has its own threads here too, so a hung disk stalls no other.

@@ -1,4 +1,4 @@
-"""Keeps this node's certificate authority (CA), key and certificate in step with a rotation (ADR 69)."""
+"""Keeps this node's certificate authority (CA), key and certificate in step with a rotation (ADR 68)."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

@@ -1,4 +1,4 @@
-"""Passes dedicated connections from the process that listens to a gateway, before their TLS handshake (ADR 77).
+"""Passes dedicated connections from the process that listens to a gateway, before their TLS handshake (ADR 24).
 
 A TLS session cannot move between processes, so the client names the kind of its connection in the ClientHello (SNI, RFC
 6066). The name proves nothing: the gateway authenticates the peer, and refuses any other kind of connection.

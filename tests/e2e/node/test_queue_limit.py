@@ -1,4 +1,4 @@
-"""The queues of a subscriber that is down stay within their limit, and every loss is reported (ADR 61)."""
+"""The queues of a subscriber that is down stay within their limit, and every loss is reported (ADR 45)."""
 
 import contextlib
 import json

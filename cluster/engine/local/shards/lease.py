@@ -1,4 +1,4 @@
-"""Lets another process of the node write one shard file, while the drive keeps its row and its health (ADR 77)."""
+"""Lets another process of the node write one shard file, while the drive keeps its row and its health (ADR 24)."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,4 +1,4 @@
-"""A gateway writes shard files under leases, and the drive keeps its rows and its health (ADR 77)."""
+"""A gateway writes shard files under leases, and the drive keeps its rows and its health (ADR 24)."""
 
 import errno
 import math

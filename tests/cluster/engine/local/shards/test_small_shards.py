@@ -1,4 +1,4 @@
-"""Which shards a drive keeps in its index, and sends along with their records (ADR 75)."""
+"""Which shards a drive keeps in its index, and sends along with their records (ADR 34)."""
 
 from types import SimpleNamespace
 
