@@ -328,7 +328,7 @@ class Config:
     auto_replace: bool = _setting(
         "healing.auto_replace",
         False,
-        "Of version 1.0, and without effect: see healing.rebuild_drive_minutes.",
+        "Has no effect; see healing.rebuild_drive_minutes.",
     )
     rebuild_drive_minutes: float = _setting(
         "healing.rebuild_drive_minutes",

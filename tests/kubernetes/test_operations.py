@@ -96,14 +96,6 @@ def test_pods_return_without_single_volumes_and_with_another_root_password(relea
     release.connect().verify(bucket)
 
 
-def test_the_chart_of_1_2_is_upgraded(release, tmp_path):
-    with release.start("--set-string image.tag=1.2", CACHE / "1.2" / CHART).in_use():
-        follow_guide("Upgrade", tmp_path)
-        release.wait_evictable(0, 1, 2)
-        release.delete_pod(0, "state", "drive1", "drive2")
-        release.wait_evictable(0, 1, 2)
-
-
 def test_the_administrator_of_the_namespace_upgrades_the_chart_of_1_3(release):
     """Only the administrator of the cluster could install it. Its ClusterRole stays, and so do the zones."""
     bucket = release.start(f"{AS_CLUSTER_ADMIN} --set-string image.tag=1.3", CACHE / "1.3" / CHART)
