@@ -15,25 +15,27 @@ _STEPS = 40  # more than the turns of the event loop that a handshake takes
 
 
 @attrs.define
-class _Timeout:
-    pauses: int = 0
+class Pauses:
+    """The pauses of one timeout that are under way. Any thread may add and remove its own."""
+
+    current: set[object] = attrs.Factory(set)
     has_ended: bool = False
 
 
 # Tasks inherit these, so a connection that is opened in the background also pauses the timeouts of its initiator.
-_ENCLOSING = ContextVar[tuple[_Timeout, ...]]("enclosing timeouts", default=())
+_ENCLOSING = ContextVar[tuple[Pauses, ...]]("enclosing timeouts", default=())
 
 
 @asynccontextmanager
 async def move_on_after_waiting(seconds: float) -> AsyncIterator[None]:
     """Like trio.move_on_after, but sleeps in steps, so that the time by which each step is late does not count."""
-    timeout = _Timeout()
+    pauses = Pauses()
 
     async def expire() -> None:
         steps = 0
         while steps < _STEPS:
             await trio.sleep(seconds / _STEPS)
-            if not timeout.pauses:
+            if not pauses.current:
                 steps += 1
         nursery.cancel_scope.cancel()
 
@@ -41,13 +43,13 @@ async def move_on_after_waiting(seconds: float) -> AsyncIterator[None]:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(expire)
         running = [outer for outer in _ENCLOSING.get() if not outer.has_ended]
-        token = _ENCLOSING.set((*running, timeout))
+        token = _ENCLOSING.set((*running, pauses))
         try:
             yield
         except Exception as error:  # noqa: BLE001 - raised below, outside the nursery that would wrap it
             failures.append(error)
         finally:
-            timeout.has_ended = True
+            pauses.has_ended = True
             _ENCLOSING.reset(token)
             nursery.cancel_scope.cancel()
     if failures:
@@ -63,14 +65,20 @@ async def fail_after_waiting(seconds: float) -> AsyncIterator[None]:
     raise trio.TooSlowError
 
 
+def report_pauses_to(pauses: Pauses) -> None:
+    """Makes the pauses of this new thread visible to another thread, which waits for it with a timeout of its own."""
+    _ENCLOSING.set((pauses,))
+
+
 @contextmanager
 def pausing_timeouts() -> Iterator[None]:
-    """Stops the clocks of all timeouts of this module that enclose the block."""
-    timeouts = _ENCLOSING.get()
-    for timeout in timeouts:
-        timeout.pauses += 1
+    """Stops the clocks of all timeouts of this module that enclose the block, also from a worker thread of Trio."""
+    enclosing = _ENCLOSING.get()
+    pause = object()
+    for pauses in enclosing:
+        pauses.current.add(pause)
     try:
         yield
     finally:
-        for timeout in timeouts:
-            timeout.pauses -= 1
+        for pauses in enclosing:
+            pauses.current.remove(pause)

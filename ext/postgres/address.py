@@ -1,12 +1,15 @@
 """Parses the URL of a drive: a libpq connection URI whose path may name a schema after the database."""
 
+import os
 import re
+import socket
 
 import attrs
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from cluster.base.errors import ConfigError
+from cluster.base.lookups import look_up_any
 from cluster.state.locations import DriveUrl
 
 ALLOW_FSYNC_OFF = "allow_fsync_off=true"  # the only option that is not libpq's
@@ -56,3 +59,33 @@ def parse_schema_address(url: DriveUrl) -> SchemaAddress:
         schema=schema or _DEFAULT_SCHEMA,
         allows_fsync_off=ALLOW_FSYNC_OFF in options,
     )
+
+
+def look_up_hosts(address: SchemaAddress) -> SchemaAddress:
+    """Returns an address that needs no lookup. It keeps the names, which TLS verifies. Blocks, and raises OSError."""
+    options = conninfo_to_dict(address.conninfo)
+
+    def list_option(name: str) -> list[str]:
+        return str(options.get(name, os.environ.get(f"PG{name.upper()}", ""))).split(",")
+
+    hosts = list_option("host")
+    ports = list_option("port")
+    if len(ports) == 1:
+        ports *= len(hosts)
+    are_all_names = all(host and not host.startswith(("/", "@")) for host in hosts)
+    if not are_all_names or any(list_option("hostaddr")) or len(ports) != len(hosts):
+        return address
+    try:
+        numeric = look_up_any(hosts)
+    except socket.gaierror as error:
+        raise OSError(error.strerror) from None  # without its number, which is not an errno
+    servers = [
+        (host, hostaddr, port)
+        for host, port in zip(hosts, ports, strict=True)
+        for hostaddr in numeric.get(host, ())
+    ]
+    host_list, hostaddr_list, port_list = map(",".join, zip(*servers, strict=True))
+    conninfo = make_conninfo(address.conninfo, host=host_list, hostaddr=hostaddr_list)
+    if any(ports):
+        conninfo = make_conninfo(conninfo, port=port_list)
+    return attrs.evolve(address, conninfo=conninfo)

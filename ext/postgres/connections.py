@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 import psycopg
 
 from cluster.base.errors import ConfigError
-from ext.postgres.address import ALLOW_FSYNC_OFF, SchemaAddress
+from ext.postgres.address import ALLOW_FSYNC_OFF, SchemaAddress, look_up_hosts
 
 PgSession: TypeAlias = psycopg.Connection[tuple[Any, ...]]
 
@@ -74,7 +74,7 @@ def connect_session(address: SchemaAddress) -> PgSession:
     """Returns a connection in autocommit mode, whose parameters are $1, $2 and so on. Raises OSError or ConfigError."""
     try:
         session = psycopg.connect(
-            address.conninfo, autocommit=True, cursor_factory=psycopg.RawCursor
+            look_up_hosts(address).conninfo, autocommit=True, cursor_factory=psycopg.RawCursor
         )
     except psycopg.Error as error:
         is_refused = isinstance(error, psycopg.ProgrammingError) or _REFUSED.search(str(error))
@@ -114,10 +114,15 @@ class SessionPool:
 
     Their commits do not wait for the disk. A block counts only when the drive's writer has committed the row of its
     shard, and that commit makes all earlier ones of the same server durable. All methods raise OSError.
+
+    They go to `writer_address`, which needs no lookup, because a read that waits for one would look like a hung drive.
     """
 
-    def __init__(self, address: SchemaAddress, server_started: datetime) -> None:
+    def __init__(
+        self, address: SchemaAddress, writer_address: SchemaAddress, server_started: datetime
+    ) -> None:
         self._address = address
+        self._writer_address = writer_address
         self._server_started = server_started
         self._idle: deque[PgSession] = deque()
 
@@ -151,7 +156,7 @@ class SessionPool:
 
     def _connect(self) -> PgSession:
         try:
-            session = connect_session(self._address)
+            session = self._reach_server()
         except ConfigError as error:
             raise OSError(str(error)) from None
         with ExitStack() as on_error, translating_errors():
@@ -161,6 +166,16 @@ class SessionPool:
             session.execute("SET synchronous_commit = off")
             on_error.pop_all()
         return session
+
+    def _reach_server(self) -> PgSession:
+        try:
+            return connect_session(self._writer_address)
+        except OSError:
+            # A proxy that has moved may keep its old connections, such as the writer's, but accept no new ones.
+            current = look_up_hosts(self._address)
+            if current == self._writer_address:
+                raise
+        return connect_session(current)
 
     def close(self) -> None:
         """Closes the idle connections."""

@@ -20,7 +20,7 @@ from cluster.engine.index.rows import Batch
 from cluster.engine.local.kinds.storage import SCRUB, DriveOpening, resume_commits
 from cluster.engine.os_errors import ErrorClass, classify_error
 from cluster.state.locations import DriveUrl
-from ext.postgres.address import parse_schema_address
+from ext.postgres.address import look_up_hosts, parse_schema_address
 from ext.postgres.connections import (
     PgSession,
     SessionPool,
@@ -72,11 +72,12 @@ class PostgresStorage:
         self.may_retry = False
         self._writing = threading.Lock()
         with ExitStack() as on_error, translating_errors():
-            self._writer = connect_session(self._address)
+            writer_address = look_up_hosts(self._address)
+            self._writer = connect_session(writer_address)
             on_error.callback(self._writer.close)
             self.was_asynchronous = require_synchronous_commit(self._writer)
             self._take_ownership(opening)
-            self.pool = SessionPool(self._address, find_start_time(self._writer))
+            self.pool = SessionPool(self._address, writer_address, find_start_time(self._writer))
             on_error.callback(self.pool.close)
             index = self.open_reader()
             self._last_commit = index.value(COMMIT_SEQ)

@@ -16,6 +16,7 @@ from cluster.access.registries import EntryKind
 from cluster.admin.api.ldap import LdapSettings
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.extras import advise_extra
+from cluster.base.timeouts import move_on_after_waiting
 from cluster.node.coordinator import Coordinator
 from ext.identity.ldap.errors import DirectoryDownError
 from ext.identity.ldap.searches import DirectorySearch
@@ -77,7 +78,7 @@ class LdapClient:
         seconds: float = 30,
     ) -> _T:
         """Returns the result of `work`, which gets a new connection. Raises DirectoryError."""
-        with trio.move_on_after(seconds):
+        async with move_on_after_waiting(seconds):
             return await trio.to_thread.run_sync(
                 self._run, access, work, now_ms, limiter=self._threads, abandon_on_cancel=True
             )

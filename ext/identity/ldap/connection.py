@@ -1,6 +1,7 @@
 """One connection to an LDAP server, through the library ldap3. Everything here blocks, and runs in a worker thread."""
 
 import functools
+import socket
 import ssl
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -14,6 +15,7 @@ from ldap3.operation.search import parse_filter
 
 from cluster.admin.api.ldap import LdapSettings
 from cluster.base.errors import ConfigError
+from cluster.base.lookups import look_up
 from ext.identity.ldap.entries import LdapEntry
 from ext.identity.ldap.errors import (
     DirectoryDownError,
@@ -47,14 +49,13 @@ _SEARCH_ERRORS = {
 class _VerifiedTls(ldap3.Tls):  # type: ignore[misc]
     """Lets OpenSSL verify the certificate and the host name. By default ldap3 verifies neither, and sends no SNI."""
 
-    def __init__(self, context: ssl.SSLContext) -> None:
+    def __init__(self, context: ssl.SSLContext, host: str) -> None:
         super().__init__(validate=ssl.CERT_REQUIRED)
         self._context = context
+        self._host = host
 
     def wrap_socket(self, connection: ldap3.Connection, do_handshake: bool = True) -> None:
-        connection.socket = self._context.wrap_socket(
-            connection.socket, server_hostname=connection.server.host
-        )
+        connection.socket = self._context.wrap_socket(connection.socket, server_hostname=self._host)
 
 
 class LdapConnection:
@@ -62,14 +63,27 @@ class LdapConnection:
 
     def __init__(self, url: str, settings: LdapSettings) -> None:
         self.url = url
-        parts = urlsplit(url)
+        host = urlsplit(url).hostname or ""
+        try:
+            *addresses, last_address = look_up(host)
+        except socket.gaierror as error:
+            raise DirectoryDownError(f"{url}: {error.strerror}") from error
+        for address in addresses:
+            with suppress(DirectoryDownError):
+                self._open(host, address, settings)
+                return
+        self._open(host, last_address, settings)
+
+    def _open(self, host: str, address: str, settings: LdapSettings) -> None:
+        """Connects to one numeric address of `host`."""
+        parts = urlsplit(self.url)
         is_ldaps = parts.scheme == "ldaps"
         with self._translate_errors():
             server = ldap3.Server(
-                parts.hostname,
+                address,
                 port=parts.port or (636 if is_ldaps else 389),
                 use_ssl=is_ldaps,
-                tls=_VerifiedTls(_tls_context(settings.ca_certificates)),
+                tls=_VerifiedTls(_tls_context(settings.ca_certificates), host),
                 get_info=ldap3.NONE,
                 connect_timeout=_SOCKET_SECONDS,
             )
@@ -87,7 +101,7 @@ class LdapConnection:
                 self._connection.open(read_server_info=False)
                 is_safe = is_ldaps or settings.allow_plaintext
                 if not is_safe and not self._connection.start_tls(read_server_info=False):
-                    raise DirectoryDownError(f"{url} refuses StartTLS")  # noqa: TRY301
+                    raise DirectoryDownError(f"{self.url} refuses StartTLS")  # noqa: TRY301
         except BaseException:
             self.close()
             raise

@@ -25,7 +25,6 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.distinguished_names import normalize_dn
 from cluster.base.errors import ConfigError, NotEmptyError, NotFoundError
 from cluster.base.ids import DEFAULT_ACCOUNT
-from cluster.base.lookups import SLOW_LOOKUP_SECONDS
 from ext.identity.ldap.client import (
     DIRECTORIES,
     ENTRY_NAME,
@@ -43,7 +42,7 @@ from ext.identity.ldap.users import LdapUsers
 
 MAX_GRANTS_BYTES = 256 * 1024  # of the register with the policies of all groups
 _URL = re.compile(r"ldaps?://([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::([0-9]{1,5}))?/?")
-_CHECK_SECONDS = 10 + SLOW_LOOKUP_SECONDS
+_CHECK_SECONDS = 10
 _T = TypeVar("_T")
 
 

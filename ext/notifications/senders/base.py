@@ -1,5 +1,6 @@
 """What the senders of all kinds of targets have in common."""
 
+import socket
 import ssl
 from collections.abc import Callable
 from typing import Protocol, TypeVar
@@ -7,6 +8,7 @@ from typing import Protocol, TypeVar
 import msgspec
 import trio
 
+from cluster.base.lookups import look_up_any
 from cluster.base.timeouts import move_on_after_waiting
 from ext.notifications.api import TargetSettings
 from s3.http.certificate import trust_authorities
@@ -47,6 +49,15 @@ class MessageRefusedError(DeliveryError):
     """The target says that the message itself is unacceptable."""
 
 
+def split_host(host: str) -> tuple[str, str]:
+    """Splits HOST[:PORT] into a name or an address without brackets, and a port that may be empty."""
+    if host.startswith("["):
+        address, _, port = host[1:].partition("]")
+        return address, port.removeprefix(":")
+    name, _, port = host.partition(":")
+    return name, port
+
+
 class TargetAccess:
     """The settings of a target with its decrypted secrets. See AddTarget."""
 
@@ -64,6 +75,13 @@ class TargetAccess:
     def hosts(self) -> list[str]:
         """The HOST:PORT pairs of a URL that has no path."""
         return self.settings.url.partition("://")[2].split(",")
+
+    def look_up_hosts(self) -> dict[str, list[str]]:
+        """Returns the numeric addresses for the names in `hosts` that have any. Blocks, and raises TargetDownError."""
+        try:
+            return look_up_any(split_host(host)[0] for host in self.hosts)
+        except socket.gaierror as error:
+            raise TargetDownError(error.strerror) from error
 
     def tls_context(self) -> ssl.SSLContext:
         """Returns a context that verifies the target's certificate. Blocking, because it may read the system's."""

@@ -4,8 +4,10 @@ import logging
 import threading
 from functools import partial
 
+import trio
 from confluent_kafka import KafkaError, KafkaException, Producer
 
+from cluster.base.timeouts import pausing_timeouts
 from ext.notifications.senders.base import (
     SEND_SECONDS,
     MessageRefusedError,
@@ -16,6 +18,7 @@ from ext.notifications.senders.base import (
 )
 
 _POLL_SECONDS = 0.1
+_LOOKUPS_PER_CONNECTION = 2  # of a broker from the URL, and of the partition's leader
 _ABOUT_THE_MESSAGE = frozenset({KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.INVALID_RECORD})
 # Without a logger, librdkafka writes to standard error, between the lines of the node's log.
 _SILENT = logging.getLogger(__name__)
@@ -28,6 +31,7 @@ class KafkaSender:
     def __init__(self, access: TargetAccess) -> None:
         settings = access.settings
         is_tls = access.scheme == "kafkas"
+        self._access = access
         self._topic = settings.topic
         self._threads = SenderThreads()
         self._last_error = ""  # of a connection; the error of a message only says "timed out"
@@ -57,6 +61,8 @@ class KafkaSender:
     async def send(self, message: Notification, now: float) -> None:
         """See Sender."""
         error = await self._threads.run(partial(self._produce, message))
+        if _is_unanswered(error):
+            error = await self._allow_for_lookups(message, error)
         if error is None:
             self._last_error = ""
         elif error.code() in _ABOUT_THE_MESSAGE:
@@ -67,6 +73,24 @@ class KafkaSender:
     async def aclose(self) -> None:
         """See Sender."""
         await self._threads.run(self._close)
+
+    async def _allow_for_lookups(
+        self, message: Notification, error: KafkaError | None
+    ) -> KafkaError | None:
+        """Repeats a message for as long as the library's lookups may take. Raises TargetDownError if they fail.
+
+        The library cannot be given addresses, because it learns names from the brokers. Its lookups count towards the
+        timeout of a message, but continue after it.
+        """
+        began = trio.current_time()
+        await self._threads.run(self._access.look_up_hosts)
+        lookup_seconds = (trio.current_time() - began) / len(self._access.hosts)
+        with pausing_timeouts():
+            for _ in range(round(_LOOKUPS_PER_CONNECTION * lookup_seconds / SEND_SECONDS)):
+                error = await self._threads.run(partial(self._produce, message))
+                if not _is_unanswered(error):
+                    break
+        return error
 
     def _produce(self, message: Notification) -> KafkaError | None:
         reports: list[KafkaError | None] = []
@@ -96,3 +120,7 @@ class KafkaSender:
         self._producer.purge()
         self._producer.flush(SEND_SECONDS)
         del self._producer  # which joins its threads, so it must not be left to the Trio thread
+
+
+def _is_unanswered(error: KafkaError | None) -> bool:
+    return error is not None and error.name() == "_MSG_TIMED_OUT"

@@ -2,6 +2,7 @@
 
 import asyncio  # noqa: TID251
 import threading
+from collections import deque
 from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any
@@ -10,7 +11,6 @@ from nats.aio.client import Client
 from nats.errors import ConnectionClosedError, Error, MaxPayloadError
 from nats.js.errors import APIError
 
-from cluster.base.lookups import SLOW_LOOKUP_SECONDS
 from ext.notifications.senders.base import (
     SEND_SECONDS,
     MessageRefusedError,
@@ -18,8 +18,10 @@ from ext.notifications.senders.base import (
     SenderThreads,
     TargetAccess,
     TargetDownError,
+    split_host,
 )
 
+_DEFAULT_PORT = 4222
 _TOO_LARGE_FOR_STREAM = 10054  # JSStreamMessageExceedsMaximumErr
 
 
@@ -33,6 +35,7 @@ class NatsSender:
         self._access = access
         self._threads = SenderThreads()
         self._tls = access.tls_context() if access.scheme == "tls" else None
+        self._servers = deque(split_host(host) for host in access.hosts)
         self._client: Client | None = None
         self._last_error: Exception | None = None  # that the library has reported on its own
         self._connecting = asyncio.Lock()
@@ -41,8 +44,12 @@ class NatsSender:
 
     async def send(self, message: Notification, now: float) -> None:
         """See Sender."""
+        client = self._client
+        addresses: dict[str, list[str]] = {}
+        if client is None or not client.is_connected:
+            addresses = await self._threads.run(self._access.look_up_hosts)
         try:
-            await self._call(self._publish(message))
+            await self._call(self._publish(message, addresses))
         except (Error, OSError, EOFError) as error:
             is_too_large = isinstance(error, APIError) and error.err_code == _TOO_LARGE_FOR_STREAM
             if is_too_large or isinstance(error, MaxPayloadError):
@@ -68,8 +75,8 @@ class NatsSender:
         with asyncio.Runner(loop_factory=lambda: self._loop):  # which cancels what is left
             self._loop.run_forever()
 
-    async def _publish(self, message: Notification) -> None:
-        client = await self._connect()
+    async def _publish(self, message: Notification, addresses: dict[str, list[str]]) -> None:
+        client = await self._connect(addresses)
         settings = self._access.settings
         headers = {"Nats-Msg-Id": message.id}
         try:
@@ -90,32 +97,49 @@ class NatsSender:
                 await self._disconnect()
             raise
 
-    async def _connect(self) -> Client:
+    async def _connect(self, addresses: dict[str, list[str]]) -> Client:
+        """Returns the connection, or a new one to one of `addresses`, which are by name."""
         async with self._connecting:
-            if self._client is None or not self._client.is_connected:
-                await self._disconnect()
-                access = self._access
-                user = access.settings.user
-                # The secret is the password of the user if there is one, and otherwise a token.
-                password = access.token if user else None
-                token = None if user else access.token
-                self._client = Client()
-                self._last_error = None
-                await self._client.connect(
-                    [f"{access.scheme}://{host}" for host in access.hosts],
-                    name="storectl",
-                    tls=self._tls,
-                    user=user or None,
-                    password=password,
-                    token=token or None,
-                    error_cb=self._note_error,
-                    connect_timeout=int(SEND_SECONDS + SLOW_LOOKUP_SECONDS),
-                    allow_reconnect=False,
-                    max_reconnect_attempts=1,  # which also limits the attempts to connect at first
-                    reconnect_time_wait=0,
-                )
-                self._last_error = None  # that of another server
-            return self._client
+            if self._client is not None and self._client.is_connected:
+                return self._client
+            failure: Exception = ConnectionClosedError()
+            for name, port in self._servers.copy():
+                # If this server uses up the time, the next attempt begins with another.
+                self._servers.rotate(-1)
+                if name in addresses:
+                    try:
+                        return await self._open(name, addresses[name], port)
+                    except (Error, OSError, EOFError) as error:
+                        failure = error
+            raise failure
+
+    async def _open(self, name: str, addresses: list[str], port: str) -> Client:
+        await self._disconnect()
+        access = self._access
+        user = access.settings.user
+        # The secret is the password of the user if there is one, and otherwise a token.
+        password = access.token if user else None
+        token = None if user else access.token
+        hosts = [f"[{address}]" if ":" in address else address for address in addresses]
+        client = Client()
+        self._client = client
+        self._last_error = None
+        await client.connect(
+            [f"{access.scheme}://{host}:{port or _DEFAULT_PORT}" for host in hosts],
+            name="storectl",
+            tls=self._tls,
+            tls_hostname=name,
+            user=user or None,
+            password=password,
+            token=token or None,
+            error_cb=self._note_error,
+            connect_timeout=int(SEND_SECONDS),
+            allow_reconnect=False,
+            max_reconnect_attempts=1,  # which also limits the attempts to connect at first
+            reconnect_time_wait=0,
+        )
+        self._last_error = None  # that of another address
+        return client
 
     async def _disconnect(self) -> None:
         client = self._client

@@ -9,61 +9,91 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, wait
+from functools import partial
 from typing import TypeVar
 
-from cluster.base.lookups import SLOW_LOOKUP_SECONDS
-from cluster.state.locations import DriveLocation, DriveUrl
+import attrs
+
+from cluster.base.timeouts import Pauses, report_pauses_to
+from cluster.state.locations import DriveLocation
 
 _T = TypeVar("_T")
 _L = TypeVar("_L", bound=DriveLocation)
 DIRECTORY_TIMEOUT_SECONDS = 5.0  # enough to read or write a few small files
+_STEP_SECONDS = 0.1
+
+
+@attrs.frozen
+class _Turn:
+    """The lock that the running call on a directory holds, and the lookups in which that call is."""
+
+    lock: threading.Lock = attrs.Factory(threading.Lock)
+    lookups: Pauses = attrs.Factory(Pauses)
+
 
 # Each directory has one call at a time, so that threads do not pile up on a hung disk.
-_locks: dict[DriveLocation, threading.Lock] = {}
+_turns: dict[DriveLocation, _Turn] = {}
 
-os.register_at_fork(after_in_child=_locks.clear)  # their holders do not exist in the child
+os.register_at_fork(after_in_child=_turns.clear)  # their holders do not exist in the child
+
+
+@attrs.define
+class _Timeout:
+    """The time that is left for some directories. It stands still while the server of one of them is looked up."""
+
+    _seconds_left: float
+    _turns: list[_Turn]
+
+    def wait_for(self, attempt: Callable[[float], bool]) -> bool:
+        """Repeats `attempt`, which may wait for the given seconds, until it succeeds. Returns whether it has."""
+        while self._seconds_left > 0:
+            began = time.monotonic()  # noqa: TID251 - Trio has no clock for this thread
+            has_succeeded = attempt(min(_STEP_SECONDS, self._seconds_left))
+            if not any(turn.lookups.current for turn in self._turns):
+                self._seconds_left -= time.monotonic() - began  # noqa: TID251 - as above
+            if has_succeeded:
+                return True
+        return attempt(0)
 
 
 def call_for_directories(work: Callable[[_L], _T], directories: Iterable[_L]) -> dict[_L, _T]:
     """Calls `work` on all directories at once, and returns the results that arrive within DIRECTORY_TIMEOUT_SECONDS.
 
-    Errors from `work` propagate. Calls on the same directory are serialized, so `work` may safely read and then replace
-    a file there.
+    The lookup of a server's name does not count towards that time. Errors from `work` propagate. Calls on the same
+    directory are serialized, so `work` may safely read and then replace a file there.
     """
-    deadline = time.monotonic() + DIRECTORY_TIMEOUT_SECONDS  # noqa: TID251 - Trio has no clock for this thread
+    turns = [(directory, _turns.setdefault(directory, _Turn())) for directory in directories]
+    timeout = _Timeout(DIRECTORY_TIMEOUT_SECONDS, [turn for _, turn in turns])
     results: dict[_L, Future[_T]] = {}
-    left = list(directories)
-    if any(isinstance(location, DriveUrl) for location in left):
-        deadline += SLOW_LOOKUP_SECONDS
-    for may_wait in (False, True):  # start with the directories that are not locked
-        for directory in left.copy():
-            lock = _locks.setdefault(directory, threading.Lock())
-            if lock.acquire(timeout=_seconds_until(deadline) if may_wait else 0):
-                left.remove(directory)
-                results[directory] = _start_thread(work, directory, lock)
-    done = wait(results.values(), timeout=_seconds_until(deadline)).done
-    return {directory: result.result() for directory, result in results.items() if result in done}
+    busy = []
+    for directory, turn in turns:
+        if turn.lock.acquire(blocking=False):
+            results[directory] = _start_thread(work, directory, turn)
+        else:
+            busy.append((directory, turn))
+    for directory, turn in busy:
+        if timeout.wait_for(partial(turn.lock.acquire, True)):
+            results[directory] = _start_thread(work, directory, turn)
+    timeout.wait_for(lambda seconds: not wait(results.values(), seconds).not_done)
+    return {directory: result.result() for directory, result in results.items() if result.done()}
 
 
-def _seconds_until(deadline: float) -> float:
-    return max(0.0, deadline - time.monotonic())  # noqa: TID251 - as above
-
-
-def _start_thread(work: Callable[[_L], _T], directory: _L, lock: threading.Lock) -> Future[_T]:
-    """Runs `work` in a new thread, which releases `lock` when it ends."""
+def _start_thread(work: Callable[[_L], _T], directory: _L, turn: _Turn) -> Future[_T]:
+    """Runs `work` in a new thread, which releases the lock of `turn` when it ends."""
     result: Future[_T] = Future()
 
     def call() -> None:
         try:
+            report_pauses_to(turn.lookups)
             result.set_result(work(directory))
         except Exception as error:  # noqa: BLE001 - the caller gets it
             result.set_exception(error)
         finally:
-            lock.release()
+            turn.lock.release()
 
     try:
         threading.Thread(target=call, name="storectl-directory", daemon=True).start()
     except BaseException:
-        lock.release()
+        turn.lock.release()
         raise
     return result
