@@ -15,11 +15,11 @@ from cluster.topology.index_disks import becomes_dependent
 from cluster.topology.outcome import as_repaired, expect_layout
 from cluster.topology.planner import forecast
 from cluster.topology.planner.assignment import assign
-from cluster.topology.planner.model import Disk, KeySpace, ShortageError
+from cluster.topology.planner.model import Assignment, Disk, ShortageError
 from cluster.topology.planning import (
     disks_of,
-    plan_spaces,
-    weakest_spaces,
+    plan_assignment,
+    weakest_assignment,
     with_target_code,
 )
 from cluster.topology.safe_steps import judge_target_code
@@ -39,11 +39,11 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     layout = inventory.with_new_drives()
     disks = disks_of(layout)
     refusal = f"the code cannot be changed to {target}."
-    before = weakest_spaces(inventory.layout, inventory.set_bytes)
+    before = weakest_assignment(inventory.layout)
     begun = begin_code_change(layout, target)
     try:
         # A narrower code first fills the drives of the first positions, and is spread over the others only afterwards.
-        wide = plan_spaces(begun, inventory.set_bytes)
+        wide = plan_assignment(begun)
         on_the_way = with_target_code(begun, wide)
         after = assign(disks, on_the_way)
     except ShortageError as error:
@@ -62,7 +62,7 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
         meanwhile = weakest(meanwhile, judge_target_code(begun))
     loss = _describe_loss(disks, after, now, then) or _describe_dip(now, meanwhile, then)
     if not loss and layout.index_disks:
-        stages = (expect_layout(layout, spaces) for spaces in (on_the_way, after))
+        stages = (expect_layout(layout, assignment) for assignment in (on_the_way, after))
         if any(becomes_dependent(layout, stage) for stage in stages):
             loss = (
                 "With it, or on the way there, the store would not survive the loss of one disk with indexes: first "
@@ -71,7 +71,7 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     if loss and not force:
         raise ConfigError(f"{refusal} {loss} {_FORCE}")
     return CodePlan(
-        code_before=", ".join(dict.fromkeys(f"{space.k}+{space.m}" for space in before)),
+        code_before=str(Code(before.k, before.m)),
         code=str(target),
         before=describe_present(inventory),
         on_the_way=describe_outlook(layout, disks, on_the_way, meanwhile),
@@ -81,11 +81,9 @@ def plan_code(inventory: Inventory, target: Code, *, force: bool) -> CodePlan:
     )
 
 
-def _describe_outage(
-    inventory: Inventory, disks: Sequence[Disk], wide: Sequence[KeySpace]
-) -> str | None:
+def _describe_outage(inventory: Inventory, disks: Sequence[Disk], wide: Assignment) -> str | None:
     """Says that too few drives are in service. Until a change has ended, it needs those of the wider code."""
-    needed = max(space.n for space in wide)
+    needed = wide.n
     serving = sum(inventory.state_of(DriveId(one.id)) in ANSWERING for one in disks)
     if serving >= needed:
         return None
@@ -98,11 +96,11 @@ def _describe_outage(
 def _describe_lack(
     inventory: Inventory,
     disks: Sequence[Disk],
-    on_the_way: Sequence[KeySpace],
-    after: Sequence[KeySpace],
+    on_the_way: Assignment,
+    after: Assignment,
 ) -> str | None:
     """Says which space is lacking, at the end or before."""
-    target = Code(after[0].k, after[0].m)
+    target = Code(after.k, after.m)
     needed = round(_count_user_bytes(inventory, target) / FULL_FRACTION)
     if lack := forecast.shortage(disks, after, needed, None):
         return lack.describe()
@@ -131,7 +129,7 @@ def _count_user_bytes(inventory: Inventory, target: Code) -> float:
 
 
 def _describe_loss(
-    disks: Sequence[Disk], after: Sequence[KeySpace], now: Tolerance, then: Tolerance
+    disks: Sequence[Disk], after: Assignment, now: Tolerance, then: Tolerance
 ) -> str | None:
     """Says which kind of failure the store survives now, and would not survive afterwards."""
     if then.read_drives < 1 <= now.read_drives:

@@ -15,9 +15,9 @@ from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.removal import FULL_FRACTION
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.index_disks import depends_on_one, set_index_disks
-from cluster.topology.outcome import expect_layout, plan_final_spaces
+from cluster.topology.outcome import expect_layout, plan_final_assignment
 from cluster.topology.planner import forecast
-from cluster.topology.planning import disks_of, key_spaces, with_target_code
+from cluster.topology.planning import disks_of, present_assignment, with_target_code
 
 Targets: TypeAlias = Mapping[DriveId, IndexStatus | None]  # None stands for the drive itself
 DEPENDENCE = "the store would not survive the loss of one disk with indexes, although its shard files are on others"
@@ -104,8 +104,8 @@ def judge_targets(
     layout = inventory.with_new_drives()
     with suppress(WrongStepError):
         layout = set_index_disks(layout, labels)
-    before = with_target_code(layout, key_spaces(layout, inventory.set_bytes))
-    after = plan_final_spaces(layout, inventory.set_bytes)
+    before = with_target_code(layout, present_assignment(layout))
+    after = plan_final_assignment(layout)
     moved = round(forecast.moved_share(before, after) * inventory.user_bytes)
     needed = round(inventory.user_bytes / FULL_FRACTION)
     if moved and (lack := forecast.shortage(disks_of(layout), after, needed, None)):

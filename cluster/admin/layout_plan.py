@@ -14,10 +14,15 @@ from cluster.layout.document import Layout
 from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.names import node_names
 from cluster.layout.validation import MAX_NODE_ID
-from cluster.topology.outcome import expect_layout, plan_final_spaces
+from cluster.topology.outcome import expect_layout, plan_final_assignment
 from cluster.topology.planner import forecast
-from cluster.topology.planner.model import Disk, KeySpace
-from cluster.topology.planning import disks_of, key_spaces, weakest_spaces, with_target_code
+from cluster.topology.planner.model import Assignment, Disk
+from cluster.topology.planning import (
+    disks_of,
+    present_assignment,
+    weakest_assignment,
+    with_target_code,
+)
 from cluster.topology.remaining import RemainingTolerance, remaining_tolerance
 from cluster.topology.tolerance import Tolerance, tolerates
 
@@ -31,8 +36,8 @@ def plan_layout(
     names = {entry.node: entry.name for entry in layout.nodes} | node_names(listed.nodes)
     hosts: dict[bytes, str] = {entry.drive: names[entry.node] for entry in layout.drives}
     disks = disks_of(layout)
-    before = with_target_code(listed, key_spaces(listed, inventory.set_bytes))
-    after = plan_final_spaces(layout, inventory.set_bytes)
+    before = with_target_code(listed, present_assignment(listed))
+    after = plan_final_assignment(layout)
     down = {ref.drive for ref in inventory.refs if inventory.state_of(ref.drive) not in ANSWERING}
     tolerance = judge_plan(inventory, layout, after, down)
     outlook = describe_outlook(layout, disks, after, tolerance)
@@ -78,30 +83,30 @@ def _imagine(
 
 
 def judge_plan(
-    inventory: Inventory, layout: Layout, spaces: Sequence[KeySpace], down: Collection[DriveId] = ()
+    inventory: Inventory, layout: Layout, assignment: Assignment, down: Collection[DriveId] = ()
 ) -> Tolerance:
-    """Returns the tolerance that the status will show once the partitions of `layout` are as in `spaces`."""
+    """Returns the tolerance that the status will show once the partitions of `layout` are as in `assignment`."""
     disks = find_shared_disks(inventory.statuses.values())
-    return tolerates(expect_layout(layout, spaces), down, disks=disks)
+    return tolerates(expect_layout(layout, assignment), down, disks=disks)
 
 
 def describe_present(inventory: Inventory) -> api.Outlook:
     """Returns the present space of the store, and the tolerance that the status shows. An unknown one counts as 0."""
     layout = inventory.with_new_drives()
-    spaces = weakest_spaces(layout, inventory.set_bytes)
+    assignment = weakest_assignment(layout)
     tolerance = remaining_tolerance(layout, inventory.statuses.values())
-    return describe_outlook(layout, disks_of(layout, layout.drives), spaces, tolerance)
+    return describe_outlook(layout, disks_of(layout, layout.drives), assignment, tolerance)
 
 
 def describe_outlook(
     layout: Layout,
     disks: Sequence[Disk],
-    spaces: Sequence[KeySpace],
+    assignment: Assignment,
     tolerance: Tolerance | RemainingTolerance,
 ) -> api.Outlook:
     """Returns the space of an assignment, together with its tolerance."""
     return api.Outlook(
-        usable_bytes=forecast.usable_bytes(disks, spaces),
+        usable_bytes=forecast.usable_bytes(disks, assignment),
         tolerates_drives=max(0, tolerance.drives or 0),
         tolerates_machines=max(0, tolerance.nodes or 0),
         tolerates_disks=max(0, tolerance.disks or 0),

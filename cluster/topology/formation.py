@@ -1,8 +1,9 @@
-"""Makes the first layout of a store: one erasure set, whose partitions are spread over all drives. Pure."""
+"""Makes the first layout of a store, whose partitions are spread over all drives and machines. Pure."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import zip_longest
+from math import ceil
 
 from msgspec.structs import replace
 
@@ -15,7 +16,7 @@ from cluster.layout.levels import OLDEST_LEVEL
 from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.names import Machines, machines_of
 from cluster.layout.partitions import DriveRef, Partition, Position
-from cluster.topology.planning import as_planned, plan_spaces
+from cluster.topology.planning import as_planned, plan_assignment
 
 _CHOICES_NAMED = 3  # the number of other codes that a refusal suggests
 
@@ -45,11 +46,12 @@ def first_layout(
     require_drives(len(refs), profile)
     if len(sizes) > 1 and not _survives_a_machine(sizes, profile):
         raise ConfigError(_explain_uneven_spread(sizes, profile))
+    positions = tuple(Position(ref.drive, ref.node) for ref in refs[: profile.n])
     layout = Layout(
         epoch=1,
         cluster=cluster,
         nodes=entries,
-        partitions=(Partition(0, tuple(Position(r.drive, r.node) for r in refs[: profile.n])),),
+        partitions=(Partition(0, positions),),
         system_set=PartitionId(0),
         k=profile.k,
         m=profile.m,
@@ -60,7 +62,9 @@ def first_layout(
     if len(refs) == profile.n:
         return layout
     listed = replace(layout, drives=tuple(DriveEntry(ref.drive, ref.node, 1 << 40) for ref in refs))
-    return replace(layout, partitions=as_planned(listed, plan_spaces(listed, {})))
+    planned = as_planned(listed, plan_assignment(listed))
+    # The capacities are made up, so the drives are listed only when their nodes have reported the real ones.
+    return replace(planned, drives=())
 
 
 def interleave(
@@ -96,7 +100,7 @@ def _find_codes(sizes: Counter[str], wanted: Profile) -> list[Profile]:
 def _explain_uneven_spread(sizes: Counter[str], profile: Profile) -> str:
     ways = []
     if profile.m:
-        enough = -(-profile.n // profile.m)
+        enough = ceil(profile.n / profile.m)
         is_uneven = enough <= len(sizes)
         ways.append(
             "give every machine the same number of drives"

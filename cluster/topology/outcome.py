@@ -1,6 +1,5 @@
 """Builds the layouts that a store is expected to have, so that plans are judged as the status will judge them. Pure."""
 
-from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -9,22 +8,21 @@ from cluster.layout.partitions import SYSTEM, Position
 from cluster.topology.changes.system_set import choose_system_drives
 from cluster.topology.growth import find_system_size, is_system_set_leaving
 from cluster.topology.planner.assignment import assign
-from cluster.topology.planner.model import KeySpace
-from cluster.topology.planning import as_planned, disks_of, plan_spaces, with_target_code
+from cluster.topology.planner.model import Assignment
+from cluster.topology.planning import as_planned, disks_of, plan_assignment, with_target_code
 
 
-def plan_final_spaces(layout: Layout, set_bytes: Mapping[int, int]) -> Sequence[KeySpace]:
-    """Like `plan_spaces`, but for the time when a change of the code has ended, too. Raises ShortageError."""
-    wide = plan_spaces(layout, set_bytes)
+def plan_final_assignment(layout: Layout) -> Assignment:
+    """Like `plan_assignment`, but for the time when a change of the code has ended, too. Raises ShortageError."""
+    wide = plan_assignment(layout)
     narrow = with_target_code(layout, wide)
     return wide if narrow == wide else assign(disks_of(layout), narrow)
 
 
-def expect_layout(layout: Layout, spaces: Sequence[KeySpace]) -> Layout:
-    """Returns the layout once the partitions are as in `spaces`, and the system set is on its future drives."""
+def expect_layout(layout: Layout, plan: Assignment) -> Layout:
+    """Returns the layout once the partitions are as in `plan`, and the system set is on its future drives."""
     expected = replace(
-        layout,
-        partitions=as_planned(layout, spaces),
+        as_planned(layout, plan),
         code_change=None,
         system_set=SYSTEM,
         system=layout.system_next or layout.system_drives,
@@ -39,8 +37,8 @@ def expect_layout(layout: Layout, spaces: Sequence[KeySpace]) -> Layout:
 
 def as_repaired(layout: Layout) -> Layout:
     """Returns the layout once the drives that hold positions now have all their rows and shards."""
-    partitions = (
-        replace(one, positions=tuple(Position(p.drive, p.node) for p in one.positions))
-        for one in layout.partitions
-    )
+    partitions = []
+    for partition in layout.partitions:
+        positions = (Position(position.drive, position.node) for position in partition.positions)
+        partitions.append(replace(partition, positions=tuple(positions)))
     return replace(layout, partitions=tuple(partitions))

@@ -32,7 +32,7 @@ from cluster.register.keys import object_row
 from cluster.topology.changes.drive_list import set_drive_state, usable_drives
 from cluster.topology.changes.members import add_node, change_node, set_node_state
 from cluster.topology.formation import first_layout
-from cluster.topology.outcome import expect_layout, plan_final_spaces
+from cluster.topology.outcome import expect_layout, plan_final_assignment
 from cluster.topology.planner import assignment
 from cluster.topology.remaining import remaining_tolerance
 from cluster.topology.tolerance import tolerates
@@ -225,7 +225,7 @@ class Episode:
                     world.trace.log("refused", refusal)
                 layout = world.follow()
                 self._goals.append(
-                    asdict(tolerates(expect_layout(layout, plan_final_spaces(layout, {}))))
+                    asdict(tolerates(expect_layout(layout, plan_final_assignment(layout))))
                 )
                 await trio.sleep(world.rng.choice([0, 0.5, 2, 5]))
             await world.wait_converged()

@@ -33,7 +33,7 @@ def test_the_oracle_finds_a_status_that_counts_shards_before_they_have_moved(mon
 
 @pytest.mark.long
 def test_the_oracle_finds_a_planner_that_ignores_where_retiring_drives_are(monkeypatch):
-    monkeypatch.setattr(planning, "assign", lambda disks, spaces, _: assign(disks, spaces))
+    monkeypatch.setattr(planning, "assign", lambda disks, present, _: assign(disks, present))
     find_violation(renewal, range(10), "fell to 0")
 
 

@@ -13,7 +13,6 @@ import trio
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import VOTING, DriveState
-from cluster.healing.rebalance.inventory import Inventory
 from cluster.healing.rebalance.next_steps import is_whole
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
@@ -30,8 +29,8 @@ from cluster.topology.changes.code import (
 from cluster.topology.changes.drive_list import usable_drives
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.growth import find_system_size
-from cluster.topology.planner.model import KeySpace
-from cluster.topology.planning import plan_spaces, with_more_positions, with_plan
+from cluster.topology.planner.model import Assignment
+from cluster.topology.planning import plan_assignment, with_more_positions, with_plan
 from cluster.topology.safe_steps import SafeSteps
 
 States = Mapping[DriveId, DriveState]
@@ -88,10 +87,10 @@ class CodeChanger:
     """Decides the steps of a change of the code. `ask_drives` returns the reports of the drives in the given layout."""
 
     _ask_drives: Callable[[Layout], Awaitable[Mapping[DriveId, HoldingsReport]]]
-    _take_inventory: Callable[[], Awaitable[Inventory]]
     _runtime: Runtime
     _settings: HealingSettings
-    _planned: tuple[int, Sequence[KeySpace]] = attrs.field(init=False, default=(0, ()))  # by epoch
+    # The last plan, and the epoch for which it was made.
+    _planned: tuple[int, Assignment] | None = attrs.field(init=False, default=None)
     # The epoch from which new bodies get the present code, and when this node first acted on it.
     _code_seen: tuple[int, float] = attrs.field(init=False, default=(0, 0.0))
 
@@ -136,13 +135,12 @@ class CodeChanger:
         n = layout.target_code(layout.partitions[0].id).n
         if not any(len(one.positions) < n and is_whole(one, states) for one in layout.partitions):
             return None
-        if self._planned[0] != layout.epoch:
-            set_bytes = (await self._take_inventory()).set_bytes if len(layout.by_set) > 1 else {}
-            plan = partial(plan_spaces, layout, set_bytes)
+        if self._planned is None or self._planned[0] != layout.epoch:
+            plan = partial(plan_assignment, layout)
             self._planned = layout.epoch, await self._runtime.offload(plan)
-        spaces = self._planned[1]
-        if sum(len(space.partitions) for space in spaces) > len(layout.partitions):
-            return with_plan(layout, spaces)
+        assignment = self._planned[1]
+        if len(assignment.partitions) > len(layout.partitions):
+            return with_plan(layout, assignment)
         reports = await self._ask_drives(layout)
 
         def is_ready(widened: Partition) -> bool:
@@ -152,7 +150,7 @@ class CodeChanger:
                 for drive in drives
             )
 
-        return with_more_positions(layout, spaces, is_ready)
+        return with_more_positions(layout, assignment, is_ready)
 
 
 def _is_system_set_ready(layout: Layout, states: States) -> bool:

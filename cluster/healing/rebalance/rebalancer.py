@@ -57,7 +57,7 @@ from cluster.topology.changes.positions import (
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.layout_drives import LayoutDrives
 from cluster.topology.planner.model import ShortageError
-from cluster.topology.planning import disks_of, plan_spaces, with_plan
+from cluster.topology.planning import disks_of, plan_assignment, with_plan
 
 _CHECK_SECONDS = 2.0
 _MEASURE_SECONDS = 300.0  # between two measurements of the drives' sizes
@@ -109,7 +109,7 @@ class Rebalancer:
         self._refusal: RebuildRefused | None = None
         self._refused_with: tuple[DriveEntry, ...] = ()
         self._planned_for: Hashable = None
-        self._code = CodeChanger(self._ask_drives, self.take_inventory, runtime, settings)
+        self._code = CodeChanger(self._ask_drives, runtime, settings)
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -320,10 +320,9 @@ class Rebalancer:
         situation = given, not layout.has_moves, layout.epoch if needs_plan else 0
         if situation == self._planned_for:
             return
-        set_bytes = (await self.take_inventory()).set_bytes if len(layout.by_set) > 1 else {}
         try:
-            spaces = await self._runtime.offload(partial(plan_spaces, layout, set_bytes))
-            planned = with_plan(layout, spaces)
+            assignment = await self._runtime.offload(partial(plan_assignment, layout))
+            planned = with_plan(layout, assignment)
         except (ShortageError, WrongStepError):
             self._planned_for = situation
             return

@@ -9,11 +9,11 @@ from cluster.base.ids import DriveId
 from cluster.healing.rebalance.inventory import Inventory
 from cluster.layout.members import DriveEntry
 from cluster.topology.index_disks import becomes_dependent
-from cluster.topology.outcome import as_repaired, expect_layout, plan_final_spaces
+from cluster.topology.outcome import as_repaired, expect_layout, plan_final_assignment
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.forecast import shortage, usable_bytes
 from cluster.topology.planner.model import Shortage, ShortageError
-from cluster.topology.planning import disks_of, key_spaces, with_target_code
+from cluster.topology.planning import disks_of, present_assignment, with_target_code
 from cluster.topology.tolerance import Tolerance, tolerates, weakest
 
 FULL_FRACTION = 0.95  # the fraction of the usable space that the data may fill afterwards
@@ -31,7 +31,6 @@ def find_shortage(
     changes, the new code counts.
     """
     layout = inventory.layout
-    set_bytes = inventory.set_bytes
     keep = None
     if keeps_tolerance:
         with suppress(ShortageError):  # it has too few drives for its new code already
@@ -40,11 +39,11 @@ def find_shortage(
                 # A successor in another zone protects the data better than a node that is gone.
                 keep = replace(keep, read_zones=0, write_zones=0)
     rest = [disk for disk in disks_of(layout) if disk.id not in leaving]
-    spaces = key_spaces(layout, set_bytes)
+    assignment = present_assignment(layout)
     # `shortage` also tells whether the missing drives need new machines.
     with suppress(ShortageError):
-        spaces = list(assign(rest, spaces))
-    of_domains = shortage(rest, with_target_code(layout, spaces), 0, keep)
+        assignment = assign(rest, assignment)
+    of_domains = shortage(rest, with_target_code(layout, assignment), 0, keep)
     if of_domains is None and keep is not None and layout.index_disks:
         staying = replace(
             layout,
@@ -53,13 +52,15 @@ def find_shortage(
                 for one in layout.drives
             ),
         )
-        if becomes_dependent(layout, expect_layout(staying, with_target_code(layout, spaces))):
+        if becomes_dependent(layout, expect_layout(staying, with_target_code(layout, assignment))):
             return Shortage(
                 unit="drives",
                 missing=len(leaving),
                 purpose="survive the loss of a disk with indexes",
             )
-    return of_domains or shortage(rest, spaces, round(inventory.user_bytes / FULL_FRACTION), None)
+    return of_domains or shortage(
+        rest, assignment, round(inventory.user_bytes / FULL_FRACTION), None
+    )
 
 
 def _find_tolerance_to_keep(inventory: Inventory) -> Tolerance:
@@ -67,7 +68,7 @@ def _find_tolerance_to_keep(inventory: Inventory) -> Tolerance:
     now = tolerates(as_repaired(layout))
     if layout.code_change is None:
         return now
-    expected = expect_layout(layout, plan_final_spaces(layout, inventory.set_bytes))
+    expected = expect_layout(layout, plan_final_assignment(layout))
     return weakest(now, tolerates(expected))
 
 
@@ -79,10 +80,10 @@ def would_shrink(inventory: Inventory, new: Collection[DriveEntry]) -> bool:
     """
     layout = inventory.layout
     disks = disks_of(layout)
-    spaces = key_spaces(layout, inventory.set_bytes)
+    assignment = present_assignment(layout)
     more = [*disks, *disks_of(layout, list(new))]
     try:
-        before, after = (usable_bytes(some, assign(some, spaces)) for some in (disks, more))
+        before, after = (usable_bytes(some, assign(some, assignment)) for some in (disks, more))
     except ShortageError:
         return False  # the store needs any drive that it can get
     return after < min(before, max(_LEAST_KEPT * before, inventory.user_bytes / FULL_FRACTION))

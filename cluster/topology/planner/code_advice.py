@@ -8,7 +8,7 @@ import attrs
 from cluster.erasure.profile import DEFAULT_CODES
 from cluster.topology.planner.domains import Domains
 from cluster.topology.planner.forecast import drives_needed
-from cluster.topology.planner.model import Disk, KeySpace
+from cluster.topology.planner.model import Assignment, Disk
 from cluster.topology.planner.water_filling import usable_bound
 
 _CANDIDATES = (*DEFAULT_CODES.values(), (6, 2), (8, 3), (9, 3))
@@ -48,19 +48,20 @@ def advise_code(disks: Sequence[Disk], k: int, m: int) -> tuple[Rating, Rating] 
     domains = Domains(disks)
     now = _rate(domains, k, m)
     others = (_rate(domains, *code) for code in _CANDIDATES if sum(code) <= len(disks))
-    better = [one for one in others if _is_better(one, now)]
-    best = max(better, key=lambda one: (one.safety, one.usable_bytes), default=None)
+    better = [other for other in others if _is_better(other, now)]
+    best = max(better, key=lambda other: (other.safety, other.usable_bytes), default=None)
     return None if best is None else (now, best)
 
 
 def _rate(domains: Domains, k: int, m: int) -> Rating:
-    space = KeySpace(k, m, 1, ((b"",) * (k + m),))
-    losses = space.n - max(drives_needed(space))
-    survives = losses > 0 and domains.widest(losses, space.n) >= space.n
-    safety = Safety(survives, min(losses, _ENOUGH_LOSSES), min(m, _ENOUGH_LOSSES))
-    has_spare = len(domains.disks) > space.n
-    survives_a_zone = domains.widest(losses, losses) >= space.n
-    return Rating(k, m, safety, usable_bound(domains, [space]), has_spare, survives_a_zone)
+    n = k + m
+    unplaced = Assignment(k, m, ((b"",) * n,))
+    losses = n - max(drives_needed(unplaced))
+    survives_a_machine = losses > 0 and domains.widest(losses, n) >= n
+    safety = Safety(survives_a_machine, min(losses, _ENOUGH_LOSSES), min(m, _ENOUGH_LOSSES))
+    has_spare = len(domains.disks) > n
+    survives_a_zone = domains.widest(losses, losses) >= n
+    return Rating(k, m, safety, usable_bound(domains, unplaced), has_spare, survives_a_zone)
 
 
 def _is_better(other: Rating, now: Rating) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Hashable, Iterable, Sequence
 import attrs
 
 from cluster.layout.quorum import Quorum
-from cluster.topology.planner.model import Disk, KeySpace, Shortage
+from cluster.topology.planner.model import Assignment, Disk, Shortage
 
 
 @attrs.frozen(kw_only=True)
@@ -53,9 +53,9 @@ class Domains:
         limits = range(max(1, min(m, n - Quorum(n).accept)), m + 1)
         machine = next((limit for limit in limits if self.widest(limit, n) >= n), n)
         zone = next((limit for limit in limits if self.widest(machine, limit) >= n), n)
-        if (most := self._at_most) is not None:
-            machine = min(machine, most.per_machine)
-            zone = min(zone, most.per_zone)
+        if self._at_most is not None:
+            machine = min(machine, self._at_most.per_machine)
+            zone = min(zone, self._at_most.per_zone)
         return Rule(per_machine=machine, per_zone=zone)
 
     def widest(self, per_machine: int, per_zone: int) -> int:
@@ -75,12 +75,11 @@ class Domains:
         )
 
 
-def needs_index_domains(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> bool:
+def needs_index_domains(disks: Sequence[Disk], assignment: Assignment) -> bool:
     """Returns whether there are disks with indexes that the rule for their machines does not cover."""
     if not any(disk.index_disk for disk in disks):
         return False
-    domains = Domains(disks)
-    return all(domains.rule(space.k, space.m).per_machine == space.n for space in spaces)
+    return Domains(disks).rule(assignment.k, assignment.m).per_machine == assignment.n
 
 
 def with_index_domains(disks: Sequence[Disk]) -> list[Disk]:
@@ -90,17 +89,18 @@ def with_index_domains(disks: Sequence[Disk]) -> list[Disk]:
     """
     return [
         attrs.evolve(
-            one,
-            machine=b"index %d" % one.index_disk if one.index_disk else one.id,
-            zone=one.machine.hex(),
+            disk,
+            machine=b"index %d" % disk.index_disk if disk.index_disk else disk.id,
+            zone=disk.machine.hex(),
         )
-        for one in disks
+        for disk in disks
     ]
 
 
-def too_few_drives(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> Shortage | None:
-    """Returns the shortage if the widest code has more shards than there are disks."""
-    k, m = max(((space.k, space.m) for space in spaces), key=sum)
+def too_few_drives(disks: Sequence[Disk], assignment: Assignment) -> Shortage | None:
+    """Returns the shortage if the code has more shards than there are disks."""
+    k = assignment.k
+    m = assignment.m
     if len(disks) >= k + m:
         return None
     return Shortage(unit="drives", missing=k + m - len(disks), purpose=f"use the code {k}+{m}")
@@ -109,10 +109,10 @@ def too_few_drives(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> Shortag
 def _interleave(disks: Sequence[Disk]) -> list[Disk]:
     seen: Counter[bytes] = Counter()
     rank = {}
-    for disk in sorted(disks, key=lambda one: one.id):
+    for disk in sorted(disks, key=lambda disk: disk.id):
         rank[disk.id] = seen[disk.machine]
         seen[disk.machine] += 1
-    return sorted(disks, key=lambda one: (rank[one.id], one.machine))
+    return sorted(disks, key=lambda disk: (rank[disk.id], disk.machine))
 
 
 def _number(names: Iterable[Hashable]) -> list[int]:

@@ -1,66 +1,60 @@
 """Forecasts for an assignment: its space, the data that moves, what it lacks, and what to buy.
 
-The functions judge the key spaces as they are given. To judge a change, pass them the result of `assign`.
+The functions judge an assignment as it is given. To judge a change, pass them the result of `assign`.
 """
 
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from math import ceil, fsum
+from math import ceil
 from typing import Literal
 
 import attrs
 
 from cluster.layout.quorum import Quorum
 from cluster.topology.planner.domains import Domains, too_few_drives
-from cluster.topology.planner.model import Disk, KeySpace, Purchase, Shortage
-from cluster.topology.planner.water_filling import shard_bytes, usable_bound
+from cluster.topology.planner.model import Assignment, Disk, Purchase, Shortage
+from cluster.topology.planner.water_filling import usable_bound
 from cluster.topology.tolerance import Tolerance, fewest_live_for_a_put
 
 LITTLE_STRANDED = 0.05  # the part of the raw capacity that is not worth a purchase
 SITES_TRIED = 3  # a purchase is tried in this many zones, and in this many machines of each
 
 
-def shares(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> dict[bytes, float]:
+def shares(disks: Sequence[Disk], assignment: Assignment) -> dict[bytes, float]:
     """Returns for each disk the bytes that it stores per byte of user data."""
-    found = {disk.id: 0.0 for disk in disks}
-    for space, size in zip(spaces, shard_bytes(spaces), strict=True):
-        for drive, count in Counter(drive for row in space.partitions for drive in row).items():
-            if drive in found:
-                found[drive] += size * count / len(space.partitions)
-    return found
+    positions = Counter(drive for row in assignment.partitions for drive in row)
+    count = len(assignment.partitions)
+    return {disk.id: assignment.shard_bytes * positions[disk.id] / count for disk in disks}
 
 
-def usable_bytes(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> int:
+def usable_bytes(disks: Sequence[Disk], assignment: Assignment) -> int:
     """Returns how much user data the store holds when its first disk is full."""
-    share = shares(disks, spaces)
-    return round(min((d.capacity / share[d.id] for d in disks if share[d.id]), default=0))
+    share = shares(disks, assignment)
+    when_full = (disk.capacity / share[disk.id] for disk in disks if share[disk.id])
+    return round(min(when_full, default=0))
 
 
-def moved_share(before: Sequence[KeySpace], after: Sequence[KeySpace]) -> float:
+def moved_share(before: Assignment, after: Assignment) -> float:
     """Returns the stored bytes that move, per byte of user data. Either side may be split further than the other."""
-    moved = []
-    for old, new, size in zip(before, after, shard_bytes(after), strict=True):
-        count = max(len(old.partitions), len(new.partitions))
-        rows = zip(_split(old, count), _split(new, count), strict=True)
-        changes = sum(one != other for pair in rows for one, other in zip(*pair, strict=True))
-        moved.append(size * changes / count)
-    return fsum(moved)
+    count = max(len(before.partitions), len(after.partitions))
+    moves = 0
+    for old_row, new_row in zip(before.split_to(count), after.split_to(count), strict=True):
+        moves += sum(old != new for old, new in zip(old_row, new_row, strict=True))
+    return after.shard_bytes * moves / count
 
 
-def _split(space: KeySpace, count: int) -> Iterator[tuple[bytes, ...]]:
-    return (row for row in space.partitions for _ in range(count // len(space.partitions)))
-
-
-def drives_needed(space: KeySpace) -> tuple[int, int]:
+def drives_needed(assignment: Assignment) -> tuple[int, int]:
     """Returns how many drives of a partition a read needs, and how many a write needs, for data and metadata."""
-    quorum = Quorum(space.n)
-    return max(space.k, quorum.read), max(fewest_live_for_a_put(space.k, space.m), quorum.accept)
+    quorum = Quorum(assignment.n)
+    return max(assignment.k, quorum.read), max(
+        fewest_live_for_a_put(assignment.k, assignment.m), quorum.accept
+    )
 
 
 def shortage(
     disks: Sequence[Disk],
-    spaces: Sequence[KeySpace],
+    assignment: Assignment,
     user_bytes: int,
     tolerance_to_keep: Tolerance | None,
 ) -> Shortage | None:
@@ -70,22 +64,21 @@ def shortage(
     space, so a higher `tolerance_to_keep` counts as one. `user_bytes` must include any reserve.
     """
     if disks and tolerance_to_keep is not None:
-        domains = Domains(disks)
-        for space in spaces:
-            if lack := _too_few_domains(domains, space, tolerance_to_keep):
-                return lack
-    if lack := too_few_drives(disks, spaces):
+        lack = _too_few_domains(Domains(disks), assignment, tolerance_to_keep)
+        if lack is not None:
+            return lack
+    if lack := too_few_drives(disks, assignment):
         return lack
-    missing = user_bytes - usable_bytes(disks, spaces)
+    missing = user_bytes - usable_bytes(disks, assignment)
     return Shortage(unit="bytes", missing=missing, purpose="hold its data") if missing > 0 else None
 
 
-def _too_few_domains(domains: Domains, space: KeySpace, keep: Tolerance) -> Shortage | None:
-    n = space.n
+def _too_few_domains(domains: Domains, assignment: Assignment, keep: Tolerance) -> Shortage | None:
+    n = assignment.n
 
     def limit(*losses: int) -> int:
         """Returns the most shards in a domain with which reads and writes survive its loss, if they are to."""
-        needs = zip(losses, drives_needed(space), strict=True)
+        needs = zip(losses, drives_needed(assignment), strict=True)
         return min((n - needed for count, needed in needs if count > 0), default=n)
 
     per_machine = limit(keep.read_nodes, keep.write_nodes)
@@ -96,7 +89,7 @@ def _too_few_domains(domains: Domains, space: KeySpace, keep: Tolerance) -> Shor
         return _lack_of("machines", n - on_machines, per_machine)
     if len(domains.disks) < n:
         return None  # it lacks drives, wherever they are
-    in_zones = domains.widest(domains.rule(space.k, space.m).per_machine, per_zone)
+    in_zones = domains.widest(domains.rule(assignment.k, assignment.m).per_machine, per_zone)
     return _lack_of("zones", n - in_zones, per_zone) if in_zones < n else None
 
 
@@ -107,25 +100,26 @@ def _lack_of(unit: Literal["machines", "zones"], shards: int, limit: int) -> Sho
     return Shortage(unit=unit, missing=missing, purpose=purpose, drives_each=ceil(shards / missing))
 
 
-def next_purchase(disks: Sequence[Disk], spaces: Sequence[KeySpace]) -> Purchase | None:
+def next_purchase(disks: Sequence[Disk], assignment: Assignment) -> Purchase | None:
     """Returns the one drive that gains the most usable space, or None if little is stranded or no one drive helps.
 
     It is no larger than the largest present drive, and is the smallest present size that gains as much. An existing
     machine is preferred to a new one. The gain assumes ideal shares, which `assign` meets within a few percent.
     """
-    if too_few_drives(disks, spaces):
+    if too_few_drives(disks, assignment):
         return None
     domains = Domains(disks)
-    usable = usable_bound(domains, spaces)
-    overhead = fsum(s.n * size for s, size in zip(spaces, shard_bytes(spaces), strict=True))
+    usable = usable_bound(domains, assignment)
+    overhead = assignment.n * assignment.shard_bytes
     if usable * overhead >= (1 - LITTLE_STRANDED) * sum(domains.capacity):
         return None
 
     def evaluate(offer: Purchase, capacity: int) -> Purchase:
+        # Appending to the greatest name gives one that no disk, machine or zone has.
         unused = max(max(disk.id, disk.machine) for disk in disks) + b"+"
         zone = max(disk.zone for disk in disks) + "+" if offer.zone is None else offer.zone
         disk = Disk(unused, unused if offer.machine is None else offer.machine, zone, capacity)
-        gain = usable_bound(Domains([*disks, disk]), spaces) - usable
+        gain = usable_bound(Domains([*disks, disk]), assignment) - usable
         return attrs.evolve(offer, capacity=capacity, gain_bytes=round(gain))
 
     sizes = sorted(set(domains.capacity))

@@ -1,13 +1,12 @@
 """The values that the planner takes and returns."""
 
-import math
 from typing import Literal
 
 import attrs
 
 from cluster.base.errors import ConfigError
 
-MAX_SET_PARTITIONS = 2**13
+MAX_PLANNED_PARTITIONS = 2**13
 
 
 @attrs.frozen
@@ -22,19 +21,17 @@ class Disk:
 
 
 @attrs.frozen
-class KeySpace:
-    """An erasure set that is cut into 2**b partitions, each with k + m drive ids in the order of their positions.
+class Assignment:
+    """A code, and the erasure sets of 2**b partitions, each as k + m drive ids in the order of their positions.
 
     An id that is not among the disks belongs to a drive that has left, and must be replaced.
     """
 
     k: int
     m: int
-    weight: float  # the share of the user data, in any unit that all key spaces have in common
     partitions: tuple[tuple[bytes, ...], ...]
 
     def __attrs_post_init__(self) -> None:
-        assert 0 < self.weight < math.inf
         assert len(self.partitions).bit_count() == 1
         assert all(len(row) == self.n for row in self.partitions)
 
@@ -42,6 +39,15 @@ class KeySpace:
     def n(self) -> int:
         """The number of drives in a partition."""
         return self.k + self.m
+
+    @property
+    def shard_bytes(self) -> float:
+        """The bytes that one position of all partitions stores, per byte of user data."""
+        return 1 / self.k
+
+    def split_to(self, count: int) -> list[tuple[bytes, ...]]:
+        """Returns the rows of `count` partitions on the same drives. `count` is a multiple of the present number."""
+        return [row for row in self.partitions for _ in range(count // len(self.partitions))]
 
 
 @attrs.frozen(kw_only=True)

@@ -1,4 +1,4 @@
-"""Chooses the partitions of one key space that move, so that every disk meets its quota with few moves.
+"""Chooses the partitions that move, so that every disk meets its quota with few moves.
 
 A greedy pass makes nearly all moves. What it leaves over goes along the cheapest augmenting paths, as in a minimum-cost
 flow (Ahuja, Magnanti and Orlin, Network Flows, 9.7), in which a disk passes one partition on to make room for another.
@@ -99,7 +99,7 @@ class _Greedy:
         for partition, group in enumerate(board.groups):
             alike.setdefault(group, []).append(partition)
         # The groups that must change go first, because what leaves them may settle a surplus.
-        for group in sorted(alike, key=lambda one: len(self._lawful_part(one)) == self._n):
+        for group in sorted(alike, key=self._is_lawful):
             chosen = None
             for partition in alike[group]:
                 if chosen is None or not self._can_repeat(group, chosen):
@@ -110,16 +110,19 @@ class _Greedy:
                 for disk in group ^ chosen:
                     heapq.heappush(self._neediest[board.domains.zone_of[disk]], self._rank(disk))
 
+    def _is_lawful(self, group: DiskGroup) -> bool:
+        return len(self._lawful_part(group)) == self._n
+
     def _surplus(self, disk: int) -> int:
         return len(self._board.held[disk]) - self._quotas[disk].target
 
     def _rank(self, disk: int) -> tuple[int, bool, int]:
+        """Returns a key by which the disks that most need positions sort first. It ends with the disk."""
         return self._surplus(disk), len(self._board.held[disk]) >= self._quotas[disk].most, disk
 
     def _can_repeat(self, group: DiskGroup, chosen: DiskGroup) -> bool:
-        return all(self._surplus(disk) > 0 for disk in group - chosen) and all(
-            self._surplus(disk) < 0 for disk in chosen - group
-        )
+        donors_have_more = all(self._surplus(disk) > 0 for disk in group - chosen)
+        return donors_have_more and all(self._surplus(disk) < 0 for disk in chosen - group)
 
     def _choose(self, origin: DiskGroup) -> DiskGroup:
         group = self._lawful_part(origin)
@@ -147,6 +150,7 @@ class _Greedy:
         """Returns the disk that may join the group and is furthest below its target. If `needy`, it must be below."""
         domains = self._board.domains
         machines, zones = domains.full(group, self._board.rule)
+        # This is the rank to beat. Its disk, -1, stands for none.
         best = (0 if needy else len(self._board.groups) + 1, False, -1)
         for zone, heap in enumerate(self._neediest):
             refused = set()
@@ -237,12 +241,12 @@ class _Search:
     def _discover(self, group: DiskGroup) -> list[int]:
         """Returns the disks that may join the group and that no path has reached yet."""
         machines, zones = self._board.domains.full(group, self._board.rule)
-        found = []
+        discovered = []
         for zone, unseen in enumerate(self._unseen):
             if zone not in zones:
-                for machine in [one for one in unseen if one not in machines]:
+                for machine in [machine for machine in unseen if machine not in machines]:
                     unseen[machine] = [disk for disk in unseen[machine] if disk not in self._cost]
-                    found += [disk for disk in unseen[machine] if disk not in group]
+                    discovered += [disk for disk in unseen[machine] if disk not in group]
                     if not unseen[machine]:
                         del unseen[machine]
-        return found
+        return discovered

@@ -4,73 +4,45 @@ All disks fill to the same level, but a disk, a machine or a zone stops when it 
 The limits are nested, so that this is max-min fair (Fujishige, Lexicographically optimal base of a polymatroid, 1980).
 """
 
-from collections.abc import Sequence
-from math import fsum
-
 from cluster.topology.planner.domains import Domains
-from cluster.topology.planner.model import KeySpace
-
-FILL_ROUNDS = (
-    12  # with several codes, each is poured again on top of the others; that converges quickly
-)
+from cluster.topology.planner.model import Assignment
 
 
-def shard_bytes(spaces: Sequence[KeySpace]) -> list[float]:
-    """Returns for each key space what one position of all its partitions stores, per byte of user data."""
-    total = fsum(space.weight for space in spaces)
-    return [space.weight / total / space.k for space in spaces]
-
-
-def ideal_shares(domains: Domains, spaces: Sequence[KeySpace]) -> list[float]:
-    """Returns the bytes that each disk would store per byte of user data."""
-    sizes: dict[tuple[int, int], float] = {}
-    for space, size in zip(spaces, shard_bytes(spaces), strict=True):
-        sizes[space.k, space.m] = sizes.get((space.k, space.m), 0.0) + size
-    disks = range(len(domains.disks))
-    poured: dict[tuple[int, int], list[float]] = {}
-    for _ in range(FILL_ROUNDS if len(sizes) > 1 else 1):
-        for code, size in sizes.items():
-            poured.pop(code, None)
-            below = [fsum(layer[disk] for layer in poured.values()) for disk in disks]
-            poured[code] = _pour(domains, *code, size, below)
-    return [fsum(layer[disk] for layer in poured.values()) for disk in disks]
-
-
-def usable_bound(domains: Domains, spaces: Sequence[KeySpace]) -> float:
-    """Returns the usable bytes with ideal shares, which no assignment exceeds."""
-    pairs = zip(domains.capacity, ideal_shares(domains, spaces), strict=True)
-    return min(capacity / share for capacity, share in pairs if share)
-
-
-def _pour(domains: Domains, k: int, m: int, size: float, below: list[float]) -> list[float]:
-    """Distributes the k + m shards of one code, each of `size`, on top of what is `below` on each disk."""
-    rule = domains.rule(k, m)
-    amounts = [size] * len(below)
+def ideal_shares(domains: Domains, assignment: Assignment) -> list[float]:
+    """Returns the bytes that each disk would store per byte of user data. Only the assignment's code matters."""
+    rule = domains.rule(assignment.k, assignment.m)
+    all_disks = list(range(len(domains.disks)))
+    # A disk holds at most one shard of each partition. Each larger domain then lowers the shares of its disks.
+    shares = [assignment.shard_bytes] * len(all_disks)
     tiers = (
         (domains.machines, rule.per_machine),
         (domains.zones, rule.per_zone),
-        ([list(range(len(below)))], k + m),
+        ([all_disks], assignment.n),
     )
     for tier, shards in tiers:
         for disks in tier:
-            vessels = [(domains.capacity[disk], below[disk], amounts[disk]) for disk in disks]
-            level = _level(vessels, shards * size)
-            for disk, (capacity, base, most) in zip(disks, vessels, strict=True):
-                amounts[disk] = max(0.0, min(most, level * capacity - base))
-    return amounts
+            vessels = [(domains.capacity[disk], shares[disk]) for disk in disks]
+            level = _level(vessels, shards * assignment.shard_bytes)
+            for disk in disks:
+                shares[disk] = min(shares[disk], level * domains.capacity[disk])
+    return shares
 
 
-def _level(vessels: list[tuple[int, float, float]], volume: float) -> float:
-    """Returns the level at which vessels of (width, volume below, most to add) have taken `volume`, or are all full."""
-    events = [(base / width, width) for width, base, _ in vessels]
-    events += [((base + most) / width, -width) for width, base, most in vessels]
+def usable_bound(domains: Domains, assignment: Assignment) -> float:
+    """Returns the usable bytes with ideal shares, which no assignment with this code exceeds."""
+    pairs = zip(domains.capacity, ideal_shares(domains, assignment), strict=True)
+    return min(capacity / share for capacity, share in pairs if share)
+
+
+def _level(vessels: list[tuple[int, float]], volume: float) -> float:
+    """Returns the level at which vessels of (width, largest volume) have taken `volume`, or are all full."""
     level = 0.0
-    surface = 0
-    for height, change in sorted(events):
-        step = (height - level) * surface
-        if surface and step >= volume:
+    surface = sum(width for width, _ in vessels)  # of the vessels that are not full yet
+    for brim, width in sorted((most / width, width) for width, most in vessels):
+        to_brim = (brim - level) * surface
+        if to_brim >= volume:
             return level + volume / surface
-        level = height
-        surface = surface + change
-        volume = volume - step
+        level = brim
+        surface -= width
+        volume -= to_brim
     return level

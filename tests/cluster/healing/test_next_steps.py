@@ -18,7 +18,7 @@ from cluster.register.anti_entropy import HoldingsReport
 from cluster.topology.changes.positions import change_positions, list_moving
 from cluster.topology.changes.system_set import list_system_drives
 from cluster.topology.planner.assignment import assign
-from cluster.topology.planning import disks_of, key_spaces, with_plan
+from cluster.topology.planning import disks_of, present_assignment, with_plan
 from tests.support.topology.inventories import FIRST, MINUTE, NEW, TB, inventory
 from tests.support.topology.layouts import drive_ref, make_layout
 
@@ -32,7 +32,7 @@ def listed(nodes):
 
 def growing():
     layout = listed(4)
-    return with_plan(layout, assign(disks_of(layout), key_spaces(layout, {})))
+    return with_plan(layout, assign(disks_of(layout), present_assignment(layout)))
 
 
 def test_the_other_files_of_a_drive_that_has_not_reported_do_not_count_as_objects():

@@ -240,7 +240,7 @@ def test_nodes_join_without_data_and_leave_when_they_hold_none():
 
 
 def test_the_system_set_spans_as_many_nodes_as_possible_and_keeps_the_drives_it_can():
-    layout = make_layout(3, 3, 2, 1, sets=3, system=1)
+    layout = make_layout(3, 4, 2, 1, partitions=4, system=1)
     assert {s.node for s in choose_system_drives(layout, 3)} == {1, 2, 3}
     assert layout.system[0] in choose_system_drives(layout, 3)
     five = choose_system_drives(layout, 5)

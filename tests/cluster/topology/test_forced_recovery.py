@@ -44,11 +44,11 @@ def force(layout, **losses):
     return plan_recovery(layout, without(layout, **losses), NOW_MS, NOW_MS)
 
 
-def half(set_id):
-    return [(set_id, position) for position in range(3)]
+def half(index):
+    return [(index, position) for position in range(3)]
 
 
-ONE, TWO_SETS = make_layout(3, 2, 4, 2), make_layout(6, 2, 4, 2, sets=2, system=3)
+ONE, TWO_PARTITIONS = make_layout(3, 2, 4, 2), make_layout(6, 2, 4, 2, partitions=2, system=3)
 
 
 @pytest.mark.parametrize(
@@ -56,9 +56,9 @@ ONE, TWO_SETS = make_layout(3, 2, 4, 2), make_layout(6, 2, 4, 2, sets=2, system=
     [
         (ONE, {}, "no write quorum is lost"),
         (ONE, {"nodes": [3]}, "no write quorum is lost"),
-        (TWO_SETS, {"drives": half(1)}, "without force"),
+        (TWO_PARTITIONS, {"drives": half(1)}, "without force"),
         (
-            TWO_SETS,
+            TWO_PARTITIONS,
             {"drives": half(0)},
             "none of the drives that knew the buckets, users and keys is left.*salvage",
         ),
@@ -76,24 +76,24 @@ def test_a_recovery_that_is_needless_or_impossible_is_refused(layout, losses, wh
         (ONE, {"nodes": [2, 3]}, [Risk.WRITES, Risk.WRITES]),
         (ONE, {"rolled_back": half(0)}, [Risk.DELETIONS, Risk.DELETIONS]),
         (ONE, {"rolled_back": half(0), "drives": [(0, 3)]}, [Risk.WRITES, Risk.WRITES]),
-        (TWO_SETS, {"nodes": [4, 5, 6]}, [Risk.NONE, Risk.NONE, Risk.NONE]),
-        (TWO_SETS, {"drives": [*half(1), (1, 3)]}, [Risk.NONE, Risk.NONE, Risk.WRITES]),
-        (TWO_SETS, {"rolled_back": half(1)}, [Risk.NONE, Risk.NONE, Risk.DELETIONS]),
-        (TWO_SETS, {"nodes": [1, 2]}, [Risk.WRITES, Risk.NONE, Risk.NONE]),
+        (TWO_PARTITIONS, {"nodes": [4, 5, 6]}, [Risk.NONE, Risk.NONE, Risk.NONE]),
+        (TWO_PARTITIONS, {"drives": [*half(1), (1, 3)]}, [Risk.NONE, Risk.NONE, Risk.WRITES]),
+        (TWO_PARTITIONS, {"rolled_back": half(1)}, [Risk.NONE, Risk.NONE, Risk.DELETIONS]),
+        (TWO_PARTITIONS, {"nodes": [1, 2]}, [Risk.WRITES, Risk.NONE, Risk.NONE]),
     ],
 )
 def test_the_risk_follows_from_the_read_quorum(layout, losses, risks):
     planned, survivors = force(layout, **losses), without(layout, **losses)
     assert list(planned.risks.values()) == risks
     assert decode_layout(encode_layout(planned.layout)) == planned.layout
-    for set_id in planned.risks:
-        voters = voters_of(planned.layout, set_id)
+    for partition in planned.risks:
+        voters = voters_of(planned.layout, partition)
         assert voters.electorate.have_accepted(voters.bitmap(survivors.drives))
         assert voters.electorate.read.is_met(voters.bitmap(survivors.drives))
 
 
 def test_excluded_nodes_stay_excluded_and_later_recoveries_have_higher_epochs():
-    first = force(TWO_SETS, nodes=[4, 5, 6]).layout
+    first = force(TWO_PARTITIONS, nodes=[4, 5, 6]).layout
     assert first.is_gc_paused
     assert "forced recovery; node 4 was excluded" in first.history[-1].text
     second = force(resume_gc(first), nodes=[3, 4, 5, 6]).layout

@@ -14,7 +14,7 @@ from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.layout.partitions import Code
 from cluster.topology.formation import first_layout
-from cluster.topology.outcome import expect_layout, plan_final_spaces
+from cluster.topology.outcome import expect_layout, plan_final_assignment
 from cluster.topology.remaining import remaining_tolerance
 
 SIZE = 1 << 40
@@ -43,7 +43,7 @@ def planned_store(ssds: str) -> Inventory:
         for drive, ssd in disks.items()
     }
     return Inventory(
-        expect_layout(layout, plan_final_spaces(layout, {})),
+        expect_layout(layout, plan_final_assignment(layout)),
         [one.ref for one in layout.drives],
         statuses,
         {},

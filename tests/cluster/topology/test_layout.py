@@ -14,7 +14,7 @@ from cluster.layout.partitions import SYSTEM, DriveRef, Partition
 from cluster.layout.validation import MAX_SYSTEM_DRIVES, LayoutError, check_layout
 from tests.support.topology.layouts import drive, drive_ref, make_layout
 
-LAYOUT = make_layout(3, 4, 2, 1, sets=2, system=3)
+LAYOUT = make_layout(3, 4, 2, 1, partitions=2, system=3)
 CHANGING = replace(
     LAYOUT,
     epoch=7,
@@ -33,6 +33,7 @@ CHANGING = replace(
                 ),
                 LAYOUT.partitions[0].positions[2],
             ),
+            bits=1,
         ),
         LAYOUT.partitions[1],
     ),
@@ -116,7 +117,7 @@ TOO_MANY = tuple(drive_ref(1, number) for number in range(MAX_SYSTEM_DRIVES + 1)
         ({"block": 4096}, "blocks of 4096"),
         ({"chunk": 0}, "chunks of 0"),
         ({"partitions": ()}, "0 partitions"),
-        ({"partitions": LAYOUT.partitions[1:]}, "out of order"),
+        ({"partitions": LAYOUT.partitions[::-1]}, "does not fit the others"),
         ({"k": 3}, "positions"),
         ({"partitions": (LAYOUT.partitions[0], TWICE)}, "appear twice"),
         ({"nodes": LAYOUT.nodes[:2]}, "unknown node"),

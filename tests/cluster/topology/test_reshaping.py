@@ -28,9 +28,9 @@ from cluster.topology.changes.positions import change_positions, list_moving, po
 from cluster.topology.changes.system_set import begin_system_change, list_system_drives
 from cluster.topology.formation import first_layout
 from cluster.topology.growth import find_system_size, is_system_set_leaving
-from cluster.topology.outcome import expect_layout, plan_final_spaces
+from cluster.topology.outcome import expect_layout, plan_final_assignment
 from cluster.topology.planner import assignment
-from cluster.topology.planning import plan_spaces, with_more_positions, with_plan
+from cluster.topology.planning import plan_assignment, with_more_positions, with_plan
 from cluster.topology.safe_steps import SafeSteps
 from cluster.topology.tolerance import tolerates
 from tests.support.topology.layouts import CLUSTER
@@ -124,7 +124,7 @@ class Store:
         if situation == self._planned_for:
             return None
         self._planned_for = situation
-        return with_plan(layout, plan_spaces(layout, {}))
+        return with_plan(layout, plan_assignment(layout))
 
     def _begin_moves(self, layout, states):
         movable = list(find_movable(layout, states))
@@ -174,10 +174,10 @@ class Store:
                 if SafeSteps(layout).must_move_before_recoding()
                 else code.begin_recoding(layout)
             )
-        spaces = plan_spaces(layout, {})
-        if len(spaces[0].partitions) > len(layout.partitions):
-            return with_plan(layout, spaces)
-        return with_more_positions(layout, spaces, lambda _: True)
+        plan = plan_assignment(layout)
+        if len(plan.partitions) > len(layout.partitions):
+            return with_plan(layout, plan)
+        return with_more_positions(layout, plan, lambda _: True)
 
 
 COMMANDS = ("add_machine", "renew_drives", "retire_drives", "retire_machine", "cancel", "recode", "recode")  # fmt: skip
@@ -188,7 +188,7 @@ def run_episode(store, commands):
     for command in commands:
         with suppress(ConfigError):
             getattr(store, command)()
-        goals.append(tolerates(expect_layout(store.layout, plan_final_spaces(store.layout, {}))))
+        goals.append(tolerates(expect_layout(store.layout, plan_final_assignment(store.layout))))
         for _ in range(store.rng.choice([0, 2, 5, 12])):
             store.step()
     assert not all(store.step() for _ in range(500)), "it does not come to rest"

@@ -15,7 +15,7 @@ from cluster.topology.changes.checked import OutdatedCheckError, as_checked
 from cluster.topology.changes.code import begin_code_change
 from cluster.topology.changes.drive_list import set_drive_state
 from cluster.topology.outcome import expect_layout
-from cluster.topology.planning import plan_spaces, with_plan
+from cluster.topology.planning import plan_assignment, with_plan
 from cluster.topology.remaining import remaining_tolerance
 from cluster.topology.safe_steps import SafeSteps
 from cluster.topology.tolerance import partition_tolerates, tolerates
@@ -73,11 +73,11 @@ def test_a_code_with_less_parity_is_used_only_once_its_shards_are_spread(second,
 
 def test_too_many_shards_on_a_machine_are_reported_and_corrected():
     layout = store("a0 a1 a2 b0 b1 c0", 4, 2, spares="c1")
-    spaces = plan_spaces(layout, {})
-    for moving in with_plan(layout, spaces), store("a0 a1 a2~c1 b0 b1 c0", 4, 2):
+    assignment = plan_assignment(layout)
+    for moving in with_plan(layout, assignment), store("a0 a1 a2~c1 b0 b1 c0", 4, 2):
         assert tolerates(moving).nodes == 0
         assert "holds 3 of the 6 shards" in warn_of_placement(moving)
-    assert tolerates(expect_layout(layout, spaces)).nodes == 1
+    assert tolerates(expect_layout(layout, assignment)).nodes == 1
     assert not warn_of_placement(store("a0 a1~a2 c1 b0 b1 c0", 4, 2))
     assert not warn_of_placement(store("a0 a1>a3 a2 b0 b1 c0", 4, 2))  # no placement is better
 
@@ -110,7 +110,7 @@ def test_a_move_hides_no_missing_shard(queues, drives):
 def test_a_check_is_void_after_another_retirement_or_code():
     layout = store("a0 b0 c0", 2, 1, spares="a1")
     change = as_checked(layout, partial(retire, name="a0"))
-    assert change(with_plan(layout, plan_spaces(layout, {})))
+    assert change(with_plan(layout, plan_assignment(layout)))
     for now in retire(layout, "a1"), begin_code_change(layout, Code(3, 1)):
         with pytest.raises(OutdatedCheckError):
             change(now)

@@ -26,14 +26,14 @@ def test_the_impact_of_stopping_nodes_is_reported(shape, stopping, down, full, m
 
 
 def test_free_space_elsewhere_does_not_help_the_keys_of_a_full_partition():
-    layout = make_layout(6, 1, 2, 1, sets=2)
+    layout = make_layout(6, 1, 2, 1, partitions=2)
     message = describe_shortfall(layout, drives_on(layout, [1]), full=drives_on(layout, [2]))
     assert message == "too few of the other drives have free space for writes"
     assert not describe_shortfall(layout, drives_on(layout, [4]), full=drives_on(layout, [2]))
 
 
-@pytest.mark.parametrize(("sets", "name"), [(1, "the store"), (2, "a part of the store")])
-def test_a_shortfall_names_no_partition(sets, name):
-    layout = make_layout(6, 1, 2, 1, sets=sets)
+@pytest.mark.parametrize(("partitions", "name"), [(1, "the store"), (2, "a part of the store")])
+def test_a_shortfall_names_no_partition(partitions, name):
+    layout = make_layout(6, 1, 2, 1, partitions=partitions)
     message = describe_shortfall(layout, drives_on(layout, [1, 2]))
     assert message == f"{name} would have too few drives for reads and writes"

@@ -8,7 +8,7 @@ from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import DriveEntry, NodeEntry
 from cluster.topology.formation import first_layout
 from cluster.topology.planner.assignment import assign
-from cluster.topology.planning import as_planned, disks_of, key_spaces
+from cluster.topology.planning import as_planned, disks_of, present_assignment
 
 
 @attrs.frozen
@@ -74,5 +74,5 @@ def _balance(layout, hosted):
         for drive in drives
     )
     listed = replace(layout, drives=entries)
-    spaces = assign(disks_of(listed), key_spaces(listed, {}))
-    return replace(listed, partitions=as_planned(listed, spaces))
+    assignment = assign(disks_of(listed), present_assignment(listed))
+    return as_planned(listed, assignment)

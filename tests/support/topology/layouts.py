@@ -31,17 +31,22 @@ def drive_ref(node: int, index: int) -> DriveRef:
 
 
 def make_layout(
-    nodes: int, drives: int, k: int, m: int, *, sets: int = 1, system: int = 0
+    nodes: int, drives: int, k: int, m: int, *, partitions: int = 1, system: int = 0
 ) -> Layout:
-    """Sets over `nodes` nodes (ids from 1) of `drives` drives; `system` drives named, 0: set 0 is the system set."""
+    """Returns a layout of `nodes` nodes, with ids from 1 and `drives` drives each. No two partitions share a drive.
+
+    The first `system` drives are the system set. With 0, the drives of the first partition are.
+    """
     order = interleave(
         {NodeId(i + 1): [drive_ref(i + 1, d).drive for d in range(drives)] for i in range(nodes)}
     )
     n = k + m
-    assert len(order) >= sets * n
+    assert len(order) >= partitions * n
+    positions = tuple(Position(ref.drive, ref.node) for ref in order)
+    bits = partitions.bit_length() - 1
     built = tuple(
-        Partition(s, tuple(Position(o.drive, o.node) for o in order[s * n : (s + 1) * n]))
-        for s in range(sets)
+        Partition(0, positions[index * n : (index + 1) * n], index=index, bits=bits)
+        for index in range(partitions)
     )
     layout = Layout(
         epoch=1,

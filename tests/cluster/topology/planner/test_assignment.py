@@ -11,18 +11,17 @@ from hypothesis import given, settings, strategies as st
 from cluster.topology.planner.assignment import assign
 from cluster.topology.planner.domains import Domains
 from cluster.topology.planner.forecast import moved_share, shares, usable_bytes
-from cluster.topology.planner.model import ShortageError
+from cluster.topology.planner.model import Assignment, ShortageError
 from cluster.topology.planner.water_filling import usable_bound
 from tests.cluster.topology.planner.stores import (
     TB,
-    erasure_set,
     machines,
     most_in_a_domain,
+    on_sets,
+    pair_rows,
     partly_moved,
     planned,
-    split_like,
     tolerance,
-    unplaced,
 )
 
 THREE, FOUR = machines(*[[4, 4]] * 3), machines(*[[4, 4]] * 4)
@@ -35,14 +34,13 @@ def least_moved(disks, before, after):
     return sum(max(0, new[drive] - old[drive]) for drive in new)
 
 
-def groups(spaces):
-    return {frozenset(row) for space in spaces for row in space.partitions}
+def groups(assignment):
+    return {frozenset(row) for row in assignment.partitions}
 
 
 def moves(before, after):
-    for old, new in zip(split_like(before, after), after, strict=True):
-        for rows in zip(old.partitions, new.partitions, strict=True):
-            yield from (pair for pair in zip(*rows, strict=True) if pair[0] != pair[1])
+    for rows in pair_rows(before, after):
+        yield from (pair for pair in zip(*rows, strict=True) if pair[0] != pair[1])
 
 
 # The usable TB are those of an exact minimum-cost flow with 256 partitions.
@@ -75,8 +73,8 @@ def test_a_change_gives_the_best_space_for_the_fewest_moves(old, new, usable_tb)
     ],
 )
 def test_partitions_are_split_only_as_far_as_balance_requires(disks, partitions):
-    spaces = planned(disks)
-    assert len(spaces[0].partitions) == len(groups(spaces)) == partitions
+    assignment = planned(disks)
+    assert len(assignment.partitions) == len(groups(assignment)) == partitions
 
 
 @pytest.mark.parametrize(
@@ -93,7 +91,7 @@ def test_partitions_are_split_only_as_far_as_balance_requires(disks, partitions)
 )
 def test_a_machine_holds_no_more_shards_than_may_be_lost(sizes, code, most):
     disks = machines(*sizes)
-    assert most_in_a_domain(disks, planned(disks, *code)[0], "machine") == most
+    assert most_in_a_domain(disks, planned(disks, *code), "machine") == most
 
 
 def test_machines_whose_loss_cannot_be_survived_cost_no_space():
@@ -109,8 +107,8 @@ def test_a_code_without_parity_gives_up_no_space_for_the_rule():
 def test_naming_zones_makes_the_store_survive_the_loss_of_a_zone():
     sizes = [[4, 4]] * 6
     disks = machines(*sizes, zones="aabbcc")
-    before = [erasure_set(disks[:6]), erasure_set(disks[6:])]
-    assert assign(machines(*sizes), before) == tuple(before)
+    before = on_sets(disks[:6], disks[6:])
+    assert assign(machines(*sizes), before) == before
     assert tolerance(disks, before).write_zones == 0
     assert tolerance(disks, assign(disks, before)).write_zones == 1
 
@@ -121,12 +119,12 @@ def test_naming_zones_makes_the_store_survive_the_loss_of_a_zone():
 )
 def test_adding_and_removing_a_machine_keeps_a_tolerance_of_several(count, drives, code, survived):
     more = machines(*[[4] * drives] * (count + 1))
-    spaces = planned(more[:-drives], *code)
+    assignment = planned(more[:-drives], *code)
     for disks in more[:-drives], more, more[drives:]:
-        before, spaces = spaces, assign(disks, spaces)
-        assert tolerance(disks, spaces).read_nodes == survived
-        assert usable_bytes(disks, spaces) > 0.96 * usable_bound(Domains(disks), spaces)
-        assert moved_share(before, spaces) <= 1.1 * least_moved(disks, before, spaces)
+        before, assignment = assignment, assign(disks, assignment)
+        assert tolerance(disks, assignment).read_nodes == survived
+        assert usable_bytes(disks, assignment) > 0.96 * usable_bound(Domains(disks), assignment)
+        assert moved_share(before, assignment) <= 1.1 * least_moved(disks, before, assignment)
 
 
 def test_a_further_zone_keeps_a_tolerance_of_several():
@@ -148,13 +146,13 @@ def test_nothing_moves_for_a_tiny_gain():
     ("sizes", "moved"),
     [
         ([[4, 4]] * 7, 1 / 7),
-        # The first set is at its limit on the first machine, so that it must displace the second.
+        # The first partition is at its limit on the first machine, so that it must displace the second.
         ([[4, 4, 4]] + [[4, 4]] * 5, 4 / 39),
     ],
 )
-def test_several_sets_are_balanced_together(sizes, moved):
+def test_several_partitions_are_balanced_together(sizes, moved):
     old, disks = machines(*[[4, 4]] * 6), machines(*sizes)
-    before = [erasure_set(old[:6]), erasure_set(old[6:])]
+    before = on_sets(old[:6], old[6:])
     after = assign(disks, before)
     assert usable_bytes(disks, after) > 0.98 * len(disks) * 4 * TB / 1.5
     assert moved_share(before, after) < 1.1 * 1.5 * moved
@@ -192,32 +190,24 @@ def test_too_few_disks_are_refused():
 
 @st.composite
 def changes(draw):
-    """Draws disks, and key spaces that lie on them and on others without regard to any rule."""
-    codes = draw(st.lists(st.sampled_from(CODES), min_size=1, max_size=3))
+    """Draws disks, and an assignment that lies on them and on others without regard to any rule."""
+    k, m = draw(st.sampled_from(CODES))
     sizes = st.lists(st.sampled_from([2, 4, 4, 8]), min_size=1, max_size=4)
     sizes = draw(st.lists(sizes, min_size=1, max_size=6))
-    sizes[0] += [4] * (max(map(sum, codes)) - sum(map(len, sizes)))
+    sizes[0] += [4] * (k + m - sum(map(len, sizes)))
     disks = machines(*sizes, zones=draw(st.sampled_from(["", "ab", "abc", ("a", "b", "")])))
     random = Random(draw(st.integers(0, 1000)))
     ids = [disk.id for disk in disks] + [b"gone", b"dead"]
-    spaces = [
-        attrs.evolve(
-            unplaced(k, m, random.choice([1, 1, 0.1, 3])),
-            partitions=tuple(
-                tuple(random.sample(ids, k + m)) for _ in range(random.choice([1, 2, 8]))
-            ),
-        )
-        for k, m in codes
-    ]
-    return disks, spaces
+    rows = tuple(tuple(random.sample(ids, k + m)) for _ in range(random.choice([1, 2, 8])))
+    return disks, Assignment(k, m, rows)
 
 
-def obeys_the_rule(disks, space):
+def obeys_the_rule(disks, assignment):
     domains = Domains(disks)
-    rule = domains.rule(space.k, space.m)
+    rule = domains.rule(assignment.k, assignment.m)
     return all(
         max(Counter(domain_of[domains.index[drive]] for drive in row).values()) <= limit
-        for row in space.partitions
+        for row in assignment.partitions
         for domain_of, limit in (
             (domains.machine_of, rule.per_machine),
             (domains.zone_of, rule.per_zone),
@@ -226,11 +216,10 @@ def obeys_the_rule(disks, space):
 
 
 def assert_well_formed(disks, before, after):
-    for old, new in zip(split_like(before, after), after, strict=True):
-        assert (old.k, old.m, old.weight) == (new.k, new.m, new.weight)
-        for was, row in zip(old.partitions, new.partitions, strict=True):
-            assert len(set(row) & {disk.id for disk in disks}) == new.n
-            assert all(row[i] == drive for i, drive in enumerate(was) if drive in row)
+    assert (before.k, before.m) == (after.k, after.m)
+    for was, row in pair_rows(before, after):
+        assert len(set(row) & {disk.id for disk in disks}) == after.n
+        assert all(row[i] == drive for i, drive in enumerate(was) if drive in row)
 
 
 @settings(max_examples=40)
@@ -239,7 +228,7 @@ def test_any_assignment_becomes_valid_balanced_and_stable(change):
     disks, before = change
     after = assign(disks, before)
     assert_well_formed(disks, before, after)
-    assert all(obeys_the_rule(disks, space) for space in after)
+    assert obeys_the_rule(disks, after)
     assert 0.9 < usable_bytes(disks, after) / usable_bound(Domains(disks), after) < 1.01
     assert assign(disks, after) == after
     assert assign(disks[::-1], before) == after
@@ -248,25 +237,25 @@ def test_any_assignment_becomes_valid_balanced_and_stable(change):
 @settings(max_examples=40)
 @given(changes(), st.integers(0, 1000))
 def test_the_rule_holds_after_any_subset_of_the_moves(change, seed):
-    disks, spaces = change
-    before = assign(disks, spaces)
+    disks, assignment = change
+    before = assign(disks, assignment)
     random = Random(seed)
     resized = [attrs.evolve(disk, capacity=random.randint(1, 8) * TB) for disk in disks]
     half = partly_moved(before, assign(resized, before), random)
-    assert all(obeys_the_rule(disks, space) for space in half)
+    assert obeys_the_rule(disks, half)
 
 
 @pytest.mark.long
 def test_a_hundred_machines_are_planned_in_seconds():
     disks, more = machines(*[[8] * 12] * 100), machines(*[[8] * 12] * 101)
-    spaces = [erasure_set(disks[:72:12])]
+    assignment = on_sets(disks[:72:12])
     for step in (disks, more, more[1:]):
         start = time.process_time()
-        before, spaces = spaces, assign(step, spaces)
+        before, assignment = assignment, assign(step, assignment)
         assert time.process_time() - start < 10
-        assert usable_bytes(step, spaces) > 0.97 * len(step) * 8 * TB / 1.5
-        assert moved_share(before, spaces) < 1.1 * least_moved(step, before, spaces)
-        assert tolerance(step, spaces).read_nodes == 2
+        assert usable_bytes(step, assignment) > 0.97 * len(step) * 8 * TB / 1.5
+        assert moved_share(before, assignment) < 1.1 * least_moved(step, before, assignment)
+        assert tolerance(step, assignment).read_nodes == 2
         # There are 200 at first. The new machine may hold one shard of a partition, so each of its 480 makes another.
-        assert len(groups(spaces)) < 750
-        assert all(shares(step, spaces).values())
+        assert len(groups(assignment)) < 750
+        assert all(shares(step, assignment).values())

@@ -10,29 +10,23 @@ from cluster.topology.planner.forecast import (
     shortage,
     usable_bytes,
 )
-from cluster.topology.planner.model import Disk, KeySpace, Purchase
-from tests.cluster.topology.planner.stores import TB, erasure_set, machines, planned, tolerance
+from cluster.topology.planner.model import Assignment, Disk, Purchase
+from tests.cluster.topology.planner.stores import TB, machines, on_sets, planned, tolerance
 
 THREE = machines(*[[4, 4]] * 3)
 
 
 def test_the_smallest_disk_of_a_set_limits_the_space():
     disks = machines([2, 4, 4, 4, 8, 8, 1])
-    spaces = [erasure_set(disks[:6])]
-    assert list(shares(disks, spaces).values()) == [0.25] * 6 + [0]
-    assert usable_bytes(disks, spaces) == 8 * TB
-
-
-def test_key_spaces_count_by_their_weight_and_code():
-    disks = machines([4] * 3)
-    spaces = [erasure_set(disks, 2, 1, weight=6), erasure_set(disks[:2], 1, 1, weight=2)]
-    assert list(shares(disks, spaces).values()) == [0.625, 0.625, 0.375]
+    assignment = on_sets(disks[:6])
+    assert list(shares(disks, assignment).values()) == [0.25] * 6 + [0]
+    assert usable_bytes(disks, assignment) == 8 * TB
 
 
 def test_a_split_moves_nothing():
-    whole = [KeySpace(1, 1, 1, ((b"a", b"b"),))]
-    split = [KeySpace(1, 1, 1, ((b"a", b"b"), (b"a", b"b")))]
-    moved = [KeySpace(1, 1, 1, ((b"a", b"b"), (b"a", b"c")))]
+    whole = Assignment(1, 1, ((b"a", b"b"),))
+    split = Assignment(1, 1, ((b"a", b"b"), (b"a", b"b")))
+    moved = Assignment(1, 1, ((b"a", b"b"), (b"a", b"c")))
     assert moved_share(whole, split) == 0
     assert moved_share(whole, moved) == moved_share(moved, whole) == 0.5
 
@@ -50,7 +44,7 @@ def test_a_split_moves_nothing():
     ],
 )
 def test_tolerance(disks, code, gone, read, write):
-    found = tolerance(disks[gone:], [erasure_set(disks, *code)])
+    found = tolerance(disks[gone:], on_sets(disks, k=code[0], m=code[1]))
     assert (found.read_drives, found.read_nodes, found.read_zones) == read
     assert (found.write_drives, found.write_nodes, found.write_zones) == write
 
@@ -81,11 +75,11 @@ def test_a_shortage_says_what_is_lacking(disks, user_tb, sentence):
 
 def test_a_shortage_of_zones_or_drives():
     old, disks = (machines(*[[4, 4]] * 3, zones=zones) for zones in ("abc", "ab"))
-    spaces = planned(old)
-    lack = shortage(disks, spaces, 0, tolerance(old, spaces))
+    assignment = planned(old)
+    lack = shortage(disks, assignment, 0, tolerance(old, assignment))
     assert (lack.missing, lack.unit, lack.drives_each) == (1, "zones", 2)
-    assert shortage(disks, spaces, 0, None) is None
-    assert shortage(disks[2:], spaces, 0, None).missing == 2
+    assert shortage(disks, assignment, 0, None) is None
+    assert shortage(disks[2:], assignment, 0, None).missing == 2
 
 
 @pytest.mark.parametrize(
