@@ -204,4 +204,9 @@ def test_a_fork_of_an_upgraded_store_has_all_its_contents(tmp_path):
     with running(node):
         point_at_itself(node)
         assert_is_fork(node, parent)
-        assert_unchanged(json.loads((tmp_path / CONTENTS).read_text()), describe_store(node))
+        expected = json.loads((tmp_path / CONTENTS).read_text())
+        found = describe_store(node)
+        # The errors that the original has counted are those of other disks.
+        for described in expected, found:
+            described["external indexes"] = [drive for drive, *_ in described["external indexes"]]
+        assert_unchanged(expected, found)
