@@ -6,7 +6,6 @@ from cluster.access.records import R, Record, decode_record, document_name, enco
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
 from cluster.base.supervision import run_for_each
-from cluster.layout.partitions import SYSTEM
 from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner, Span
 from cluster.register.keys import end_of, system_row
@@ -74,7 +73,7 @@ async def list_names(
     cursor: RowKey | None = low
     while cursor is not None:
         span = Span(start=cursor, stop=high, bucket_epoch=0)
-        rows, cursor = await Scanner(registers).scan([SYSTEM], span, _PAGE)
+        rows, cursor = await Scanner(registers).scan(span, _PAGE)
         names += [prefix + row.row[len(low) :] for row in rows]
     return names
 

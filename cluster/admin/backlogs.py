@@ -3,13 +3,11 @@
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 
 import trio
 
 from cluster.admin.api.status import QueueInfo, QueueReport
 from cluster.base.errors import ClusterError
-from cluster.base.supervision import run_together
 from cluster.drives.drive import DriveStatus
 from cluster.feed.limit import Overflow, QueueOwner, overflow_counts
 from cluster.feed.sizes import QueueSize, measure_queues
@@ -33,18 +31,9 @@ async def describe_queues(core: Core, drives: Sequence[DriveStatus]) -> QueueRep
 
 
 async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
-    limits = core.feed.limits(drives)
+    limit = core.feed.limit(drives)
     now_ms = core.runtime.wall_ms()
-    sizes = dict[str, QueueSize]()
-    totals = dict[int, int]()
-
-    async def measure(set_id: int) -> None:
-        found = await measure_queues(core.registers, set_id)
-        totals[set_id] = sum(size.bytes for size in found.values())
-        for name, size in found.items():
-            sizes[name] = sizes[name] + size if name in sizes else size
-
-    await run_together(*(partial(measure, set_id) for set_id in core.layout.used_sets))
+    sizes = await measure_queues(core.registers)
     overflows = {
         name: overflow
         for name, overflow in (await overflow_counts(core.registers).read()).items()
@@ -59,11 +48,10 @@ async def _describe(core: Core, drives: Sequence[DriveStatus]) -> QueueReport:
     }
     listed = await _list_queues(core, backlogs, overflows, now_ms)
     listed.sort(key=lambda one: (not one.dropped, -one.bytes, one.name))
+    total = sum(size.bytes for size in sizes.values())
     return QueueReport(
-        bytes=sum(totals.values()),
-        limit_ratio=max(
-            (size / max(limits.get(one, size), 1) for one, size in totals.items()), default=0
-        ),
+        bytes=total,
+        limit_ratio=total / max(limit, 1),
         is_limited=True,
         backlogs=listed[:_MOST_LISTED],
         unlisted=len(listed[_MOST_LISTED:]),

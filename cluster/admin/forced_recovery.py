@@ -57,7 +57,7 @@ async def finish_recovery(core: Core) -> None:
     """
     try:
         await retry_while_unavailable(partial(core.agreement.refresh, core.registers))
-        await catch_up_with_fences(core.registers, core.layout)
+        await catch_up_with_fences(core.registers)
     except UnavailableError as error:
         raise UnavailableError(
             f"the forced layout is in force on this node, but not on all survivors yet ({error}). "

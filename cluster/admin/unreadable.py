@@ -16,6 +16,7 @@ from cluster.healing.repair.lost_data import LostData, find_lost_data, find_lost
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
+from cluster.layout.partitions import KeySpace
 from cluster.node.core import Core
 from cluster.register.keys import BUCKET_ID_BYTES, bucket_of, is_part, number_of_part, part_upload
 from cluster.register.version_ids import version_text
@@ -36,7 +37,7 @@ async def find_unreadable(
     names: dict[bytes, str] = {}
     is_complete = False
     with trio.move_on_after(seconds), suppress(ClusterError):
-        copiers = [Copier(core.registers, one, HealingSettings()) for one in core.layout.by_set]
+        copiers = [Copier(core.registers, KeySpace.OBJECTS, HealingSettings())]
         with trio.move_on_after(seconds / 3):  # a hung drive must not use up the time
             for copier in copiers:
                 await find_lost_rows(copier, _MAX_UNREADABLE, lost)

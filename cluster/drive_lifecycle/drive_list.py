@@ -104,7 +104,7 @@ def format_added_drive(
     """
     former = check_new_directory(plan, path, damaged)
     # The layout assigns the real position later.
-    member = NodeDrive(drive=drive, path=str(path), set_id=0, position=0)
+    member = NodeDrive(drive=drive, path=str(path), position=0)
     slot = Slot(member=member, path=path, state=DriveState.ACTIVE)
     changed = replace(
         plan,

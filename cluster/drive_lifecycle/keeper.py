@@ -382,7 +382,6 @@ class SlotKeeper:
         if isinstance(slot.path, DriveUrl):
             opening = DriveOpening(
                 drive=member.drive,
-                set_id=member.set_id,
                 position=member.position,
                 runtime=owner.runtime,
                 settings=owner.settings,
@@ -574,7 +573,7 @@ class SlotKeeper:
         return updated
 
     async def _hold_out(self) -> None:
-        """Keeps a flapping drive out of service for the hold time, unless its set needs it."""
+        """Keeps a flapping drive out of service for the hold time, unless a partition needs it."""
         if not self._hold_seconds:
             return
         self._emit(DriveHeldOut(self.drive_id, str(self._slot.path), math.ceil(self._hold_seconds)))
@@ -604,7 +603,6 @@ def describe_absent(slot: Slot, shards: UnindexedShards | None = None) -> Absent
     status = DriveStatus(
         drive=member.drive,
         path=str(slot.path),
-        set_id=member.set_id,
         position=member.position,
         state=slot.state,
         reason=slot.reason,

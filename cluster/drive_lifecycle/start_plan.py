@@ -378,7 +378,7 @@ def _plan_first_start(directories: Sequence[FoundDirectory], names: AssignedName
             "name the same ones. `storectl drive add` adds others later"
         )
     members = tuple(
-        NodeDrive(drive=drive, path=str(directory.path), set_id=0, position=number)
+        NodeDrive(drive=drive, path=str(directory.path), position=number)
         for number, (directory, drive) in enumerate(zip(directories, names.drives, strict=True))
     )
     return Plan(

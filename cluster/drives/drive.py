@@ -131,8 +131,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     drive: DriveId
     path: str
-    set_id: int  # it and `position` only fill fields of the RPC; use Layout.positions_of
-    position: int
+    position: int  # it only fills a field of the RPC; use Layout.positions_of
     state: DriveState
     reason: str  # why the drive is not ACTIVE, and what to do
     usage: DriveUsage | None
@@ -153,7 +152,6 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
         return cls(
             drive=drive,
             path="-",
-            set_id=0,
             position=0,
             usage=None,
             missing_shards=None,

@@ -32,8 +32,7 @@ _HEADER = struct.Struct("<8sHBBHHI24s16s16s16s")
 _TRAILER = struct.Struct("<8sQI16s")
 TRAILER_BYTES = _TRAILER.size + CRC_BYTES
 _CRC = struct.Struct("<I")
-_HOME = struct.Struct("<I")
-_SAME_SET = 0xFFFFFFFF
+_RESERVED = struct.Struct("<I")  # the start of an owner entry
 
 
 class ShardFormatError(Exception):
@@ -56,8 +55,6 @@ class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
     m: int
     block: int  # the bytes of every block but the last
     codec: str  # with the rotation; see cluster.erasure.rotation
-    # The set of the owner's register, or None if it is the shard's own set. Known when the shard is written.
-    home: int | None = None
 
     @property
     def is_parity(self) -> bool:
@@ -163,25 +160,24 @@ def shard_file_bytes(payload_bytes: int, block: int, owner: RowKey) -> int:
     """
     blocks = -(-payload_bytes // block)
     checksums = blocks * (CRC_BYTES + DIGEST_BYTES)
-    owner_entry = _HOME.size + len(owner) + CRC_BYTES
+    owner_entry = _RESERVED.size + len(owner) + CRC_BYTES
     return SHARD_HEADER_BYTES + payload_bytes + checksums + owner_entry + TRAILER_BYTES
 
 
 def pack_owner(header: ShardHeader) -> bytes:
     """Returns the owner entry, which is stored between the blocks and the footer."""
-    packed = _HOME.pack(_SAME_SET if header.home is None else header.home) + header.owner
+    packed = _RESERVED.pack(0xFFFF_FFFF) + header.owner
     return packed + _CRC.pack(crc32c.crc32c(packed, crc32c.crc32c(header.data_id)))
 
 
-def unpack_owner(data: bytes, data_id: bytes) -> tuple[RowKey, int | None]:
+def unpack_owner(data: bytes, data_id: bytes) -> RowKey:
     """Returns the owner's row key and set from an owner entry. Raises ShardFormatError if it is corrupt."""
     packed = data[:-CRC_BYTES]
     crc = data[-CRC_BYTES:]
     expected_crc = _CRC.pack(crc32c.crc32c(packed, crc32c.crc32c(data_id)))
-    if len(packed) < _HOME.size or crc != expected_crc:
+    if len(packed) < _RESERVED.size or crc != expected_crc:
         raise ShardFormatError("the shard's owner entry is damaged")
-    home = _HOME.unpack_from(packed)[0]
-    return RowKey(packed[_HOME.size :]), None if home == _SAME_SET else home
+    return RowKey(packed[_RESERVED.size :])
 
 
 def pack_footer(header: ShardHeader, payload_bytes: int, digests: bytes) -> bytes:

@@ -1,10 +1,6 @@
 """Measures what subscribers have not processed yet, without reading their queues through (I24)."""
 
-from collections.abc import Sequence
-from functools import partial
-
 from cluster.base.ids import RowKey
-from cluster.base.supervision import run_together
 from cluster.feed.model import FeedBacklog, QueueBacklog
 from cluster.feed.outboxes import read_changes, scan_outboxes
 from cluster.feed.queues import first_segments
@@ -14,9 +10,7 @@ from cluster.register.keys import AFTER_SYSTEM, bucket_of, segment_oldest_ms, se
 from cluster.register.records import PendingChange, decode_state
 
 
-async def read_backlog_of(
-    registers: RegisterClient, set_ids: Sequence[int], prefix: str
-) -> FeedBacklog:
+async def read_backlog_of(registers: RegisterClient, prefix: str) -> FeedBacklog:
     """Returns the backlogs of the subscribers whose names start with `prefix`. Raises ClusterError."""
     as_of_ms = registers.wall_ms()
     backlogs = dict[str, QueueBacklog]()
@@ -28,31 +22,28 @@ async def read_backlog_of(
                 oldest_ms = min(oldest_ms, known.oldest_ms)
             backlogs[subscriber] = QueueBacklog(known.changes + changes, oldest_ms)
 
-    async def read_set(set_id: int) -> None:
-        # Changes move from the outboxes to the queues, so in this order none can slip through.
-        cursor: RowKey | None = AFTER_SYSTEM
-        while cursor is not None:
-            changes, cursor = await _read_outboxes(registers, set_id, cursor)
-            for change in changes:
-                for subscriber, _ in change.recipients:
-                    add(subscriber, 1, change.time_ms)
-        rows = await first_segments(registers, set_id)
-        rows = [row for row in rows if segment_subscriber(row).startswith(prefix)]
-        usage = await read_usage(registers, {bucket_of(row): [set_id] for row in rows})
-        for row, counts in zip(rows, usage, strict=True):
-            add(segment_subscriber(row), max(counts.bytes, 1), segment_oldest_ms(row))
-
-    await run_together(*(partial(read_set, set_id) for set_id in set_ids))
+    # Changes move from the outboxes to the queues, so in this order none can slip through.
+    cursor: RowKey | None = AFTER_SYSTEM
+    while cursor is not None:
+        changes, cursor = await _read_outboxes(registers, cursor)
+        for change in changes:
+            for subscriber, _ in change.recipients:
+                add(subscriber, 1, change.time_ms)
+    rows = await first_segments(registers)
+    rows = [row for row in rows if segment_subscriber(row).startswith(prefix)]
+    usage = await read_usage(registers, map(bucket_of, rows))
+    for row, counts in zip(rows, usage, strict=True):
+        add(segment_subscriber(row), max(counts.bytes, 1), segment_oldest_ms(row))
     return FeedBacklog(as_of_ms, backlogs)
 
 
 async def _read_outboxes(
-    registers: RegisterClient, set_id: int, start: RowKey
+    registers: RegisterClient, start: RowKey
 ) -> tuple[set[PendingChange], RowKey | None]:
-    copies, following = await scan_outboxes(registers, set_id, start, None)
+    copies, following = await scan_outboxes(registers, start, None)
     encoded = {copy.encoded for copy in copies if copy.ballot is not None}
     changes = {change for state in encoded for change in decode_state(state).changes}
     corrupt = sorted({copy.row for copy in copies if copy.ballot is None})
-    for chosen in (await read_changes(registers, set_id, corrupt)).values():
+    for chosen in (await read_changes(registers, corrupt)).values():
         changes.update(chosen.changes)
     return changes, following

@@ -1,4 +1,4 @@
-"""Decides when a node moves the changes of a set from their records to their queues.
+"""Decides when a node moves the changes from their records to their queues.
 
 A partition's leader is the node of its first voting drive. That drive reports each state with changes when it learns
 that the state is chosen, so the leader neither polls nor reads. A change can escape this, for example if a LEARN is
@@ -34,11 +34,10 @@ _DRIVE_SECONDS = 10.0
 
 
 class ChangeCollector:
-    """Collects the changes of one set on one node, while `run` is running."""
+    """Collects the changes on one node, while `run` is running."""
 
-    def __init__(self, registers: RegisterClient, set_id: int, settings: FeedSettings) -> None:
+    def __init__(self, registers: RegisterClient, settings: FeedSettings) -> None:
         self._registers = registers
-        self._set_id = set_id
         self._settings = settings
         self._ready: dict[RowKey, ChosenChanges] = {}
         # To be searched, each for the changes of these partitions that have this age.
@@ -94,9 +93,7 @@ class ChangeCollector:
             overdue = [
                 copy
                 for copy in page
-                if _has_change_until(
-                    copy, until_ms.get(outbox.partition_of(copy.row, copy.flags), -1)
-                )
+                if _has_change_until(copy, until_ms.get(outbox.partition_of(copy.row), -1))
             ]
             if overdue:
                 await self._queue_overdue(overdue)
@@ -115,14 +112,14 @@ class ChangeCollector:
 
         async def read(row: RowKey) -> None:
             with suppress(ClusterError):  # it stays in the outbox, and must not block the others
-                known.update(await read_changes(self._registers, self._set_id, [row]))
+                known.update(await read_changes(self._registers, [row]))
 
         await run_for_each(unknown, read, _READS_AT_ONCE)
         await self._queue(known)
 
     async def _queue(self, rows: Mapping[RowKey, ChosenChanges]) -> None:
         unqueued = {row: self._without_queued(row, chosen) for row, chosen in rows.items()}
-        await queue_changes(self._registers, self._set_id, unqueued)
+        await queue_changes(self._registers, unqueued)
         for row, chosen in unqueued.items():
             if chosen.changes:
                 self._queued.put(row, chosen.ballot, _ENTRY_BYTES + len(row))

@@ -1,4 +1,4 @@
-"""Offers the changes in the queues of a set to their consumer, with one task for each queue that is not empty."""
+"""Offers the changes in the queues to their consumer, with one task for each queue that is not empty."""
 
 import math
 from collections.abc import Callable, Collection, Sequence
@@ -58,8 +58,8 @@ def _earlier(row: RowKey | None, other: RowKey | None) -> RowKey | None:
     return other if row is None else row if other is None else min(row, other)
 
 
-class SetDelivery:
-    """Delivers the changes of one set to one consumer, from `run` until `stop`.
+class QueueDelivery:
+    """Delivers the changes to one consumer, from `run` until `stop`.
 
     It serves the queues for whose rows `is_leader` returns True.
     """
@@ -67,14 +67,12 @@ class SetDelivery:
     def __init__(
         self,
         registers: RegisterClient,
-        set_id: int,
         consumer: FeedConsumer,
         settings: FeedSettings,
         emit: Emit,
         is_leader: Callable[[RowKey], bool],
     ) -> None:
         self._registers = registers
-        self._set_id = set_id
         self._consumer = consumer
         self._settings = settings
         self._emit = emit
@@ -114,7 +112,7 @@ class SetDelivery:
     async def _find_queues(self) -> Sequence[RowKey]:
         while True:
             try:
-                return await first_segments(self._registers, self._set_id)
+                return await first_segments(self._registers)
             except ClusterError:
                 await trio.sleep(self._settings.review_seconds)
 
@@ -129,7 +127,7 @@ class SetDelivery:
             if not self._is_leader(row):
                 return
             progress = self._queues[subscriber] = _Progress()
-            queue = ChangeQueue(self._registers, self._set_id, subscriber)
+            queue = ChangeQueue(self._registers, subscriber)
             self._nursery.start_soon(self._serve, queue, progress)
         if is_deferred:
             self._defer(progress, row)

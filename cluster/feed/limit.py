@@ -1,10 +1,9 @@
-"""Keeps the queues of a set within a limit, so that a subscriber that is down cannot fill the drives (ADR 61).
+"""Keeps the queues within a limit, so that a subscriber that is down cannot fill the drives (ADR 61).
 
-The queues of a set share one limit. Above it, the oldest changes of the largest queue *overflow*: they are passed to
+The queues share one limit. Above it, the oldest changes of the largest queue *overflow*: they are passed to
 the owner of the queue, counted in a system document, and then removed (I23).
 """
 
-from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 
@@ -59,7 +58,7 @@ class QueueOwner:
 
 
 class Overflow(msgspec.Struct, frozen=True, array_like=True):
-    """How many changes of a queue have overflowed in all sets, and when that last happened.
+    """How many changes of a queue have overflowed, and when that last happened.
 
     A change may be counted twice after a failure, or although it was delivered at the same moment.
     """
@@ -69,10 +68,10 @@ class Overflow(msgspec.Struct, frozen=True, array_like=True):
 
 
 class QueueOverflowed(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: the oldest changes of a queue were removed, because the queues of a set had reached their limit."""
+    """Event: the oldest changes of a queue were removed, because the queues had reached their limit."""
 
     queue: str
-    set: int
+    set: int = 0  # reserved
     changes: int
     are_lost: bool
 
@@ -85,30 +84,20 @@ def overflow_counts(registers: RegisterClient) -> Document[dict[str, Overflow]]:
     return Document(registers, b"feed-overflow", _decoder, {})
 
 
-def queue_limits(
-    layout: Layout, drives: Sequence[DriveStatus], settings: FeedSettings
-) -> dict[int, int]:
-    """Returns for each set how many bytes its queues may take on each of its drives. Pure."""
-    holders = {
-        set_id: {position.drive for one in partitions for position in one.positions}
-        for set_id, partitions in layout.by_set.items()
-    }
-    set_counts = Counter(drive for drives in holders.values() for drive in drives)
-    limits = {
-        one.drive: int(one.usage.total * settings.max_queue_ratio) // set_counts[one.drive]
-        for one in divide_shared_space([one for one in drives if one.drive in set_counts])
-        if one.usage is not None and one.usage.total
-    }
-    most = settings.max_queue_bytes
-    return {
-        set_id: min(most, *(limits.get(drive, most) for drive in drives))
-        for set_id, drives in holders.items()
-    }
+def queue_limit(layout: Layout, drives: Sequence[DriveStatus], settings: FeedSettings) -> int:
+    """Returns how many bytes the queues may take on each drive. Pure."""
+    holders = {ref.drive for ref in layout.holders}
+    limits = [
+        int(status.usage.total * settings.max_queue_ratio)
+        for status in divide_shared_space([status for status in drives if status.drive in holders])
+        if status.usage is not None and status.usage.total
+    ]
+    return min([settings.max_queue_bytes, *limits])
 
 
 @attrs.define(kw_only=True)
 class QueueLimiter:
-    """Enforces the limit of one set while `run` is running. It reads nothing unless the queues grow.
+    """Enforces the limit while `run` is running. It reads nothing unless the queues grow.
 
     Attributes:
         find_limit: Returns the limit in bytes.
@@ -116,7 +105,6 @@ class QueueLimiter:
     """
 
     registers: RegisterClient
-    set_id: int
     layout: Callable[[], Layout]
     find_limit: Callable[[], Awaitable[int]]
     find_owner: Callable[[str], QueueOwner | None]
@@ -151,7 +139,7 @@ class QueueLimiter:
         """Trims the queues if they exceed their limit, and returns by how many bytes they may then grow."""
         sizes = {
             name: size
-            for name, size in (await measure_queues(self.registers, self.set_id)).items()
+            for name, size in (await measure_queues(self.registers)).items()
             if (owner := self.find_owner(name)) is not None and owner.on_overflow is not None
         }
         if not sizes:
@@ -167,7 +155,7 @@ class QueueLimiter:
 
     async def _trim(self, subscriber: str, wanted: int) -> None:
         """Removes the oldest segments of a queue until `wanted` changes are gone."""
-        queue = ChangeQueue(self.registers, self.set_id, subscriber)
+        queue = ChangeQueue(self.registers, subscriber)
         owner = self.find_owner(subscriber)
         assert owner is not None and owner.on_overflow is not None  # noqa: PT018
         start = queue.start
@@ -193,7 +181,7 @@ class QueueLimiter:
 
         await overflow_counts(self.registers).update(add)
         _OVERFLOWED.add(count, (name.partition(":")[0],))
-        self.emit(QueueOverflowed(queue=name, set=self.set_id, changes=count, are_lost=are_lost))
+        self.emit(QueueOverflowed(queue=name, changes=count, are_lost=are_lost))
         await queue.settle(segments, ())
 
 

@@ -106,16 +106,16 @@ class FeedSettings:
     """The intervals and limits of the change feed.
 
     Attributes:
-        batch_seconds: The least time between two collections of a set's changes, unless a record fills up.
+        batch_seconds: The least time between two collections of changes, unless a record fills up.
         urgent_changes: The number of changes in one record that ends this wait.
-        review_seconds: The interval at which a node determines the sets that it leads, and looks for overdue changes.
+        review_seconds: The interval at which a node determines what it leads, and looks for overdue changes.
         overdue_seconds: The age at which the leader collects a change that it was not told about.
-        standby_seconds: How much longer each further drive of the set waits before it does so.
+        standby_seconds: How much longer each further drive of a partition waits before it does so.
         rescan_seconds: The interval at which a leader that has delivered changes looks for queues that it has missed.
         first_retry_seconds: The delay after a failed delivery. It doubles with each further failure.
         last_retry_seconds: The limit of that delay.
         max_queue_ratio: The fraction of a drive that all queues on it may take.
-        max_queue_bytes: What the queues of a set may take on each of its drives, however large those are.
+        max_queue_bytes: What the queues may take on each drive, however large those are.
     """
 
     batch_seconds: float = 0.25

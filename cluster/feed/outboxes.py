@@ -19,6 +19,7 @@ from cluster.base.meters import CounterMeter
 from cluster.base.supervision import run_for_each
 from cluster.feed.model import ObjectChange, address_change
 from cluster.feed.queues import ChangeQueue
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.fan_out import group_by_drives
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.anti_entropy import RowAt
@@ -46,9 +47,7 @@ class ChosenChanges(msgspec.Struct, frozen=True, gc=False):
     changes: Sequence[PendingChange]
 
 
-async def queue_changes(
-    registers: RegisterClient, set_id: int, rows: Mapping[RowKey, ChosenChanges]
-) -> None:
+async def queue_changes(registers: RegisterClient, rows: Mapping[RowKey, ChosenChanges]) -> None:
     """Appends changes to their queues, and then tells the drives to drop them. Raises ClusterError."""
     queues: defaultdict[str, list[ObjectChange]] = defaultdict(list)
     for row, chosen in rows.items():
@@ -59,21 +58,21 @@ async def queue_changes(
                 queues[subscriber].append(address_change(change, bucket_id, key, label))
 
     async def append(subscriber: str) -> None:
-        await ChangeQueue(registers, set_id, subscriber).append(queues[subscriber])
+        await ChangeQueue(registers, subscriber).append(queues[subscriber])
         _QUEUED.add(len(queues[subscriber]))
 
     await run_for_each(list(queues), append, _AT_ONCE)
     named = [RowAt(row, chosen.ballot) for row, chosen in rows.items()]
     for at in range(0, len(named), _DROPS_AT_ONCE):
         some = named[at : at + _DROPS_AT_ONCE]
-        for drives, held in group_by_drives(registers, set_id, some):
+        for drives, held in group_by_drives(registers, some):
             drop = DropChanges(rows=held)
             for drive in drives:
                 drive.submit(drop, ignore_reply)
 
 
 async def read_changes(
-    registers: RegisterClient, set_id: int, rows: Sequence[RowKey]
+    registers: RegisterClient, rows: Sequence[RowKey]
 ) -> dict[RowKey, ChosenChanges]:
     """Reads the chosen states of rows, except those of deleted buckets. Raises ClusterError.
 
@@ -83,7 +82,7 @@ async def read_changes(
 
     async def read(row: RowKey) -> None:
         with suppress(StaleBucketError):
-            reading = await registers.read(RegisterRef(row, set_id, ANY_EPOCH))
+            reading = await registers.read(RegisterRef(row, ANY_EPOCH))
             found[row] = ChosenChanges(reading.ballot, reading.state.changes)
 
     await run_for_each(rows, read, _AT_ONCE)
@@ -91,15 +90,15 @@ async def read_changes(
 
 
 async def scan_outboxes(
-    registers: RegisterClient, set_id: int, start: RowKey, stop: RowKey | None
+    registers: RegisterClient, start: RowKey, stop: RowKey | None
 ) -> tuple[list[ScanRow], RowKey | None]:
     """Returns a page of the rows with changes from each drive of a read quorum, and where to continue, if anywhere.
 
     Each change that was chosen before the call is either in its queues or in one of these copies. Raises QuorumError.
     """
     try:
-        query = await registers.query_set(
-            set_id, partial(_scan_request, set_id, start, stop), usual_seconds=0
+        query = await registers.query_key_space(
+            KeySpace.OBJECTS, partial(_scan_request, start, stop), usual_seconds=0
         )
     except StaleBucketError:  # the changes of a bucket are queued before it is deleted
         following = successor(bucket_of(start))
@@ -110,7 +109,7 @@ async def scan_outboxes(
     return [one for page in pages for one in page.rows if end is None or one.row < end], end
 
 
-def _scan_request(set_id: int, start: RowKey, stop: RowKey | None, epoch: int, _: float) -> Scan:
+def _scan_request(start: RowKey, stop: RowKey | None, epoch: int, _: float) -> Scan:
     return Scan(
         start=start,
         stop=stop,
@@ -118,24 +117,24 @@ def _scan_request(set_id: int, start: RowKey, stop: RowKey | None, epoch: int, _
         epoch=epoch,
         bucket_epoch=ANY_EPOCH,
         skip=Skip.NO_CHANGES,
-        set_id=set_id,
+        key_space=KeySpace.OBJECTS,
     )
 
 
-async def flush_bucket(registers: RegisterClient, set_id: int, bucket: BucketId) -> None:
+async def flush_bucket(registers: RegisterClient, bucket: BucketId) -> None:
     """Queues all changes of a fenced bucket, before its rows are dropped. Raises ClusterError.
 
-    It first gives the set's leader a moment to do so, which avoids duplicates.
+    It first gives the leaders a moment to do so, which avoids duplicates.
     """
     end = successor(bucket)
     start = RowKey(bucket)
     stop = None if end is None else RowKey(end)
     for _ in range(_FLUSH_POLLS):
-        if await scan_outboxes(registers, set_id, start, stop) == ([], None):
+        if await scan_outboxes(registers, start, stop) == ([], None):
             return
         await trio.sleep(_FLUSH_POLL_SECONDS)
     cursor: RowKey | None = start
     while cursor is not None:
-        copies, cursor = await scan_outboxes(registers, set_id, cursor, stop)
+        copies, cursor = await scan_outboxes(registers, cursor, stop)
         rows = sorted({copy.row for copy in copies})
-        await queue_changes(registers, set_id, await read_changes(registers, set_id, rows))
+        await queue_changes(registers, await read_changes(registers, rows))

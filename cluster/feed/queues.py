@@ -1,4 +1,4 @@
-"""The durable queues of subscribers. Each has one in every set: a range of registers in one partition.
+"""The durable queues of subscribers. Each is a range of registers in one partition.
 
 Such a register, a segment, holds a batch of changes as its body row. It is named after its oldest change, so the first
 segment of a queue bounds the age of all others. A segment is deleted when its changes have been processed. If only some
@@ -58,11 +58,10 @@ def in_order(segments: Sequence[QueueSegment]) -> list[ObjectChange]:
 
 
 class ChangeQueue:
-    """The queue of one subscriber in one set. Any number of nodes may use it at once. Methods raise ClusterError."""
+    """The queue of one subscriber. Any number of nodes may use it at once. Methods raise ClusterError."""
 
-    def __init__(self, registers: RegisterClient, set_id: int, subscriber: str) -> None:
+    def __init__(self, registers: RegisterClient, subscriber: str) -> None:
         self._registers = registers
-        self._set_id = set_id
         self.subscriber = subscriber
         self.start = RowKey(queue_id(subscriber))
         self.first_row = segment_row(
@@ -92,9 +91,7 @@ class ChangeQueue:
             owner=self.first_row,
             skips_corrupt=True,
         )
-        found, following = await Scanner(self._registers).scan(
-            [self._set_id], span, _SEGMENTS_AT_ONCE
-        )
+        found, following = await Scanner(self._registers).scan(span, _SEGMENTS_AT_ONCE)
         segments = list[QueueSegment]()
         count = 0
         for item in found:
@@ -113,7 +110,7 @@ class ChangeQueue:
         """Returns the first segments that have no change before `since_ms`, without reading their changes."""
         start = segment_row(self.subscriber, since_ms, BALLOT_ZERO)
         span = Span(start=start, stop=end_of(self.start), bucket_epoch=ANY_EPOCH)
-        found, _ = await Scanner(self._registers).scan([self._set_id], span, limit)
+        found, _ = await Scanner(self._registers).scan(span, limit)
         return [state.versions[0] for item in found if (state := item.state) is not None]
 
     async def _read_changes(self, row: RowKey, segment: Version) -> Sequence[ObjectChange]:
@@ -153,17 +150,17 @@ class ChangeQueue:
         )
 
     def _ref(self, row: RowKey) -> RegisterRef:
-        return RegisterRef(row, self._set_id, ANY_EPOCH)
+        return RegisterRef(row, ANY_EPOCH)
 
 
-async def first_segments(registers: RegisterClient, set_id: int) -> list[RowKey]:
-    """Returns the first row of each queue in a set that is not empty. It costs a round for each of them."""
+async def first_segments(registers: RegisterClient) -> list[RowKey]:
+    """Returns the first row of each queue that is not empty. It costs a round for each of them."""
     rows: list[RowKey] = []
     cursor: RowKey | None = RowKey(QUEUES)
     stop = end_of(QUEUES)
     while cursor is not None and cursor < stop:
         span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH, skips_corrupt=True)
-        found, cursor = await Scanner(registers).scan([set_id], span, 1)
+        found, cursor = await Scanner(registers).scan(span, 1)
         if found:
             if is_segment(found[0].row):
                 rows.append(found[0].row)

@@ -1,4 +1,4 @@
-"""Estimates the space that the queues of a set take on each of its drives, without reading them through.
+"""Estimates the space that the queues take on each drive, without reading them through.
 
 The drives' totals count the changes and the segments of a queue. The size of a change is taken from samples.
 """
@@ -29,21 +29,19 @@ class QueueSize(msgspec.Struct, frozen=True):
         return QueueSize(self.changes + other.changes, self.bytes + other.bytes, oldest_ms)
 
 
-async def measure_queues(registers: RegisterClient, set_id: int) -> dict[str, QueueSize]:
-    """Returns the size of each queue of a set that is not empty, in at most five rounds each. Raises ClusterError."""
-    rows = await first_segments(registers, set_id)
-    usage = await read_usage(registers, {bucket_of(row): [set_id] for row in rows})
+async def measure_queues(registers: RegisterClient) -> dict[str, QueueSize]:
+    """Returns the size of each queue that is not empty, in at most five rounds each. Raises ClusterError."""
+    rows = await first_segments(registers)
+    usage = await read_usage(registers, map(bucket_of, rows))
     return {
-        segment_subscriber(row): await _measure(registers, set_id, row, counts)
+        segment_subscriber(row): await _measure(registers, row, counts)
         for row, counts in zip(rows, usage, strict=True)
         if counts.versions
     }
 
 
-async def _measure(
-    registers: RegisterClient, set_id: int, first: RowKey, counts: Counts
-) -> QueueSize:
-    queue = ChangeQueue(registers, set_id, segment_subscriber(first))
+async def _measure(registers: RegisterClient, first: RowKey, counts: Counts) -> QueueSize:
+    queue = ChangeQueue(registers, segment_subscriber(first))
     oldest_ms = segment_oldest_ms(first)
     changes = 0
     size = 0

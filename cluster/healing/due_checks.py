@@ -40,7 +40,7 @@ async def read_due_checks(
     drives: Iterable[HostedDrive], kind: CheckKind
 ) -> tuple[list[DueBody], bool]:
     """Reads a page of due checks from each drive. Returns them grouped by body, and whether there may be more."""
-    bodies: dict[tuple[int, bytes], DueBody] = {}
+    bodies: dict[bytes, DueBody] = {}
     more = False
     for drive in drives:
         if drive.reference_checks is None:
@@ -50,7 +50,8 @@ async def read_due_checks(
             # A drive that fails or is busy keeps its checks for the next round.
             found = await drive.reference_checks.due(kind)
         for due in found:
-            key = due.check.set_id, due.check.data_id
-            bodies.setdefault(key, DueBody(due.check)).add(drive.reference_checks, due)
+            bodies.setdefault(due.check.data_id, DueBody(due.check)).add(
+                drive.reference_checks, due
+            )
         more = more or len(found) == CHECKS_AT_A_TIME
     return list(bodies.values()), more

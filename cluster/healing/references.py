@@ -40,12 +40,10 @@ async def read_parts(
         cursor: RowKey | None = low
         while cursor is not None and not _has_all(found, wanted):
             span = Span(start=cursor, stop=high, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-            rows, cursor = await Scanner(registers).scan(
-                [ref.set_id], span, _SPILLS_AT_A_TIME, only_live=False
-            )
+            rows, cursor = await Scanner(registers).scan(span, _SPILLS_AT_A_TIME, only_live=False)
             for row in rows:
                 if row.state is not None:
-                    spill = RegisterRef(row.row, ref.set_id, ref.bucket_epoch)
+                    spill = RegisterRef(row.row, ref.bucket_epoch)
                     found += await _own_parts(registers, spill, row.state)
     if not _has_all(found, wanted) and (await registers.read(ref)).state.spilled != state.spilled:
         raise UnavailableError("versions of the key moved during the search")
@@ -78,22 +76,15 @@ async def read_open_parts(
         stop = part_row(bucket, upload.upload_id, MAX_PART_NUMBER + 1)
         while cursor is not None:
             span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-            rows, cursor = await Scanner(registers).scan([ref.set_id], span, MAX_PART_NUMBER)
+            rows, cursor = await Scanner(registers).scan(span, MAX_PART_NUMBER)
             states = [row.state for row in rows if row.state is not None]
             found += [part for state in states for v in state.versions for part in v.parts]
     return found
 
 
-def owner_ref(repair: MissingShard, set_id: int) -> RegisterRef:
-    """Returns the register that owns a body in the repair queue of a drive of this set."""
-    return healing_ref(repair.owner, set_id if repair.home is None else repair.home)
-
-
-async def find_queued_part(
-    registers: RegisterClient, repair: MissingShard, set_id: int
-) -> Part | None:
+async def find_queued_part(registers: RegisterClient, repair: MissingShard) -> Part | None:
     """Returns the part, of a version or an open upload, that an entry of a repair queue names. Raises ClusterError."""
-    ref = owner_ref(repair, set_id)
+    ref = healing_ref(repair.owner)
     state = (await registers.read(ref)).state
     parts = await read_parts(registers, ref, state, {repair.data_id})
     parts += await read_open_parts(registers, ref, state)
@@ -107,7 +98,7 @@ async def decide_bodies(
 
     If that state is too old to decide, it is first written back at a fresh ballot, which fences off late proposals.
     """
-    ref = healing_ref(RowKey(checks[0].owner), checks[0].home)
+    ref = healing_ref(RowKey(checks[0].owner))
     wanted = {DataId(check.data_id) for check in checks}
 
     async def decide(chosen: Register) -> list[BodyVerdict]:
@@ -145,12 +136,10 @@ async def _fence_spills(registers: RegisterClient, ref: RegisterRef) -> None:
     cursor, stop = spills_from(ref.row)
     while cursor is not None:
         span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-        rows, cursor = await Scanner(registers).scan(
-            [ref.set_id], span, _SPILLS_AT_A_TIME, only_live=False
-        )
+        rows, cursor = await Scanner(registers).scan(span, _SPILLS_AT_A_TIME, only_live=False)
         for row in rows:
             state = row.state
             if state is not None and (
                 state.names_data or any(v.tiered or v.external for v in state.versions)
             ):
-                await registers.confirm(healing_ref(row.row, ref.set_id), rewrite=True)
+                await registers.confirm(healing_ref(row.row), rewrite=True)

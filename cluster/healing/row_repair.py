@@ -12,7 +12,7 @@ from cluster.base.errors import ClusterError, CorruptError
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import SYSTEM, KeySpace
 from cluster.metadata.queries import ask_each, ask_one
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import (
@@ -40,7 +40,7 @@ from cluster.register.messages import (
     Request,
     StaleBucket,
 )
-from cluster.register.partitions import partition_of
+from cluster.register.partitions import key_space_of, partition_of
 from cluster.register.records import BodyId, BodyRef, KeyState, decode_state
 from cluster.topology.changes.positions import find_positions
 
@@ -49,10 +49,10 @@ _Work: TypeAlias = Callable[[_T], Awaitable[bool | None]]
 
 
 class Copier(msgspec.Struct, frozen=True):
-    """Copies rows between the drives of one set."""
+    """Copies rows between the drives of one key space."""
 
     registers: RegisterClient
-    set_id: int
+    key_space: KeySpace
     settings: HealingSettings
 
     @property
@@ -61,15 +61,15 @@ class Copier(msgspec.Struct, frozen=True):
         return self.registers.layout().epoch
 
     def locate(self, row: RowKey) -> PartitionId:
-        """Returns the partition of a row of the set under the current layout."""
-        return partition_of(self.registers.layout().masks, self.set_id, row)
+        """Returns the partition of a row under the current layout."""
+        return partition_of(self.registers.layout().mask, row)
 
     def partitions_of(self, drive: DriveId) -> list[PartitionId]:
-        """Returns the partitions of the set in which a drive holds a position."""
-        if self.set_id == SYSTEM:
+        """Returns the partitions of the key space in which a drive holds a position."""
+        if self.key_space is KeySpace.SYSTEM:
             return [SYSTEM]
         held = find_positions(self.registers.layout(), drive)
-        return [one.partition for one in held if one.set_id == self.set_id]
+        return [one.partition for one in held]
 
     def peers_of(self, drive: DriveId) -> list[Drive]:
         """Returns the other drives of those partitions."""
@@ -90,13 +90,13 @@ class Copier(msgspec.Struct, frozen=True):
         self, drive: Drive, limit: int, *, only_corrupt: bool = False
     ) -> MissingRows | None:
         """Returns a drive's missing rows and the version that an Install needs, or None if it does not respond."""
-        start, stop = span_of(self.set_id)
+        start, stop = span_of(self.key_space)
         request = ListMissing(
             limit=limit,
             epoch=self.epoch,
             start=start,
             stop=stop,
-            set_id=self.set_id,
+            key_space=self.key_space,
             only_corrupt=only_corrupt,
         )
         reply = await self.ask(drive, request)
@@ -122,7 +122,7 @@ class Copier(msgspec.Struct, frozen=True):
 
     async def survey(self, row: RowKey) -> list[SyncPage] | None:
         """Returns what each drive of a row holds of it, or None unless all of them answer."""
-        members = self.registers.members_for(healing_ref(row, self.set_id))
+        members = self.registers.members_for(healing_ref(row))
         request = Sync(
             start=row,
             stop=RowKey(row + b"\0"),
@@ -130,7 +130,7 @@ class Copier(msgspec.Struct, frozen=True):
             max_bytes=1,
             epoch=members.epoch,
             is_survey=True,
-            set_id=self.set_id,
+            key_space=self.key_space,
         )
         replies = await self.ask_each([(drive, request) for drive in members.drives])
         pages = [one for one in replies if isinstance(one, SyncPage)]
@@ -146,7 +146,7 @@ class Copier(msgspec.Struct, frozen=True):
 
         Raises ClusterError.
         """
-        ref = healing_ref(row, self.set_id)
+        ref = healing_ref(row)
         members = self.registers.members_for(ref)
         request = ReadBody(row=row, body=body.id, epoch=members.epoch)
         replies = await self.ask_each([(drive, request) for drive in members.drives])
@@ -179,7 +179,7 @@ class Copier(msgspec.Struct, frozen=True):
             return isinstance(await self.ask(target, unneeded), Done)
         if was_chosen is not None and found.ballot < was_chosen:
             # Only drives that a forced recovery gave up had that state. A fresh ballot outranks it.
-            await self.registers.confirm(healing_ref(row, self.set_id), rewrite=True)
+            await self.registers.confirm(healing_ref(row), rewrite=True)
             return True
         return await self.install(target, found)
 
@@ -192,7 +192,7 @@ class Copier(msgspec.Struct, frozen=True):
         if found is not None and found.ballot >= ballot:
             await self.install(target, found)
         elif found is not None:  # a fresh ballot either adopts that state or outranks it
-            await self.registers.confirm(healing_ref(row, self.set_id), rewrite=True)
+            await self.registers.confirm(healing_ref(row), rewrite=True)
 
     async def _read_chosen(self, target: Drive, row: RowKey) -> Install | None:
         """Returns an Install of the chosen state, or None if the drive does not respond. Raises ClusterError."""
@@ -202,7 +202,7 @@ class Copier(msgspec.Struct, frozen=True):
         if missing_rows is None:
             return None
         epoch = self.epoch
-        reading = await self.registers.read(healing_ref(row, self.set_id), bodies=True)
+        reading = await self.registers.read(healing_ref(row), bodies=True)
         return Install(
             row=row,
             ballot=reading.ballot,
@@ -211,7 +211,7 @@ class Copier(msgspec.Struct, frozen=True):
             state=reading.state,
             chosen=True,
             bodies=reading.bodies,
-            set_id=self.set_id,
+            key_space=self.key_space,
         )
 
     async def copy_from(self, source: Drive, target: Drive, row: RowKey) -> bool:
@@ -226,12 +226,12 @@ class Copier(msgspec.Struct, frozen=True):
             limit=1,
             max_bytes=self.settings.page_bytes,
             epoch=epoch,
-            set_id=self.set_id,
+            key_space=self.key_space,
         )
         page = await self.ask(source, request)
         if not isinstance(page, SyncPage) or not page.rows:
             return False
-        message = make_install(page.rows[0], self.set_id, missing_rows.version, epoch)
+        message = make_install(page.rows[0], missing_rows.version, epoch)
         return message is not None and message.chosen and await self.install(target, message)
 
     async def repair(self, target: Drive, row: RowKey) -> bool:
@@ -241,7 +241,7 @@ class Copier(msgspec.Struct, frozen=True):
         drive is then sent the same ACCEPT again, including the body rows that the other drives did not need.
         """
         epoch = self.epoch
-        ref = healing_ref(row, self.set_id)
+        ref = healing_ref(row)
         register = await self.registers.confirm(ref, rewrite=True)
         bodies = await self._bodies(row, register.state, {})
         if bodies is None or self.epoch != epoch:
@@ -254,10 +254,10 @@ class Copier(msgspec.Struct, frozen=True):
             base=BALLOT_ZERO,
             state=register.state,
             bodies=bodies,
-            set_id=self.set_id,
+            key_space=self.key_space,
         )
         reply = await self.ask(target, again)
-        await self.ask(target, Learn(row=row, ballot=register.ballot, set_id=self.set_id))
+        await self.ask(target, Learn(row=row, ballot=register.ballot, key_space=self.key_space))
         # a rebuilding drive replies this even if it stored the row
         if isinstance(reply, NotVoting):
             missing_rows = await self.missing_rows(target, self.settings.rows)
@@ -274,7 +274,7 @@ class Copier(msgspec.Struct, frozen=True):
         without: Sequence[BodyId] = (),
     ) -> Mapping[BodyId, bytes] | None:
         """Returns all body rows of a state, or None if one cannot be read."""
-        ref = healing_ref(row, self.set_id)
+        ref = healing_ref(row)
         bodies = dict(have)
         for version in state.versions:
             if (
@@ -292,7 +292,7 @@ class Copier(msgspec.Struct, frozen=True):
         return bodies
 
 
-def make_install(row: SyncRow, set_id: int, version: int, epoch: int) -> Install | None:
+def make_install(row: SyncRow, version: int, epoch: int) -> Install | None:
     """Builds an Install from a row of a page. Returns None if the row is corrupt or cannot be decoded."""
     if row.ballot is None:
         return None
@@ -308,7 +308,7 @@ def make_install(row: SyncRow, set_id: int, version: int, epoch: int) -> Install
         state=state,
         chosen=bool(row.flags & CHOSEN),
         bodies=row.bodies,
-        set_id=set_id,
+        key_space=key_space_of(row.row),
     )
 
 

@@ -35,7 +35,7 @@ from cluster.healing.rebalance.layout_changes import LayoutChanger
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, span_of
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM, DriveRef
+from cluster.layout.partitions import SYSTEM, DriveRef, KeySpace
 from cluster.layout.validation import LayoutError
 from cluster.layout.votes import voters_of
 from cluster.metadata.register_client import RegisterClient
@@ -48,12 +48,12 @@ _PEERS_PER_ROUND = 16  # that are asked for hints; a drive of a large cluster ha
 _SOON_SECONDS = 0.1  # the first delay after a layout change; it then doubles
 
 
-def sets_of(layout: Layout, drive: DriveId) -> list[int]:
-    """Returns the ids of the sets whose rows a drive holds, including SYSTEM."""
-    ids = list(dict.fromkeys(one.set_id for one in find_positions(layout, drive)))
+def key_spaces_of(layout: Layout, drive: DriveId) -> list[KeySpace]:
+    """Returns the key spaces whose rows a drive holds."""
+    key_spaces = [KeySpace.OBJECTS] if find_positions(layout, drive) else []
     if any(ref.drive == drive for ref in voters_of(layout, SYSTEM).refs):
-        ids.append(SYSTEM)
-    return ids
+        key_spaces.append(KeySpace.SYSTEM)
+    return key_spaces
 
 
 class LayoutInDoubt(msgspec.Struct, frozen=True):
@@ -98,8 +98,8 @@ class Healing:
         )
         self.growth = ClusterGrowth(me, agreement, registers, layout_drives, is_routable, settings)
         self._layout_drives = layout_drives
-        self._scans: dict[tuple[DriveId, int], AntiEntropyScan] = {}
-        self._hint_cursors: dict[tuple[DriveId, int], dict[DriveId, RowKey]] = {}
+        self._scans: dict[tuple[DriveId, KeySpace], AntiEntropyScan] = {}
+        self._hint_cursors: dict[tuple[DriveId, KeySpace], dict[DriveId, RowKey]] = {}
         self._vanished: dict[frozenset[DriveRef], VanishedBuckets] = {}
         self._rounds = 0  # of hinted handoff
 
@@ -179,19 +179,23 @@ class Healing:
         """Copies missed rows to this node's drives, concurrently so that their requests to a node share one RPC."""
         has_more = False
 
-        async def work(target: tuple[int, Drive]) -> None:
+        async def work(target: tuple[KeySpace, Drive]) -> None:
             nonlocal has_more
-            set_id, drive = target
-            copier = Copier(self._registers, set_id, self._settings)
-            cursors = self._hint_cursors.setdefault((drive.drive_id, set_id), {})
+            key_space, drive = target
+            copier = Copier(self._registers, key_space, self._settings)
+            cursors = self._hint_cursors.setdefault((drive.drive_id, key_space), {})
             # Its own hints can name it, if they are from before it got its position or its place in the system set.
             holders = [*self._choose_peers(copier, drive, cursors), drive]
             hints = await deliver_hints(copier, drive, holders, cursors)
             rows = await fill_missing_rows(copier, drive)
             has_more |= rows.brought > 0 or 2 * hints.dropped > self._settings.rows
 
-        voting = [(set_id, drive) for set_id, drive in self._sets() if drive.state in VOTING]
-        behind = {set_id for set_id in dict(voting) if not self._is_in_sync(set_id)}
+        voting = [
+            (key_space, drive)
+            for key_space, drive in self._held_key_spaces()
+            if drive.state in VOTING
+        ]
+        behind = {key_space for key_space in dict(voting) if not self._is_in_sync(key_space)}
         self._rounds += 1
         await for_each([one for one in voting if one[0] in behind], self._settings.at_once, work)
         return 0.0 if has_more else None
@@ -206,25 +210,25 @@ class Healing:
                     has_advanced = True
         return 0.0 if has_advanced else None
 
-    def _is_in_sync(self, set_id: int) -> bool:
-        """Returns whether this node has all drives of a set, and none of them has missed a row."""
+    def _is_in_sync(self, key_space: KeySpace) -> bool:
+        """Returns whether this node has all drives of a key space, and none of them has missed a row."""
         own = self._own()
-        members = self._registers.directory.of_set(set_id).drives
+        members = self._registers.directory.of_key_space(key_space).drives
         return all(one.drive_id in own and own[one.drive_id].is_in_sync for one in members)
 
     async def _scan_rows(self) -> float | None:
         """Continues the anti-entropy scan of each drive. The first drive of a partition purges its tombstones."""
         pauses = []
-        for set_id, drive in self._sets():
+        for key_space, drive in self._held_key_spaces():
             if drive.state not in VOTING:
                 continue
-            copier = Copier(self._registers, set_id, self._settings)
-            scan = self._scans.get((drive.drive_id, set_id))
+            copier = Copier(self._registers, key_space, self._settings)
+            scan = self._scans.get((drive.drive_id, key_space))
             if scan is None:
                 scan = AntiEntropyScan(
                     drive.drive_id, self._settings.cleanup_seconds, self._count_outages
                 )
-                self._scans[drive.drive_id, set_id] = scan
+                self._scans[drive.drive_id, key_space] = scan
             layout = self._agreement.current
             leads = {
                 one
@@ -245,9 +249,9 @@ class Healing:
         This reads every bucket record, so it runs rarely.
         """
         found = []
-        for set_id, drive in self._sets():
-            if set_id != SYSTEM and drive.state in VOTING:
-                copier = Copier(self._registers, set_id, self._settings)
+        for key_space, drive in self._held_key_spaces():
+            if key_space is KeySpace.OBJECTS and drive.state in VOTING:
+                copier = Copier(self._registers, key_space, self._settings)
                 await copy_fences(copier, drive, self._peers(copier, drive))
                 found.append((copier, drive, await fences_of_live_buckets(copier, drive)))
         if self._agreement.current.is_gc_paused:
@@ -264,7 +268,7 @@ class Healing:
         That call must be so long ago that the raised floor cannot refuse a proposal that is still running.
         """
         layout = self._agreement.current
-        copier = Copier(self._registers, SYSTEM, self._settings)
+        copier = Copier(self._registers, KeySpace.SYSTEM, self._settings)
         earlier = self._vanished
         self._vanished = {}
         for refs in group_drives(layout):
@@ -293,7 +297,7 @@ class Healing:
     ) -> list[Drive]:
         """Returns the peers to ask for hints in this round: a few in turn, and those whose hints are being read."""
         peers = self._peers(copier, drive)
-        (start, _) = span_of(copier.set_id)
+        (start, _) = span_of(copier.key_space)
         turns = -(-len(peers) // _PEERS_PER_ROUND)
         return [
             peer
@@ -305,10 +309,10 @@ class Healing:
         """Returns the first of these drives whose node is reachable."""
         return next((ref.drive for ref in refs if self._is_routable(ref.node)), None)
 
-    def _sets(self) -> list[tuple[int, HostedDrive]]:
+    def _held_key_spaces(self) -> list[tuple[KeySpace, HostedDrive]]:
         layout = self._agreement.current
         return [
-            (set_id, drive)
+            (key_space, drive)
             for drive_id, drive in self._own().items()
-            for set_id in sets_of(layout, drive_id)
+            for key_space in key_spaces_of(layout, drive_id)
         ]

@@ -1,10 +1,10 @@
-"""The limits and intervals of background work, and helpers that address the rows of a set."""
+"""The limits and intervals of background work, and helpers that address the rows of a key space."""
 
 import attrs
 
 from cluster.base.ids import PartitionId, RowKey
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import SYSTEM, KeySpace
 from cluster.metadata.register_client import RegisterRef
 from cluster.register.age_rule import Limits
 from cluster.register.eras import ANY_EPOCH
@@ -67,14 +67,14 @@ class HealingSettings:
         return self.limits.op_ttl_ms + self.purge_margin_ms
 
 
-def span_of(set_id: int) -> tuple[RowKey, RowKey | None]:
-    """Returns the range of a set's rows in a drive's index. For SYSTEM, these are the system registers."""
-    return (RowKey(b""), AFTER_SYSTEM) if set_id == SYSTEM else (AFTER_SYSTEM, None)
+def span_of(key_space: KeySpace) -> tuple[RowKey, RowKey | None]:
+    """Returns the range of a key space's rows in a drive's index."""
+    return (RowKey(b""), AFTER_SYSTEM) if key_space is KeySpace.SYSTEM else (AFTER_SYSTEM, None)
 
 
-def healing_ref(row: RowKey, set_id: int) -> RegisterRef:
+def healing_ref(row: RowKey) -> RegisterRef:
     """Returns a register reference for background work, which only the fence of a deleted bucket refuses."""
-    return RegisterRef(row, set_id, ANY_EPOCH)
+    return RegisterRef(row, ANY_EPOCH)
 
 
 def is_settled(layout: Layout, partition: PartitionId) -> bool:

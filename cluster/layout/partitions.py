@@ -23,6 +23,11 @@ class KeySpace(enum.IntEnum):
     OBJECTS = 0
     SYSTEM = -1
 
+    @classmethod
+    def of(cls, partition: PartitionId) -> "KeySpace":
+        """Returns the key space to which a partition belongs."""
+        return cls.SYSTEM if partition == SYSTEM else cls.OBJECTS
+
 
 class DriveRef(msgspec.Struct, frozen=True, array_like=True):
     """A drive, and the node that hosts it."""

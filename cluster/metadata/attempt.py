@@ -287,7 +287,7 @@ class Attempt:
         """
         drives = self._members.drives
         # Sharing one message object lets it be sent only once to each node.
-        chosen = Learn(row=self._row, ballot=sent.ballot, set_id=sent.set_id)
+        chosen = Learn(row=self._row, ballot=sent.ballot, key_space=sent.key_space)
         chosen = chosen.routed(is_bulk=sent.is_bulk)
         for drive in drives:
             drive.submit(chosen, ignore_reply)

@@ -24,13 +24,12 @@ AskCover = Callable[[int, float], Request]
 
 @attrs.frozen(slots=False)
 class Cover:
-    """The drives of some partitions of one set, under one layout.
+    """The drives of some partitions of one key space, under one layout.
 
     Each drive appears once; bitmaps refer to `drives`.
     """
 
-    set_id: int
-    masks: Mapping[int, int]  # those of the layout
+    mask: int  # that of the layout
     partitions: Mapping[PartitionId, Members]
 
     @property
@@ -80,7 +79,7 @@ class Cover:
 
     def locate(self, row: RowKey) -> PartitionId:
         """Returns the partition of a row."""
-        return partition_of(self.masks, self.set_id, row)
+        return partition_of(self.mask, row)
 
     def restricted_to(self, drives: int) -> "Cover":
         """Returns a cover in which only the drives of this bitmap may be read."""
@@ -92,7 +91,7 @@ class Cover:
             return attrs.evolve(one, readers=readers)
 
         partitions = {key: restrict(one) for key, one in self.partitions.items()}
-        return Cover(self.set_id, self.masks, partitions)
+        return Cover(self.mask, partitions)
 
 
 class CoverQuery:

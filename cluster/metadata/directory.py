@@ -1,6 +1,6 @@
-"""Looks up the drives that hold a register, a partition or a set."""
+"""Looks up the drives that hold a register, a partition or a key space."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Protocol
 
 import attrs
@@ -8,22 +8,22 @@ import attrs
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import PartitionId, RowKey
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import SYSTEM, KeySpace
 from cluster.layout.votes import voters_of
 from cluster.metadata.cover import Cover
 from cluster.metadata.members import DrivesOf, Members
-from cluster.register.partitions import partition_of
+from cluster.register.partitions import key_space_of, partition_of
 
 
 class MemberDirectory(Protocol):
-    """The lookups of a table. They raise UnavailableError for a set that this node's layout does not have yet."""
+    """The lookups of a table."""
 
-    def of_row(self, set_id: int, row: RowKey) -> Members:
+    def of_row(self, row: RowKey) -> Members:
         """Returns the drives of the partition that holds a row."""
         ...
 
-    def of_set(self, set_id: int, owner: RowKey | None = None) -> Cover:
-        """Returns the drives of all partitions of a set, or only of the one that holds the rows of `owner`."""
+    def of_key_space(self, key_space: KeySpace, owner: RowKey | None = None) -> Cover:
+        """Returns the drives of all partitions of a key space, or only of the one that holds the rows of `owner`."""
         ...
 
 
@@ -57,38 +57,38 @@ class CurrentMembers:
         self._members[partition] = members
         return members
 
-    def of_row(self, set_id: int, row: RowKey) -> Members:
+    def of_row(self, row: RowKey) -> Members:
         """See MemberDirectory."""
-        return self.of_partition(partition_of(self._layout().masks, set_id, row))
+        return self.of_partition(partition_of(self._layout().mask, row))
 
-    def of_set(self, set_id: int, owner: RowKey | None = None) -> Cover:
+    def of_key_space(self, key_space: KeySpace, owner: RowKey | None = None) -> Cover:
         """See MemberDirectory."""
         layout = self._layout()
-        is_whole = owner is None and set_id in layout.masks
-        first = PartitionId(set_id) if owner is None else partition_of(layout.masks, set_id, owner)
+        is_whole = owner is None and key_space is KeySpace.OBJECTS and layout.mask != 0
+        first = PartitionId(key_space.value) if owner is None else partition_of(layout.mask, owner)
         members = self.of_partition(first)
         cover = self._covers.get((first, is_whole))
         if cover is None or cover.partitions[first] is not members:
-            ids = [one.id for one in layout.by_set[set_id]] if is_whole else [first]
-            cover = Cover(set_id, layout.masks, {one: self.of_partition(one) for one in ids})
+            ids = [one.id for one in layout.partitions] if is_whole else [first]
+            cover = Cover(layout.mask, {one: self.of_partition(one) for one in ids})
             self._covers[first, is_whole] = cover
         return cover
 
 
 @attrs.frozen
 class FixedMembers:
-    """A MemberDirectory of given covers, by set."""
+    """A MemberDirectory of a given cover of the objects."""
 
-    _covers: Mapping[int, Cover]
+    _cover: Cover
 
-    def of_row(self, set_id: int, row: RowKey) -> Members:
+    def of_row(self, row: RowKey) -> Members:
         """See MemberDirectory."""
-        cover = self.of_set(set_id)
+        cover = self.of_key_space(key_space_of(row))
         return cover.partitions[cover.locate(row)]
 
-    def of_set(self, set_id: int, owner: RowKey | None = None) -> Cover:
-        """See MemberDirectory. The whole set serves for one owner, too."""
+    def of_key_space(self, key_space: KeySpace, owner: RowKey | None = None) -> Cover:
+        """See MemberDirectory. The whole cover serves for one owner, too."""
         del owner
-        if set_id not in self._covers:
+        if key_space is not KeySpace.OBJECTS:
             raise UnavailableError("the drives of this part of the store were not fenced")
-        return self._covers[set_id]
+        return self._cover

@@ -9,7 +9,7 @@ from cluster.register.anti_entropy import RowAt
 
 
 def group_by_drives(
-    registers: RegisterClient, set_id: int, rows: Sequence[RowAt], *, only_voters: bool = False
+    registers: RegisterClient, rows: Sequence[RowAt], *, only_voters: bool = False
 ) -> list[tuple[list[Drive], list[RowAt]]]:
     """Returns groups of drives, each with those of the rows that all of its drives hold. A drive is in one group.
 
@@ -18,7 +18,7 @@ def group_by_drives(
     drives: dict[DriveId, Drive] = {}
     held: dict[DriveId, list[int]] = {}
     for number, named in enumerate(rows):
-        members = registers.directory.of_row(set_id, named.row)
+        members = registers.directory.of_row(named.row)
         for index in members.readers if only_voters else range(len(members.drives)):
             drive = members.drives[index]
             drives[drive.drive_id] = drive

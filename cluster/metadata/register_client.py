@@ -31,7 +31,7 @@ from cluster.base.runtime import Runtime
 from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import Drive
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import (
     Committer,
@@ -52,6 +52,7 @@ from cluster.register.eras import any_revision
 from cluster.register.keys import owner_row, system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Reply, Request
 from cluster.register.mutations import HeadIs, Mutation, Precondition, PutVersion
+from cluster.register.partitions import key_space_of
 from cluster.register.proposer import MAX_TRIES, Committed, Operation
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
 from cluster.register.tiering import (
@@ -76,15 +77,14 @@ _COMMIT_SECONDS = HistogramMeter(
 
 
 class RegisterRef(msgspec.Struct, frozen=True):
-    """The address of a register: its row, its home set, and the epoch of its bucket."""
+    """The address of a register: its row, and the epoch of its bucket."""
 
     row: RowKey
-    set_id: int
     bucket_epoch: int = 0
 
     def validated(self) -> "RegisterRef":
         """Returns the address for the rest of a request, once a quorum has validated its cached bucket record."""
-        return RegisterRef(self.row, self.set_id, any_revision(self.bucket_epoch))
+        return RegisterRef(self.row, any_revision(self.bucket_epoch))
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -163,17 +163,17 @@ class RegisterClient:
             fetch_layout=fetch_layout,
         )
 
-    def with_covers(self, covers: Mapping[int, Cover]) -> "RegisterClient":
-        """Returns a client that uses only these drives of each set. It shares the timer, and needs no `run`."""
+    def with_cover(self, cover: Cover) -> "RegisterClient":
+        """Returns a client that uses only these drives. It shares the timer, and needs no `run`."""
         other = copy(self)
-        other.directory = FixedMembers(covers)
+        other.directory = FixedMembers(cover)
         other._fetch_layout = _fetch_nothing  # noqa: SLF001 - the same class
         other._contended = SharedReads()  # noqa: SLF001 - the same class
         return other
 
     def members_for(self, ref: RegisterRef) -> Members:
         """Returns the drives that hold a register now. A later layout may put it into another partition."""
-        return self.directory.of_row(ref.set_id, ref.row)
+        return self.directory.of_row(ref.row)
 
     @property
     def op_ttl_ms(self) -> int:
@@ -231,13 +231,13 @@ class RegisterClient:
         while True:
             members = self.members_for(ref)
             tried = tried + 1
-            k = self._count_data_shards(ref) if shards else 0
+            k = self.layout().code.k if shards else 0
             request = Query(
                 row=ref.row,
                 epoch=members.epoch,
                 bucket_epoch=ref.bucket_epoch,
                 bodies=bodies,
-                set_id=ref.set_id,
+                key_space=key_space_of(ref.row),
                 with_shards=k > 0,
             )
             # One drive's copy of inline data is enough.
@@ -266,19 +266,15 @@ class RegisterClient:
             raise query.refusals.explain(query.needed, len(query.values))
         return _Newest(query, *query.find_newest())
 
-    def _count_data_shards(self, ref: RegisterRef) -> int:
-        """Returns how many drives to ask for small shards."""
-        return self.layout().code_of(ref.set_id).k
-
-    async def query_set(
+    async def query_key_space(
         self,
-        set_id: int,
+        key_space: KeySpace,
         ask: AskCover,
         owner: RowKey | None = None,
         *,
         usual_seconds: float | None = None,
     ) -> CoverQuery:
-        """Queries a read quorum of each partition of a set, or only of the partition that holds the rows of `owner`.
+        """Queries a read quorum of each partition of a key space, or only of the one that holds the rows of `owner`.
 
         For a scan, `usual_seconds` is how long its previous query took, or 0. The hedge then waits for much longer.
 
@@ -295,7 +291,7 @@ class RegisterClient:
             hedge_seconds = min(max(_SCAN_HEDGES * hedge_seconds, 3 * usual_seconds), longest)
             round_seconds = max(round_seconds, 2 * hedge_seconds)
         while True:
-            cover = self.directory.of_set(set_id, owner)
+            cover = self.directory.of_key_space(key_space, owner)
             tried = tried + 1
             query = CoverQuery(cover, ask, self.timer, self._overtaken_in_scans)
             begun = trio.current_time()
@@ -423,7 +419,13 @@ class RegisterClient:
         owner = owner_row(ref.row)
         tasks = [
             TierTask(
-                TaskKind.RELEASE, copy.tier, copy.copy_id, owner, ref.set_id, v.version_id, until_ms
+                TaskKind.RELEASE,
+                copy.tier,
+                copy.copy_id,
+                owner,
+                reserved=0,
+                version_id=v.version_id,
+                until_ms=until_ms,
             )
             for v in versions
             if (copy := v.tiered) is not None
@@ -455,7 +457,7 @@ class RegisterClient:
             ballot=self.clock.tick(),
             epoch=members.epoch,
             bucket_epoch=ref.bucket_epoch,
-            set_id=ref.set_id,
+            key_space=key_space_of(ref.row),
         ).routed(is_bulk=True)
         return EarlyPrepare(members, self.timer, message)
 
@@ -536,14 +538,13 @@ class RegisterClient:
             mutation=date_version(mutation, op_hlc),
             expect=expect,
             bodies=bodies if bodies is not None else {},
-            set_id=ref.set_id,
         )
 
     # -- system documents
 
     def system_ref(self, name: bytes) -> RegisterRef:
         """Returns the address of a system document's register."""
-        return RegisterRef(system_row(name), SYSTEM)
+        return RegisterRef(system_row(name))
 
     async def read_document(self, name: bytes) -> tuple[bytes, Version] | None:
         """Returns a system document and the version that holds it, or None if there is none.

@@ -1,7 +1,7 @@
 """Lists rows by quorum, merging the pages of several drives and taking the newest copy of each row.
 
 A drive's page is complete for all rows below its `next`, so the pages of Qr drives are jointly complete below the
-smallest `next`. A drive is asked once for all its partitions of a set, and enough drives are asked that each partition
+smallest `next`. A drive is asked once for all its partitions, and enough drives are asked that each partition
 has Qr of them. A row that is corrupt, or not known to be chosen, is resolved by its own quorum read.
 
 With a delimiter, a drive returns one witness row per common prefix: the first row that is live or not known to be
@@ -14,13 +14,11 @@ hold a newer tombstone or may have missed the row. The scan then requests dead r
 same rows again.
 """
 
-import heapq
 import math
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from operator import itemgetter
-from typing import TypeAlias
 
 import msgspec
 import trio
@@ -30,6 +28,7 @@ from cluster.base.clock import Ballot
 from cluster.base.errors import CorruptRowError, QuorumError
 from cluster.base.ids import BucketId, RowKey
 from cluster.base.supervision import run_together
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.cover import AskCover, CoverQuery
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.holdings import TAG_SHIFT
@@ -45,6 +44,7 @@ from cluster.register.messages import (
     ScanUploads,
     Skip,
 )
+from cluster.register.partitions import key_space_of
 from cluster.register.records import KeyState, decode_state, encode_state
 
 _PAGE_ROWS = 1024  # enough for an S3 page of 1000 keys and a look at the next row
@@ -70,9 +70,6 @@ class ScannedRow(msgspec.Struct, frozen=True, gc=False):
         return decode_state(self.encoded) if self.prefix_end is None else None
 
 
-_Rows: TypeAlias = tuple[list[ScannedRow], RowKey | None]  # and the start of the next page
-
-
 class Span(msgspec.Struct, frozen=True, kw_only=True):
     """The range [start, stop) of one bucket's rows to scan. A `stop` of None means the end of the index."""
 
@@ -92,7 +89,7 @@ def is_page_due(entries: int, deadline: float) -> bool:
 
 
 class Scanner:
-    """Scans the sets of a bucket, and merges their rows."""
+    """Scans ranges of rows, and merges the pages of the drives."""
 
     def __init__(self, registers: RegisterClient, deadline: float = math.inf) -> None:
         """Without a `deadline` (see `is_page_due`), every page but the last is full."""
@@ -102,92 +99,15 @@ class Scanner:
         self.skipped: set[RowKey] = set()  # by `Span.skips_corrupt`, also beyond the end of a page
 
     async def scan(
-        self, sets: Sequence[int], span: Span, limit: int, *, only_live: bool = True
+        self, span: Span, limit: int, *, only_live: bool = True
     ) -> tuple[list[ScannedRow], RowKey | None]:
         """Returns up to `limit` rows in order, and the start of the next page, or None after the last page.
 
         Tombstones are always omitted. With `only_live`, so are all other rows without a live version.
 
         Raises:
-            QuorumError: A set has no read quorum. An incomplete page is never returned.
+            QuorumError: A partition has no read quorum. An incomplete page is never returned.
         """
-        return await _scan_sets(
-            sets,
-            lambda set_id, rows: self._scan_set(set_id, span, rows, only_live=only_live),
-            limit,
-            self._deadline,
-        )
-
-    async def scan_uploads(
-        self,
-        sets: Sequence[int],
-        bucket: BucketId,
-        bucket_epoch: int,
-        start: bytes,
-        limit: int,
-        *,
-        prefix: bytes = b"",
-        skips_corrupt: bool = False,
-    ) -> tuple[list[ScannedRow], RowKey | None]:
-        """Returns object rows with open uploads, with their chosen states, in order of keys. See Span.skips_corrupt.
-
-        The request to the drives names no end. With a `prefix`, their pages therefore begin short, and then grow.
-        """
-        stop = end_of(object_row(bucket, prefix))
-        span = Span(
-            start=object_row(bucket, max(start, prefix)),
-            stop=stop,
-            bucket_epoch=bucket_epoch,
-            skips_corrupt=skips_corrupt,
-        )
-
-        async def scan_set(set_id: int, rows: int) -> _Rows:
-            found: list[ScannedRow] = []
-            cursor: RowKey | None = span.start
-            page = min(rows, _FIRST_UPLOADS) if prefix else rows
-            while cursor is not None and len(found) < rows:
-                ask = partial(_scan_uploads, set_id, bucket, bucket_epoch, cursor, page)
-                cursor, merged_rows = _complete_rows(await self._query(set_id, ask))
-                page = min(rows, 4 * page)
-                if cursor is not None and cursor >= stop:
-                    cursor = None
-                for merged in merged_rows:
-                    if merged.row >= stop:
-                        return found, None
-                    if len(found) == rows or self._is_due(found):
-                        return found, merged.row
-                    item = await self._read_row(set_id, span, merged, only_live=False)
-                    if item is not None and (state := item.state) is not None and state.uploads:
-                        found.append(item)
-            return found, cursor
-
-        return await _scan_sets(sets, scan_set, limit, self._deadline)
-
-    def _is_due(self, found: Sequence[ScannedRow]) -> bool:
-        return is_page_due(len(found), self._deadline)
-
-    async def _query(self, set_id: int, ask: AskCover, owner: RowKey | None = None) -> CoverQuery:
-        begun = trio.current_time()
-        query = await self._registers.query_set(
-            set_id, ask, owner, usual_seconds=self._query_seconds
-        )
-        self._query_seconds = trio.current_time() - begun
-        return query
-
-    async def _query_unless_lost(
-        self, set_id: int, ask: AskCover, owner: RowKey | None, found: Sequence[ScannedRow]
-    ) -> CoverQuery | None:
-        """Returns None if a page that may be short has reached a lost range, so that only the next page fails."""
-        try:
-            return await self._query(set_id, ask, owner)
-        except CorruptRowError:
-            if found and self._deadline < math.inf:
-                return None
-            raise
-
-    async def _scan_set(
-        self, set_id: int, span: Span, limit: int, *, only_live: bool
-    ) -> tuple[list[ScannedRow], RowKey | None]:
         found: list[ScannedRow] = []
         cursor: RowKey | None = span.start
         dead = Skip.NOT_LIVE if only_live else Skip.GONE
@@ -196,8 +116,8 @@ class Scanner:
         while cursor is not None and len(found) < limit and not self._is_due(found):
             if span.stop is not None and cursor >= span.stop:
                 return found, None
-            ask = partial(_scan, set_id, span, cursor, min(_PAGE_ROWS, rows), skip)
-            query = await self._query_unless_lost(set_id, ask, span.owner, found)
+            ask = partial(_scan, span, cursor, min(_PAGE_ROWS, rows), skip)
+            query = await self._query_unless_lost(span, ask, found)
             if query is None:
                 break
             # If one page is not enough, many more may be needed. But what a drive reads beyond the slowest is wasted.
@@ -211,7 +131,7 @@ class Scanner:
             if skip is Skip.NOTHING:
                 merged_rows = _doubt_lone_rows(merged_rows, self._registers.clock.tick().hlc)
                 skip = dead if all(merged.is_on_all for merged in merged_rows) else skip
-            items = await self._resolve_rows(set_id, span, merged_rows, only_live=only_live)
+            items = await self._resolve_rows(span, merged_rows, only_live=only_live)
             for merged, item in zip(merged_rows, items, strict=True):
                 if found and found[-1].prefix_end is not None and merged.row < found[-1].prefix_end:
                     continue
@@ -232,8 +152,70 @@ class Scanner:
                 cursor = max(cursor, found[-1].prefix_end)
         return found, cursor
 
+    async def scan_uploads(
+        self,
+        bucket: BucketId,
+        bucket_epoch: int,
+        start: bytes,
+        limit: int,
+        *,
+        prefix: bytes = b"",
+        skips_corrupt: bool = False,
+    ) -> tuple[list[ScannedRow], RowKey | None]:
+        """Returns object rows with open uploads, with their chosen states, in order of keys. See Span.skips_corrupt.
+
+        The request to the drives names no end. With a `prefix`, their pages therefore begin short, and then grow.
+        """
+        stop = end_of(object_row(bucket, prefix))
+        span = Span(
+            start=object_row(bucket, max(start, prefix)),
+            stop=stop,
+            bucket_epoch=bucket_epoch,
+            skips_corrupt=skips_corrupt,
+        )
+        found: list[ScannedRow] = []
+        cursor: RowKey | None = span.start
+        page = min(limit, _FIRST_UPLOADS) if prefix else limit
+        while cursor is not None and len(found) < limit:
+            ask = partial(_scan_uploads, bucket, bucket_epoch, cursor, page)
+            cursor, merged_rows = _complete_rows(await self._query(span, ask))
+            page = min(limit, 4 * page)
+            if cursor is not None and cursor >= stop:
+                cursor = None
+            for merged in merged_rows:
+                if merged.row >= stop:
+                    return found, None
+                if len(found) == limit or self._is_due(found):
+                    return found, merged.row
+                item = await self._read_row(span, merged, only_live=False)
+                if item is not None and (state := item.state) is not None and state.uploads:
+                    found.append(item)
+        return found, cursor
+
+    def _is_due(self, found: Sequence[ScannedRow]) -> bool:
+        return is_page_due(len(found), self._deadline)
+
+    async def _query(self, span: Span, ask: AskCover) -> CoverQuery:
+        begun = trio.current_time()
+        query = await self._registers.query_key_space(
+            key_space_of(span.start), ask, span.owner, usual_seconds=self._query_seconds
+        )
+        self._query_seconds = trio.current_time() - begun
+        return query
+
+    async def _query_unless_lost(
+        self, span: Span, ask: AskCover, found: Sequence[ScannedRow]
+    ) -> CoverQuery | None:
+        """Returns None if a page that may be short has reached a lost range, so that only the next page fails."""
+        try:
+            return await self._query(span, ask)
+        except CorruptRowError:
+            if found and self._deadline < math.inf:
+                return None
+            raise
+
     async def _resolve_rows(
-        self, set_id: int, span: Span, merged_rows: Sequence["_MergedRow"], *, only_live: bool
+        self, span: Span, merged_rows: Sequence["_MergedRow"], *, only_live: bool
     ) -> Sequence[ScannedRow | None]:
         """Resolves the rows of a page, running the quorum reads that some of them need concurrently.
 
@@ -259,20 +241,20 @@ class Scanner:
             for at in left:
                 merged = merged_rows[at]
                 if merged.rolled_up:
-                    items[at] = await self._resolve_prefix(set_id, span, merged)
+                    items[at] = await self._resolve_prefix(span, merged)
                 else:
-                    items[at] = await self._read_row(set_id, span, merged, only_live=only_live)
+                    items[at] = await self._read_row(span, merged, only_live=only_live)
 
         if unknown:
             await run_together(*[resolve] * min(len(unknown), _RESOLVED_AT_ONCE))
         return items
 
     async def _read_row(
-        self, set_id: int, span: Span, merged: "_MergedRow", *, only_live: bool
+        self, span: Span, merged: "_MergedRow", *, only_live: bool
     ) -> ScannedRow | None:
         row = merged.row
         try:
-            state = (await self._registers.read(RegisterRef(row, set_id, span.bucket_epoch))).state
+            state = (await self._registers.read(RegisterRef(row, span.bucket_epoch))).state
         except QuorumError as error:
             if merged.newest.ballot is not None:
                 raise
@@ -283,21 +265,17 @@ class Scanner:
         is_hidden = state.live is None if only_live else state.is_tombstone
         return None if is_hidden else ScannedRow(row, encode_state(state))
 
-    async def _resolve_prefix(
-        self, set_id: int, span: Span, merged: "_MergedRow"
-    ) -> ScannedRow | None:
+    async def _resolve_prefix(self, span: Span, merged: "_MergedRow") -> ScannedRow | None:
         """Searches a common prefix for a live row."""
         item = _prefix_item(span, merged.row)
         inside = Span(
             start=max(item.row, span.start), stop=item.prefix_end, bucket_epoch=span.bucket_epoch
         )
-        live, _ = await self._scan_set(set_id, inside, 1, only_live=True)
+        live, _ = await self.scan(inside, 1, only_live=True)
         return item if live else None
 
 
-def _scan(
-    set_id: int, span: Span, start: RowKey, limit: int, skip: Skip, epoch: int, fraction: float
-) -> Scan:
+def _scan(span: Span, start: RowKey, limit: int, skip: Skip, epoch: int, fraction: float) -> Scan:
     # Every drive may have a witness of every common prefix.
     rows = limit if span.delimiter else _share_of(limit, fraction)
     return Scan(
@@ -309,12 +287,11 @@ def _scan(
         delimiter=span.delimiter,
         prefix_len=span.prefix_len,
         skip=skip,
-        set_id=set_id,
+        key_space=key_space_of(span.start),
     )
 
 
 def _scan_uploads(
-    set_id: int,
     bucket: BucketId,
     bucket_epoch: int,
     start: RowKey,
@@ -328,7 +305,7 @@ def _scan_uploads(
         limit=_share_of(limit, fraction),
         epoch=epoch,
         bucket_epoch=bucket_epoch,
-        set_id=set_id,
+        key_space=KeySpace.OBJECTS,
     )
 
 
@@ -458,52 +435,3 @@ def _doubt_lone_rows(rows: Sequence[_MergedRow], now_ms: int) -> list[_MergedRow
         )
 
     return [replace(merged, is_chosen=False) if is_doubtful(merged) else merged for merged in rows]
-
-
-async def _scan_sets(
-    sets: Sequence[int],
-    scan_set: Callable[[int, int], Awaitable[_Rows]],
-    limit: int,
-    deadline: float,
-) -> _Rows:
-    """Scans the sets concurrently, and merges their rows. `scan_set` takes a set and a number of rows.
-
-    Keys are hashed to sets, so each set is first asked only for its share of the page.
-    If a set may have more rows in the page than that, as with common prefixes, all are asked again for a whole page.
-    """
-    if len(sets) == 1:
-        return await scan_set(sets[0], limit)
-    pages: dict[int, _Rows] = {}
-
-    async def scan(set_id: int, rows: int) -> None:
-        pages[set_id] = await scan_set(set_id, rows)
-
-    share = _share_of(limit, 1 / len(sets))
-    while True:
-        await run_together(*(partial(scan, set_id, share) for set_id in sets))
-        rows, cursor = _merge_sets(list(pages.values()), limit)
-        if share == limit or cursor is None or all(end != cursor for _, end in pages.values()):
-            return rows, cursor
-        if is_page_due(len(rows), deadline):
-            return rows, cursor
-        share = limit
-
-
-def _merge_sets(results: Sequence[_Rows], limit: int) -> _Rows:
-    """Merges the pages of several sets by row key. A common prefix that occurs in several sets appears once."""
-    bounds = [cursor for _, cursor in results if cursor is not None]
-    horizon = min(bounds) if bounds else None
-    merged: list[ScannedRow] = []
-    for item in heapq.merge(*(found for found, _ in results), key=lambda item: item.row):
-        if horizon is not None and item.row >= horizon:
-            return merged, horizon
-        if merged and merged[-1].row == item.row:
-            continue
-        if len(merged) == limit:
-            return merged, item.row
-        merged.append(item)
-        if horizon is not None and item.prefix_end is not None:
-            horizon = max(
-                horizon, item.prefix_end
-            )  # another set may have stopped within the prefix
-    return merged, horizon

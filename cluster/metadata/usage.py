@@ -5,54 +5,39 @@ object is counted twice while it moves. The others of a read quorum are asked to
 that drive has missed writes. A second round is needed only if the chosen drives have partitions in common.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
-from functools import partial
-from itertools import repeat
+from collections import Counter
+from collections.abc import Iterable, Sequence
 
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import BucketId, DriveId, PartitionId
-from cluster.base.supervision import run_together
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.cover import CoverQuery
 from cluster.metadata.register_client import RegisterClient
-from cluster.register.counts import NO_COUNTS, Counts, DriveCounts, ReadCounts, add_counts
+from cluster.register.counts import Counts, DriveCounts, ReadCounts, add_counts
 from cluster.register.partitions import family_of
 
 _BUCKETS_AT_ONCE = 2000
 _TRIES = 3  # a drive may fail, or the layout change, between the two rounds
 
 
-async def read_usage(
-    registers: RegisterClient, buckets: Mapping[BucketId, Sequence[int]]
-) -> list[Counts]:
-    """Returns the usage of buckets, each given with its placement sets, in the same order.
+async def read_usage(registers: RegisterClient, buckets: Iterable[BucketId]) -> list[Counts]:
+    """Returns the usage of distinct buckets, in the same order.
 
-    The sets are asked concurrently, in one or two rounds for each 2,000 buckets, however many objects they have. Writes
-    in flight may or may not be included. Raises UnavailableError.
+    It takes one or two rounds for each 2,000 buckets, however many objects they have. Writes in flight may or may not
+    be included. Raises UnavailableError.
     """
-    by_set: defaultdict[int, list[BucketId]] = defaultdict(list)
-    for bucket, placement_sets in buckets.items():
-        for set_id in dict.fromkeys(placement_sets):
-            by_set[set_id].append(bucket)
-    usage = dict.fromkeys(buckets, NO_COUNTS)
-
-    async def add_set(set_id: int, ids: Sequence[BucketId]) -> None:
-        for at in range(0, len(ids), _BUCKETS_AT_ONCE):
-            some = ids[at : at + _BUCKETS_AT_ONCE]
-            for bucket, counts in zip(some, await _read_set(registers, set_id, some), strict=True):
-                before = usage[bucket]
-                usage[bucket] = counts if before is NO_COUNTS else add_counts((before, counts))
-
-    await run_together(*(partial(add_set, set_id, ids) for set_id, ids in by_set.items()))
-    return list(usage.values())
+    ids = list(dict.fromkeys(buckets))
+    usage: list[Counts] = []
+    for start in range(0, len(ids), _BUCKETS_AT_ONCE):
+        usage += await _read_batch(registers, ids[start : start + _BUCKETS_AT_ONCE])
+    return usage
 
 
-async def _read_set(
-    registers: RegisterClient, set_id: int, buckets: Sequence[BucketId]
-) -> Sequence[Counts]:
+async def _read_batch(registers: RegisterClient, buckets: Sequence[BucketId]) -> Sequence[Counts]:
     for _ in range(_TRIES):
-        query = await registers.query_set(
-            set_id, lambda epoch, _: ReadCounts(buckets=buckets, epoch=epoch, set_id=set_id)
+        query = await registers.query_key_space(
+            KeySpace.OBJECTS,
+            lambda epoch, _: ReadCounts(buckets=buckets, epoch=epoch, key_space=KeySpace.OBJECTS),
         )
         cover = query.cover
         totals = list[Sequence[Counts]]()
@@ -62,7 +47,10 @@ async def _read_set(
                 totals.append(query.counts[index].counts)
             else:
                 request = ReadCounts(
-                    buckets=buckets, epoch=cover.epoch, set_id=set_id, partitions=tuple(partitions)
+                    buckets=buckets,
+                    epoch=cover.epoch,
+                    key_space=KeySpace.OBJECTS,
+                    partitions=tuple(partitions),
                 )
                 questions.append((cover.drives[index], request))
         replies = await registers.ask_each(questions)
@@ -78,7 +66,6 @@ def _choose_drives(query: CoverQuery) -> dict[int, list[PartitionId]]:
     """Chooses for each partition a drive that has missed the fewest rows. The result is empty if one has none."""
     cover = query.cover
     missed = _count_missed(query)
-    mask = cover.masks.get(cover.set_id, 0)
     chosen = dict[PartitionId, int]()
     for index in sorted(
         query.counts, key=lambda at: (missed[cover.drives[at].drive_id], -len(cover.voted[at]))
@@ -86,7 +73,7 @@ def _choose_drives(query: CoverQuery) -> dict[int, list[PartitionId]]:
         voted = set(cover.voted[index])
         for partition in cover.voted[index]:
             if partition not in chosen:
-                family = family_of(partition, query.counts[index].tagged_mask, mask)
+                family = family_of(partition, query.counts[index].tagged_mask, cover.mask)
                 if voted.issuperset(
                     family
                 ):  # it also takes the members that others had, to count it as a whole
@@ -102,7 +89,7 @@ def _count_missed(query: CoverQuery) -> Counter[DriveId]:
     cover = query.cover
     missed = Counter[DriveId]()
     for reply in query.counts.values():
-        for hint, partition in zip(reply.hints, reply.hinted or repeat(cover.set_id), strict=False):
+        for hint, partition in zip(reply.hints, reply.hinted, strict=False):
             members = cover.partitions.get(PartitionId(partition))
             drives = enumerate(members.drives if members is not None else ())
             missed.update(drive.drive_id for position, drive in drives if hint >> position & 1)

@@ -280,10 +280,8 @@ class Coordinator(abc.ABC):
             settings=settings or self._settings.peers,
         )
 
-    def _make_drive(
-        self, node: RemoteNode, drive_id: DriveId, *, set_id: int, position: int
-    ) -> RemoteDrive:
-        return RemoteDrive(node, drive_id, set_id=set_id, position=position)
+    def _make_drive(self, node: RemoteNode, drive_id: DriveId, *, position: int) -> RemoteDrive:
+        return RemoteDrive(node, drive_id, position=position)
 
     def _layout_copies(self) -> list[LayoutCopy]:
         return [drive.layout for drive in self._own().values() if drive.layout is not None]

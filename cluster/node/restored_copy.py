@@ -140,7 +140,7 @@ async def _delete_without_data(
                 if is_spill(head.row) or decode_state(head.state).spilled is not None:
                     spilled.append(owner_row(head.row))
             elif bucket is not None or is_shared(head.row):
-                ref = healing_ref(head.row, core.layout.used_sets[0])
+                ref = healing_ref(head.row)
                 await core.registers.commit(ref, DeleteVersion(), expect=same)
 
     count = 0

@@ -13,7 +13,7 @@ from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.names import node_names
-from cluster.layout.partitions import set_of
+from cluster.layout.partitions import KeySpace
 from cluster.node.gateways.group import GatewayGroup
 from cluster.objects.context import StoreContext
 from cluster.rpc import messages as rpc
@@ -189,8 +189,8 @@ class StopGate:
         absent = self._list_absences(nodes, outlooks).keys()
         stopping = drives_on(layout, nodes).union(drives) - absent
         gone = stopping | absent
-        sets = dict.fromkeys(map(set_of, partitions_with(layout, stopping)))
-        copiers = [Copier(context.registers, set_id, self._settings) for set_id in sets]
+        key_spaces = dict.fromkeys(map(KeySpace.of, partitions_with(layout, stopping)))
+        copiers = [Copier(context.registers, key_space, self._settings) for key_space in key_spaces]
         for copier in copiers:
             lagging = await find_lagging_drive(copier, gone, ignored)
             if lagging is not None:

@@ -67,16 +67,15 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
 
     def key_ref(self, bucket: Bucket, key: bytes) -> RegisterRef:
         """Returns a reference to the register of an object key."""
-        home = bucket.placement_sets[0]
-        return RegisterRef(object_row(bucket.bucket_id, key), home, bucket.epoch)
+        return RegisterRef(object_row(bucket.bucket_id, key), bucket.epoch)
 
-    def partition_for(self, set_id: int, owner: RowKey) -> PartitionId:
-        """Returns the partition that holds a key's shards in a set now."""
-        return partition_of(self.layout().masks, set_id, owner)
+    def partition_for(self, owner: RowKey) -> PartitionId:
+        """Returns the partition that holds a key's shards now."""
+        return partition_of(self.layout().mask, owner)
 
-    def drives_for(self, set_id: int, owner: RowKey) -> Sequence[Drive]:
+    def drives_for(self, owner: RowKey) -> Sequence[Drive]:
         """Returns the drives of that partition, by position."""
-        return self.drives_of(partition_of(self.layout().masks, set_id, owner))
+        return self.drives_of(partition_of(self.layout().mask, owner))
 
     def announce(self, bucket: Bucket, key: bytes, cause: Cause) -> Announcement | None:
         """Returns the argument `announce` for the commit of a write, which is None if nobody follows it."""

@@ -43,9 +43,7 @@ async def list_objects(
     span = Span(
         start=low, stop=stop, bucket_epoch=bucket.epoch, delimiter=delimiter, prefix_len=len(first)
     )
-    found, cursor = await Scanner(context.registers, deadline).scan(
-        bucket.placement_sets, span, limit
-    )
+    found, cursor = await Scanner(context.registers, deadline).scan(span, limit)
     entries = tuple(
         Entry(
             key=object_key(item.row), versions=decode_outline(item.encoded) if item.encoded else ()
@@ -91,7 +89,7 @@ async def list_versions(
             return make_page(position_after(entries[-1]))
         span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch, skips_corrupt=skips_corrupt)
         listed = len(entries)
-        found, cursor = await scanner.scan(bucket.placement_sets, span, rows, only_live=False)
+        found, cursor = await scanner.scan(span, rows, only_live=False)
         # The first key after the common prefix that was listed last, or None if no key can follow it.
         after_prefix: bytes | None = b""
         for item in found:

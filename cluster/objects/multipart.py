@@ -223,7 +223,6 @@ async def list_uploads(
 ) -> tuple[Sequence[UploadInfo], bool]:
     """Returns open uploads by key and creation time, and whether more follow."""
     found, cursor = await Scanner(context.registers, deadline).scan_uploads(
-        bucket.placement_sets,
         bucket.bucket_id,
         bucket.epoch,
         start,
@@ -245,14 +244,14 @@ async def list_uploads(
 async def _scan_parts(
     context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId, first: int, limit: int
 ) -> tuple[list[ScannedRow], RowKey | None]:
-    home: RegisterRef = context.key_ref(bucket, key)
+    ref = context.key_ref(bucket, key)
     span = Span(
         start=part_row(bucket.bucket_id, upload, first),
         stop=part_row(bucket.bucket_id, upload, MAX_PART_NUMBER + 1),
         bucket_epoch=bucket.epoch,
-        owner=home.row,
+        owner=ref.row,
     )
-    return await Scanner(context.registers).scan([home.set_id], span, limit)
+    return await Scanner(context.registers).scan(span, limit)
 
 
 async def _stored_parts(

@@ -1,6 +1,6 @@
 """Tracks which nodes have announced a stop, and which uploads began before each notice arrived.
 
-New uploads avoid the drives of these nodes if the erasure set can do without them. Earlier uploads may depend on those
+New uploads avoid the drives of these nodes if their partition can do without them. Earlier uploads may depend on those
 drives, so a node waits for them before it stops (see cluster.node.maintenance and ADR 23). This module performs no I/O.
 Times are in seconds on a monotonic clock.
 """

@@ -90,7 +90,7 @@ class ObjectStore:
         settings = settings if settings is not None else ObjectSettings()
 
         def counters_of(ref: RegisterRef) -> WriteCounters | None:
-            return None if writes is None else writes.read(layout(), ref.set_id, ref.row)
+            return None if writes is None else writes.read(layout(), ref.row)
 
         records = RecordCache(registers.read, settings.record_cache_bytes, counters_of)
         self._buckets = Buckets(registers, runtime, layout, records)
@@ -199,8 +199,7 @@ class ObjectStore:
 
     async def usage(self, buckets: Sequence[Bucket]) -> Sequence[Counts]:
         """Returns what each of these distinct buckets holds, without a scan. Raises QuorumError."""
-        placements = {bucket.bucket_id: bucket.placement_sets for bucket in buckets}
-        return await read_usage(self.context.registers, placements)
+        return await read_usage(self.context.registers, [bucket.bucket_id for bucket in buckets])
 
     async def delete_bucket(self, bucket: Bucket) -> None:
         """See Objects."""
@@ -400,7 +399,7 @@ class ObjectStore:
     ) -> Sequence[Version]:
         """Returns up to `count` versions and delete markers of one key, newest first. Raises UnavailableError.
 
-        They begin after the order key `behind`, or with the current one. Unlike a listing, this reads only one set.
+        They begin after the order key `behind`, or with the current one. Unlike a listing, this reads one partition.
         """
         return await self._run(list_key_versions, bucket, key, behind, count)
 

@@ -23,7 +23,7 @@ class LostCopy(msgspec.Struct, frozen=True, array_like=True):
 
     copy_id: DataId
     owner: RowKey  # the key's own register
-    home: int  # its set
+    reserved: int  # always 0
     version_id: bytes | None
     reason: str
 
@@ -106,7 +106,9 @@ def describe_loss(
 ) -> LostCopy:
     """Returns the entry for a version in the register `holder`."""
     owner = owner_row(holder.row)
-    return LostCopy(tiered.copy_id, owner, holder.set_id, version_id, reason[:_MAX_REASON])
+    return LostCopy(
+        tiered.copy_id, owner, reserved=0, version_id=version_id, reason=reason[:_MAX_REASON]
+    )
 
 
 async def report_loss(

@@ -1,6 +1,6 @@
 """Counts the writes to a node's registers, so that cached records can be validated without asking a drive.
 
-If one node has all drives of a set, a record that a read quorum has returned stays current until one of these drives
+If one node has all drives of a key space, a record that a read quorum has returned stays current until one of them
 accepts a write. The storage process increments the counters, and its gateways read them through shared memory.
 """
 
@@ -9,8 +9,9 @@ from zlib import crc32
 
 from cluster.base.ids import SYSTEM_BUCKET, NodeId, RowKey
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM, set_of
+from cluster.layout.partitions import SYSTEM, KeySpace
 from cluster.layout.votes import voters_of
+from cluster.register.partitions import key_space_of
 
 WriteCounters = tuple[int, int]  # the counters of the system registers and of one row's slot
 
@@ -26,13 +27,13 @@ class WriteCounts:
         self._node = node
         self._counts = memoryview(bytearray(COUNTER_BYTES) if memory is None else memory).cast("Q")
         self._layout: Layout | None = None
-        self._local_sets: set[int] = set()  # whose voters are all on this node
+        self._local: set[KeySpace] = set()  # those whose voters are all on this node
 
     def add(self, row: RowKey) -> None:
         """Counts a write to a drive of this node. Must be called before any read shows the write."""
         self._counts[_SLOTS if row.startswith(SYSTEM_BUCKET) else crc32(row) % _SLOTS] += 1
 
-    def read(self, layout: Layout, set_id: int, row: RowKey) -> WriteCounters | None:
+    def read(self, layout: Layout, row: RowKey) -> WriteCounters | None:
         """Returns the counters that cover a register, or None if other nodes have drives of it or of the system set.
 
         The result of a quorum read that begins after this call stays current as long as the counters are unchanged,
@@ -41,11 +42,11 @@ class WriteCounts:
         """
         if layout is not self._layout:
             self._layout = layout
-            self._local_sets = {SYSTEM, *layout.by_set} - {
-                set_of(partition)
+            self._local = set(KeySpace) - {
+                KeySpace.of(partition)
                 for partition in (SYSTEM, *(one.id for one in layout.representatives))
                 if any(ref.node != self._node for ref in voters_of(layout, partition).refs)
             }
-        if SYSTEM not in self._local_sets or set_id not in self._local_sets:
+        if KeySpace.SYSTEM not in self._local or key_space_of(row) not in self._local:
             return None
         return self._counts[_SLOTS], self._counts[crc32(row) % _SLOTS]

@@ -12,7 +12,7 @@ from cluster.access.records import ROOT
 from cluster.access.rotation import ROTATION_DECODER, ROTATION_DOCUMENT, RotationRecord
 from cluster.base.errors import SealedError
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import KeySpace
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.registers import OfflineRegisters
 from cluster.offline.store import OfflineStore
@@ -41,7 +41,7 @@ class KeyEvidence:
 
 def read_key_evidence(layout: Layout | None, drives: Sequence[OfflineDrive]) -> KeyEvidence:
     """Reads the registers that name the master key."""
-    system = OfflineRegisters(layout, SYSTEM, drives)
+    system = OfflineRegisters(layout, KeySpace.SYSTEM, drives)
     registers = (system.find(system_row(name)) for name in (ROTATION_DOCUMENT, ROOT))
     stored, root = (
         None if register is None else register.read_document() for register in registers

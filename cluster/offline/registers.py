@@ -1,4 +1,4 @@
-"""Reads the registers of a set from whichever of its drives are available. All I/O blocks.
+"""Reads the registers of a key space from whichever of its drives are available. All I/O blocks.
 
 Like a quorum read, it takes the copy of each register with the highest ballot (CASPaxos, Rystsov 2018, 2.2). If the
 intact drives form a read quorum, that copy includes every acknowledged change. Otherwise it may be outdated.
@@ -18,7 +18,7 @@ from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.engine.index.group_commit import ROLLBACK
 from cluster.engine.index.rows import HeadRow, unpack_bodies
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM, Partition
+from cluster.layout.partitions import SYSTEM, KeySpace, Partition
 from cluster.layout.votes import Voters, voters_of
 from cluster.offline.drives import OfflineDrive
 from cluster.offline.index import ReadOnlyIndex
@@ -39,7 +39,7 @@ class _Source:
     gc_floor: Ballot  # it may have purged tombstones below this ballot
     is_rolled_back: bool
     holdings: Holdings
-    partitions: frozenset[PartitionId]  # those of the set for which its rows are used
+    partitions: frozenset[PartitionId]  # those for which its rows are used
 
     @property
     def is_intact(self) -> bool:
@@ -79,26 +79,26 @@ class FoundRegister:
 
 
 class OfflineRegisters:
-    """The registers of one erasure set, or the system registers."""
+    """The registers of one key space."""
 
-    def __init__(self, layout: Layout | None, set_id: int, drives: Sequence[OfflineDrive]) -> None:
-        """Selects the drives that the layout assigns to each partition of the set, or all if there is no layout.
+    def __init__(
+        self, layout: Layout | None, key_space: KeySpace, drives: Sequence[OfflineDrive]
+    ) -> None:
+        """Selects the drives that the layout assigns to each partition, or all if there is no layout.
 
         The rows of a partition that has left a drive are ignored, because they include keys that were deleted later.
         System registers are also read from the drives that held them earlier, because an outdated bucket name is better
         than none.
         """
-        self._set_id = set_id
-        self._masks = {} if layout is None else layout.masks
+        self._key_space = key_space
+        self._mask = 0 if layout is None else layout.mask
         self._voters: dict[PartitionId, Voters] = {}
         holders: dict[PartitionId, set[DriveId]] = {}
         if layout is not None:
-            if set_id == SYSTEM:
+            if key_space is KeySpace.SYSTEM:
                 self._voters = {SYSTEM: voters_of(layout, SYSTEM)}
             else:
-                holders = {
-                    partition.id: _row_holders(partition) for partition in layout.by_set[set_id]
-                }
+                holders = {partition.id: _row_holders(partition) for partition in layout.partitions}
                 self._voters = {partition: voters_of(layout, partition) for partition in holders}
         self._sources: list[_Source] = []
         for offline in drives:
@@ -108,7 +108,7 @@ class OfflineRegisters:
             held = {
                 key for key, wanted in holders.items() if offline.drive in wanted
             } - holdings.stale
-            if partitions := frozenset([SYSTEM] if set_id == SYSTEM else held):
+            if partitions := frozenset([SYSTEM] if key_space is KeySpace.SYSTEM else held):
                 is_rolled_back = offline.is_marked or bool(offline.index.value(ROLLBACK))
                 floor = _read_floor(offline.index)
                 self._sources.append(
@@ -119,7 +119,7 @@ class OfflineRegisters:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no drive of the set is readable."""
+        """Whether none of the drives is readable."""
         return not self._sources
 
     @property
@@ -152,12 +152,11 @@ class OfflineRegisters:
                 yield FoundRegister(row, decode_state(copies[0][0].state), copies)
 
     def _locate(self, row: RowKey) -> PartitionId:
-        return SYSTEM if self._set_id == SYSTEM else partition_of(self._masks, self._set_id, row)
+        return SYSTEM if self._key_space is KeySpace.SYSTEM else partition_of(self._mask, row)
 
     def _is_used(self, head: HeadRow, source: _Source) -> bool:
-        """Returns whether a row belongs to this set, and to a partition that its drive still holds."""
-        is_of_set = self._set_id in (SYSTEM, source.holdings.set_of(head.flags))
-        return is_of_set and self._locate(head.row) in source.partitions
+        """Returns whether a row belongs to a partition that its drive still holds."""
+        return self._locate(head.row) in source.partitions
 
     def _was_purged(self, copies: Sequence[_Copy]) -> bool:
         """Returns whether the row is a leftover, on a rolled-back drive, of a key whose tombstone was purged.

@@ -20,7 +20,7 @@ from cluster.layout.document import Layout
 from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, assemble
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.register.partitions import partition_of
-from cluster.register.records import NO_SET, Part
+from cluster.register.records import Part
 
 _Blocks = dict[int, list[memoryview]]  # of one stripe, by position
 
@@ -54,7 +54,7 @@ class OfflineShards:
             header.data_id,
             BALLOT_ZERO,
             header.codec,
-            NO_SET,
+            0,
             header.k,
             header.m,
             header.block,
@@ -142,9 +142,9 @@ class OfflineShards:
     def _holders(self, owner: RowKey, part: Part, position: int) -> list[OfflineDrive]:
         """Returns all drives, that of the position first. During a move, the shard may be on another."""
         layout = self._layout
-        if layout is None or part.set_id == NO_SET:
+        if layout is None:
             return list(self._drives)
-        partition = layout.find_partition(partition_of(layout.masks, part.set_id, owner))
+        partition = layout.find_partition(partition_of(layout.mask, owner))
         positions = partition.positions if partition is not None else ()
         placed = positions[position].drive if position < len(positions) else None
         return sorted(self._drives, key=lambda drive: drive.drive != placed)

@@ -1,7 +1,6 @@
 """Lists and reads the objects of a stopped store from its remaining drives (ADR 20). All I/O blocks."""
 
 import functools
-import heapq
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import repeat
@@ -13,7 +12,7 @@ from msgspec.structs import replace
 from cluster.base.errors import CorruptError
 from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import KeySpace
 from cluster.objects.buckets.records import bucket_name, decode_bucket
 from cluster.objects.tier_format import unpack_outlines
 from cluster.offline.copies import OfflineCopies
@@ -127,9 +126,10 @@ class OfflineStore:
         self.layout = layout = _find_layout(found)
         self._found = found
         self._copies = OfflineCopies(found.origin, tier_copies)
-        self._system = OfflineRegisters(layout, SYSTEM, found.drives)
-        sets = layout.by_set if layout else [SYSTEM]
-        self._sets = {set_id: OfflineRegisters(layout, set_id, found.drives) for set_id in sets}
+        self._system = OfflineRegisters(layout, KeySpace.SYSTEM, found.drives)
+        # Without a layout, any drive may have any row, as with the system registers.
+        key_space = KeySpace.OBJECTS if layout else KeySpace.SYSTEM
+        self._objects = OfflineRegisters(layout, key_space, found.drives)
         self._shards = OfflineShards(layout, found)
         self._nameless_bodies = 0
         self._unreadable_buckets = False
@@ -147,17 +147,13 @@ class OfflineStore:
 
     def objects(self) -> Iterator[OfflineObject]:
         """Yields all versions of all keys, bucket by bucket in key order, with each key's current version first."""
-        scans = [
-            zip(registers.scan(AFTER_SYSTEM, None), repeat(registers))
-            for registers in self._sets.values()
-        ]
-        for record, registers in heapq.merge(*scans, key=lambda pair: pair[0].row):
+        for record in self._objects.scan(AFTER_SYSTEM, None):
             if not is_object(record.row) or is_shared(record.row):
                 continue
             name = self._name_of(bucket_of(record.row))
             if not name:
                 continue
-            for register, version in _list_versions(record, registers):
+            for register, version in _list_versions(record, self._objects):
                 yield OfflineObject(
                     bucket=name,
                     key=object_key(record.row),
@@ -171,7 +167,7 @@ class OfflineStore:
 
     def unlisted(self) -> Iterator[UnlistedData]:
         """Yields the data in shard files that a finished call of `objects` may have missed. Raises OSError."""
-        if all(registers.has_read_quorum for registers in self._sets.values()):
+        if self._objects.has_read_quorum:
             return
         listed = (
             data_id for listed_object in self.objects() for data_id in listed_object.list_data_ids()
@@ -198,21 +194,18 @@ class OfflineStore:
 
     def _is_replaced(self, owner: RowKey, data_id: DataId) -> bool:
         """Returns whether a key has a record that is newer than a body, and whose data is all known."""
-        for record in filter(None, (registers.find(owner) for registers in self._sets.values())):
-            lists = [
-                version.body
-                for version in record.state.versions
-                if version.body and version.body.count
-            ]
-            is_known = record.state.spilled is None and all(map(record.read_body, lists))
-            if is_known and record.ballot.hlc >= data_id_hlc(data_id):
-                return True
-        return False
+        record = self._objects.find(owner)
+        if record is None:
+            return False
+        lists = [
+            version.body for version in record.state.versions if version.body and version.body.count
+        ]
+        is_known = record.state.spilled is None and all(map(record.read_body, lists))
+        return is_known and record.ballot.hlc >= data_id_hlc(data_id)
 
     def _find_shared(self, body: SharedBody) -> Part:
         """Returns the shards of a shared body. Raises CorruptError."""
-        registers = self._sets.get(body.set_id if self.layout else SYSTEM)
-        register = None if registers is None else registers.find(body.row)
+        register = self._objects.find(body.row)
         if register is None or register.state.live is None:
             raise CorruptError("no drive has the record of its shared data")
         return register.state.live.parts[0]
@@ -221,16 +214,13 @@ class OfflineStore:
         """Describes what a finished call of `objects` may have missed. If empty, it saw every acknowledged write."""
         is_importing = self.layout is not None and self.layout.import_stage == "keys"
         gaps = [f"some keys are only {_IN_MINIO}"] if is_importing else []
-        for registers in self._sets.values():
-            if registers.is_empty:
-                gaps.append(
-                    "some objects cannot be listed, because none of their indexes is readable"
-                )
-            elif not registers.has_read_quorum:
-                gaps.append(
-                    "the intact drives are fewer than a read quorum: objects may be missing or "
-                    "outdated, and deleted ones may reappear"
-                )
+        if self._objects.is_empty:
+            gaps.append("some objects cannot be listed, because none of their indexes is readable")
+        elif not self._objects.has_read_quorum:
+            gaps.append(
+                "the intact drives are fewer than a read quorum: objects may be missing or "
+                "outdated, and deleted ones may reappear"
+            )
         if self._nameless_bodies:
             gaps.append(
                 f"the files of {self._nameless_bodies:,} objects or parts are incomplete, or have lost their key"
@@ -261,7 +251,7 @@ class OfflineStore:
 
     def _find_name(self, bucket: BucketId) -> str:
         """Returns the name of a bucket, or "" if it is deleted."""
-        if any(registers.is_bucket_deleted(bucket) for registers in self._sets.values()):
+        if self._objects.is_bucket_deleted(bucket):
             return ""
         # No real name begins with an underscore.
         return self._names.get(bucket, "" if self._knows_all_buckets else f"_{bucket.hex()}")
@@ -291,7 +281,9 @@ def _find_layout(found: OfflineDrives) -> Layout | None:
     """Returns the newest copy of the layout, or else the content of its register."""
     layout = found.find_layout()
     if layout is None:
-        register = OfflineRegisters(None, SYSTEM, found.drives).find(system_row(LAYOUT_DOCUMENT))
+        register = OfflineRegisters(None, KeySpace.SYSTEM, found.drives).find(
+            system_row(LAYOUT_DOCUMENT)
+        )
         document = None if register is None else register.read_document()
         layout = read_copy(document or b"")
     return layout

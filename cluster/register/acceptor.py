@@ -47,6 +47,7 @@ from cluster.register.messages import (
     StaleBucket,
     StaleEpoch,
 )
+from cluster.register.partitions import key_space_of
 from cluster.register.records import (
     BodyId,
     KeyState,
@@ -127,11 +128,9 @@ class Acceptor:
     a reply until everything that the reply reveals is durable.
     """
 
-    def __init__(
-        self, control: Control, *, set_id: int, position: int, limits: Limits | None = None
-    ) -> None:
+    def __init__(self, control: Control, *, position: int, limits: Limits | None = None) -> None:
         self.control = control
-        self.holdings = Holdings.formatted_for(set_id, position)  # until the drive has a layout
+        self.holdings = Holdings.formatted_for(position)  # until the drive has a layout
         self.limits = limits if limits is not None else Limits()
         # Promises do not survive a restart, so any ballot up to the ceiling may already have been promised.
         self.boot_floor = floor_at(control.ceiling_ms) if control.ceiling_ms else BALLOT_ZERO
@@ -160,15 +159,15 @@ class Acceptor:
         """Returns a refusal if the epoch differs, the drive does not vote on the row, or its bucket is fenced."""
         if request.epoch != self.control.epoch:
             return StaleEpoch(self.control.epoch)
-        if not self.holdings.votes_on(request.set_id, request.row):
+        if not self.holdings.votes_on(request.row):
             return REBUILDING
         if not self.control.fences:
             return None  # fast path: every client request passes here on several drives
         return self._check_bucket(request.row, request.bucket_epoch)
 
     def check_scan(self, request: Scan | ScanUploads) -> Reply | None:
-        """Like `check_request`, but it is enough that the drive votes in one partition of the set."""
-        places = self.holdings.of_set(request.set_id, request.start)
+        """Like `check_request`, but it is enough that the drive votes in one partition of the key space."""
+        places = self.holdings.of_key_space(key_space_of(request.start))
         if request.epoch == self.control.epoch and all(
             p.role is not DriveRole.VOTER for p in places
         ):
@@ -260,7 +259,7 @@ class Acceptor:
             )
             if refusal is not None:
                 return refusal
-        holding = self.holdings.find(message.set_id, message.row)
+        holding = self.holdings.find(message.row)
         if holding is None:
             return _NOT_HELD
         ballot = message.ballot
@@ -340,7 +339,7 @@ class Acceptor:
         bucket = bucket_of(message.row)
         if bucket in self.control.dead:
             return StaleBucket(self.control.fences[bucket])
-        holding = self.holdings.find(message.set_id, message.row)
+        holding = self.holdings.find(message.row)
         if holding is None:
             return _NOT_HELD
         if not isinstance(held, Register):
@@ -464,9 +463,8 @@ def _own_parts(holding: Holding, parts: Iterable[Part]) -> tuple[Part, ...]:
     file whose index row was lost in a crash. A drive that is handing its position over queues them too, because
     a forced recovery may give the position back to it.
     """
-    set_id = holding.set_id
     position = holding.position
-    return tuple(part for part in parts if part.set_id == set_id and position < part.k + part.m)
+    return tuple(part for part in parts if part.shared is None and position < part.k + part.m)
 
 
 def _new_parts(

@@ -1,7 +1,7 @@
 """Anti-entropy messages, which bring the drives of a partition to the same rows and remove garbage.
 
 They belong to the unions Request and Reply of cluster.register.messages. They carry no bucket epoch, because they
-introduce no new data and their results never reach a client. `set_id` is as in that module.
+introduce no new data and their results never reach a client. `key_space` is as in that module.
 """
 
 import enum
@@ -51,7 +51,7 @@ class GetBallots(Wire, frozen=True, kw_only=True, tag=9):
 
     rows: NamedRows
     epoch: WireInt
-    set_id: WireInt = -1
+    key_space: WireInt = -1
 
 
 class Purge(Wire, frozen=True, kw_only=True, tag=10):
@@ -64,7 +64,7 @@ class Purge(Wire, frozen=True, kw_only=True, tag=10):
 
     rows: NamedRows
     epoch: WireInt
-    set_id: WireInt = -1
+    key_space: WireInt = -1
 
 
 class Install(Wire, frozen=True, kw_only=True, eq=False, tag=11):
@@ -82,7 +82,7 @@ class Install(Wire, frozen=True, kw_only=True, eq=False, tag=11):
     state: KeyState
     chosen: bool
     bodies: WireBodies = msgspec.field(default_factory=dict)
-    set_id: WireInt = -1
+    key_space: WireInt = -1
     # The inline data that no drive has any more. The state is installed without it.
     lost: Sequence[WireBodyId] = ()
     # Every copy of the row is corrupt. A drive that lacks the row stores it as corrupt too (I12).
@@ -103,27 +103,26 @@ class Sync(Wire, frozen=True, kw_only=True, tag=12):
     fences: bool = False  # whether to return all bucket fences as well
     # In the survey for a forced recovery, non-voting drives answer as well.
     is_survey: bool = False
-    set_id: WireInt = -1
+    key_space: WireInt = -1
     partitions: WireInts = ()  # if not empty, only the rows of these are returned
 
 
 class ListMissing(Wire, frozen=True, kw_only=True, tag=13):
     """Requests up to `limit` rows in [start, stop) that are missing, corrupt or not known to be chosen.
 
-    The range separates the system registers from the rows of the set.
+    The range separates the system registers from the rows of objects.
     """
 
     limit: Annotated[int, msgspec.Meta(ge=0, le=MAX_PAGE_ROWS)]  # 0 asks for the version alone
     epoch: WireInt
     start: WireRow = FIRST_ROW
     stop: WireRow | None = None
-    set_id: WireInt = -1
+    key_space: WireInt = -1
     only_corrupt: bool = False  # for display, which must not postpone undecided rows
 
-    def covers(self, row: RowKey, set_id: int) -> bool:
-        """Returns whether a row of this set is requested."""
-        is_inside = row >= self.start and (self.stop is None or row < self.stop)
-        return is_inside and self.set_id in {-1, set_id}
+    def covers(self, row: RowKey) -> bool:
+        """Returns whether a row is requested."""
+        return row >= self.start and (self.stop is None or row < self.stop)
 
 
 class RaiseFloor(Wire, frozen=True, kw_only=True, tag=14):
@@ -136,7 +135,7 @@ class RaiseFloor(Wire, frozen=True, kw_only=True, tag=14):
 class ListHints(Wire, frozen=True, kw_only=True, tag=17):
     """Requests the chosen rows that the drive at `position` missed, from up to `limit` hints in (after, stop).
 
-    The range must cover only one set's rows, because the same drive has a different position in the system set. If
+    The range must cover only one key space, because the same drive has a different position in the system set. If
     `drive` is given, it stands for that drive's position in the partition of each row.
     """
 
@@ -145,7 +144,7 @@ class ListHints(Wire, frozen=True, kw_only=True, tag=17):
     stop: WireRow | None  # None if the range has no upper bound
     limit: WireLimit
     epoch: WireInt
-    set_id: WireInt = -1
+    key_space: WireInt = -1
     drive: WireBytes = b""
 
 
@@ -180,7 +179,7 @@ class ListRows(Wire, frozen=True, kw_only=True, tag=19):
     limit: WireLimit
     epoch: WireInt
     before_ms: Uint48 = 0  # hybrid time
-    set_id: WireInt = -1  # if it is not given, the rows of all sets are returned
+    key_space: WireInt = -1  # with OBJECTS, only rows on which the drive votes are returned
 
 
 class DropUnneeded(Wire, frozen=True, kw_only=True, tag=20):
@@ -198,7 +197,7 @@ class DropUnneeded(Wire, frozen=True, kw_only=True, tag=20):
 class DropFences(Wire, frozen=True, kw_only=True, tag=23):
     """Drops the fences of deleted buckets, durably before the reply, if the drive refuses all eras before `era`.
 
-    It may be sent only when no drive of the set has a row of these buckets, and all refuse the earlier eras.
+    It may be sent only when no drive has a row of these buckets, and all refuse the earlier eras.
     """
 
     buckets: WireBuckets
@@ -212,7 +211,7 @@ class ListMissingShards(Wire, frozen=True, kw_only=True, tag=24):
     after: WireDataId
     limit: WireLimit
     epoch: WireInt
-    set_id: WireInt = -1  # that of the shards
+    key_space: WireInt = -1
 
 
 class ListShards(Wire, frozen=True, kw_only=True, tag=43):
@@ -255,10 +254,10 @@ class HoldingsReport(Wire, frozen=True, tag=42):
     floor_ms: WireInt  # hybrid time; neither the drive nor those whose promises it has taken over have promised more
     stale: WireInts  # the partitions whose old rows it has yet to delete
     has_old_tags: bool  # it has yet to tag its rows after a split
-    # For each of the `sets`, the bytes of the objects whose records it has, before erasure coding.
-    sets: WireInts = ()
-    set_bytes: WireInts = ()
-    versions: WireInt = 0  # in all sets, with delete markers and uploads
+    reserved: WireInts = ()  # a 0 for each element of `sizes`
+    # At most one element: the bytes of the objects whose records the drive has, before erasure coding.
+    sizes: WireInts = ()
+    versions: WireInt = 0  # with delete markers and uploads
     is_recoded: bool = False  # none of its states refers to a body with an outdated code
     # The size of the outdated bodies that the drive's node has yet to recode for it, or -1 if it is still counting.
     outdated_bytes: WireInt = -1
@@ -338,7 +337,7 @@ class MissingShard(NamedTuple):
 
     data_id: WireDataId
     owner: WireRow
-    home: int | None  # the register's set, or None if that is the set of the shard
+    reserved: int | None  # always None
 
 
 class MissingShardPage(Wire, frozen=True, tag=20):

@@ -41,8 +41,8 @@ class ReadCounts(Wire, frozen=True, kw_only=True, tag=40):
 
     buckets: WireBuckets
     epoch: WireInt
-    set_id: WireInt = -1
-    partitions: WireInts = ()  # by default, all of the set in which the drive votes
+    key_space: WireInt = -1
+    partitions: WireInts = ()  # by default, all in which the drive votes
 
 
 class DriveCounts(Wire, frozen=True, tag=40):

@@ -5,7 +5,7 @@ drive would have to keep the fence of a deleted bucket forever, because a reques
 arbitrarily long ago.
 
 The era, a single counter for all buckets, removes that need. A request carries the era that was current before it
-looked its bucket up. Once no drive of a set has a row of a deleted bucket, the era is raised, and the drives refuse
+looked its bucket up. Once no drive has a row of a deleted bucket, the era is raised, and the drives refuse
 PREPAREs and reads of earlier eras. No request that knows the bucket can succeed after that, so its fence is dropped.
 
 An ACCEPT whose promises were given in an earlier era still succeeds, so that writes to other buckets are not

@@ -1,15 +1,14 @@
 """What the layout makes of one drive: the partitions that it holds, and those whose rows it must delete (ADR 55).
 
 A drive has one index for all its partitions. The flags of each row carry a *tag*, which names the partition that the
-row had when it was last written. The tag tells the row's set, which the row key does not, and selects the totals to
-which the row is added. It is stored relative to the drive's first set.
+row had when it was last written. The tag selects the totals to which the row is added.
 
 A partition that has left the drive is *stale* until its rows are deleted. The drive serves nothing of a stale
 partition, even if the layout has given it back: the other drives may have purged tombstones meanwhile (I31).
 """
 
 import enum
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 
 import msgspec
 from msgspec.structs import replace
@@ -17,13 +16,11 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.base.ids import DriveId, PartitionId, RowKey
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SET_BITS, SYSTEM, Code, Partition, set_of
-from cluster.register.keys import AFTER_SYSTEM
+from cluster.layout.partitions import SYSTEM, Code, KeySpace, Partition
 from cluster.register.partitions import family_of, partition_of
 from cluster.register.records import Part
 
 TAG_SHIFT = 8  # the flags of a row are below its tag
-_SET_MASK = (1 << SET_BITS) - 1
 
 
 class DriveRole(enum.Enum):
@@ -46,11 +43,6 @@ class Holding(msgspec.Struct, frozen=True, gc=False):
     since: int = 0  # rows from before this epoch belong to an earlier stay
 
     @property
-    def set_id(self) -> int:
-        """The set of the partition."""
-        return set_of(self.partition)
-
-    @property
     def is_copying(self) -> bool:
         """Whether the drive has yet to copy the rows that the partition had before it came."""
         return self.role is DriveRole.REBUILDING or self.role is DriveRole.LEARNER
@@ -59,13 +51,28 @@ class Holding(msgspec.Struct, frozen=True, gc=False):
 class HoldingsRecord(msgspec.Struct, frozen=True, array_like=True):
     """What a drive stores about its partitions, with each layout."""
 
-    first_set: int  # the set of the tag 0
+    reserved: int  # always 0
     epoch: int
-    masks: dict[int, int]  # those of the layout
+    masks: dict[int, int]  # see `mask`
     held: frozenset[PartitionId]  # the partitions in which it has a role
     stale: frozenset[PartitionId]
-    tagged: dict[int, int]  # by set: no row has a tag from before this mask
+    tagged: dict[int, int]  # see `tagged_mask`
     is_mixed: bool = False  # reserved
+
+    @property
+    def mask(self) -> int:
+        """The mask of the layout."""
+        return self.masks.get(0, 0)
+
+    @property
+    def tagged_mask(self) -> int:
+        """No row has a tag from before this mask."""
+        return self.tagged.get(0, 0)
+
+
+def _pack_mask(mask: int) -> dict[int, int]:
+    """Returns a mask in the form in which a HoldingsRecord stores it."""
+    return {0: mask} if mask else {}
 
 
 class Holdings:
@@ -88,29 +95,25 @@ class Holdings:
         self.layout = layout
         self.record = record
         self.roles = {one.partition: one for one in roles}
-        self.masks: Mapping[int, int] = {} if record is None else record.masks
+        self.mask = 0 if record is None else record.mask
         self.stale = frozenset() if record is None else record.stale
         self.held = {key: one for key, one in self.roles.items() if key not in self.stale}
         data = [one for one in roles if one.partition != SYSTEM]
-        self.first_set = (
-            next((one.set_id for one in data), 0) if record is None else record.first_set
-        )
         self.is_plain = self.stale <= {SYSTEM} and all(one.role is DriveRole.VOTER for one in data)
         # Its positions and their numbers, including those for which it has only been designated.
         named = layout.positions_of(drive) if layout is not None else ()
         self._places = {(partition.id, number) for partition, number in named}
         self.positions = {one.position for one in data} | {number for _, number in named}
-        # By set: the code that bodies should have.
-        sets = layout.by_set if layout is not None and record is not None else ()
-        self._codes = {one: layout.code_of(one) for one in sets} if layout is not None else {}
+        # The code that bodies should have.
+        self._code = layout.code if layout is not None and record is not None else None
         # A listed drive without a role is in service, so that a handover can count on it from its first epoch.
         is_idle = not roles and layout is not None and drive in layout.entries
         self.votes = is_idle or any(one.role is not DriveRole.REBUILDING for one in roles)
 
     @classmethod
-    def formatted_for(cls, set_id: int, position: int) -> "Holdings":
+    def formatted_for(cls, position: int) -> "Holdings":
         """Returns the holdings of a drive that has no layout yet."""
-        roles = [Holding(one, position, DriveRole.VOTER) for one in (PartitionId(set_id), SYSTEM)]
+        roles = [Holding(one, position, DriveRole.VOTER) for one in (PartitionId(0), SYSTEM)]
         return cls(DriveId(b""), roles)
 
     @classmethod
@@ -124,39 +127,30 @@ class Holdings:
 
     # -- rows
 
-    def set_of(self, flags: int) -> int:
-        """Returns the set of a stored row, unless it is a system register."""
-        return (flags >> TAG_SHIFT ^ self.first_set) & _SET_MASK
-
     def tag_of(self, partition: PartitionId) -> int:
         """Returns the tag of a partition's rows, in its place among their flags."""
-        return 0 if partition == SYSTEM else (partition ^ self.first_set) << TAG_SHIFT
+        return 0 if partition == SYSTEM else partition << TAG_SHIFT
 
-    def locate(self, set_id: int, row: RowKey) -> PartitionId:
-        """Returns the partition of a row in a set. A negative `set_id` means the first."""
-        if row < AFTER_SYSTEM:
-            return SYSTEM
-        if set_id < 0:
-            set_id = self.first_set
-        return partition_of(self.masks, set_id, row)
+    def locate(self, row: RowKey) -> PartitionId:
+        """Returns the partition of a row."""
+        return partition_of(self.mask, row)
 
-    def find(self, set_id: int, row: RowKey) -> Holding | None:
+    def find(self, row: RowKey) -> Holding | None:
         """Returns the drive's place in the partition of a row, or None if it has none or the partition is stale."""
-        return self.held.get(self.locate(set_id, row))
+        return self.held.get(self.locate(row))
 
-    def votes_on(self, set_id: int, row: RowKey) -> bool:
+    def votes_on(self, row: RowKey) -> bool:
         """Returns whether the drive promises and answers reads for a row."""
-        holding = self.held.get(self.locate(set_id, row))
+        holding = self.held.get(self.locate(row))
         return holding is not None and holding.role is DriveRole.VOTER
 
-    def of_set(self, set_id: int, start: RowKey = AFTER_SYSTEM) -> list[Holding]:
-        """Returns the drive's places in the set of a request for the rows from `start` on."""
-        wanted = set_of(self.locate(set_id, start))
-        return [one for one in self.held.values() if one.set_id == wanted]
+    def of_key_space(self, key_space: KeySpace) -> list[Holding]:
+        """Returns the drive's places in the partitions of a key space."""
+        return [place for place in self.held.values() if KeySpace.of(place.partition) is key_space]
 
-    def position_of(self, drive: DriveId, set_id: int, row: RowKey) -> int | None:
+    def position_of(self, drive: DriveId, row: RowKey) -> int | None:
         """Returns the position at which any drive votes on a row of an object, if it does. It needs a layout."""
-        partition = self.layout and self.layout.find_partition(self.locate(set_id, row))
+        partition = self.layout and self.layout.find_partition(self.locate(row))
         for number, position in enumerate(
             partition.positions[: partition.readers] if partition else ()
         ):
@@ -164,29 +158,31 @@ class Holdings:
                 return number
         return None
 
-    def count_positions(self, set_id: int, row: RowKey) -> int | None:
+    def count_positions(self, row: RowKey) -> int | None:
         """Returns how many positions the partition of an object's row has, or None if the layout does not tell."""
-        partition = self.layout and self.layout.find_partition(self.locate(set_id, row))
+        partition = self.layout and self.layout.find_partition(self.locate(row))
         return len(partition.positions) if partition else None
 
     # -- shards
 
     def is_outdated(self, part: Part) -> bool:
-        """Returns whether a body has another code than new ones in its set get, so that it is to be recoded."""
-        code = self._codes.get(part.set_id)
-        return code is not None and (part.k != code.k or part.m != code.m)
+        """Returns whether a body has another code than new ones get, so that it is to be recoded."""
+        code = self._code
+        if code is None or part.shared is not None:
+            return False
+        return part.k != code.k or part.m != code.m
 
     def admits(self, row: RowKey, part: Part) -> bool:
         """See Layout.admits. It needs a layout."""
         assert self.layout is not None
-        partition = self.layout.partition(self.locate(part.set_id, row))
+        partition = self.layout.partition(self.locate(row))
         return self.layout.admits(partition, Code(part.k, part.m))
 
     def keeps_shard(self, owner: RowKey, position: int) -> bool:
         """Returns whether the layout puts this position of a key's bodies on the drive, now or soon."""
         if self.layout is None:
             return position in self.positions
-        return (self.locate(self.first_set, owner), position) in self._places
+        return (self.locate(owner), position) in self._places
 
     def has_given_up(self, partition: PartitionId) -> bool:
         """Returns whether a partition's shards are deleted. They are kept while the drive is about to get it back."""
@@ -200,15 +196,14 @@ class Holdings:
         """Returns the holdings after the drive has stored a layout, which may be many epochs ahead of its last one."""
         roles = {one.partition: one for one in _find_roles(layout, drive)}
         old = self.record or HoldingsRecord(0, 0, {}, frozenset(), frozenset(), {})
-        masks = dict(layout.masks)
+        masks = _pack_mask(layout.mask)
         stale = set[PartitionId]()
         for was in old.held | old.stale:
-            set_id = set_of(was)
-            for now in family_of(was, old.masks.get(set_id, 0), masks.get(set_id, 0)):
+            for now in family_of(was, old.mask, layout.mask):
                 if was in old.stale or now not in roles or roles[now].since > old.epoch:
                     stale.add(now)
         record = HoldingsRecord(
-            old.first_set,
+            old.reserved,
             layout.epoch,
             masks,
             frozenset(roles),
@@ -230,23 +225,18 @@ class Holdings:
     def after_cleanup(self, begun: "Holdings", deleted: Collection[PartitionId]) -> "Holdings":
         """Returns the holdings after a pass that began under `begun` has tagged all rows, and deleted some."""
         assert self.record is not None
-        gone = {
-            now
-            for was in deleted
-            for now in family_of(
-                was, begun.masks.get(set_of(was), 0), self.masks.get(set_of(was), 0)
-            )
-        }
-        record = replace(self.record, stale=self.stale - gone, tagged=dict(begun.masks))
+        gone = {now for was in deleted for now in family_of(was, begun.mask, self.mask)}
+        record = replace(self.record, stale=self.stale - gone, tagged=_pack_mask(begun.mask))
         return Holdings(self.drive, self.roles.values(), self.layout, record)
 
-    def tagged_mask(self, set_id: int) -> int:
-        """Returns the finest mask of a set by which the drive's totals tell its partitions apart."""
-        return 0 if self.record is None else self.record.tagged.get(set_id, 0)
+    @property
+    def tagged_mask(self) -> int:
+        """The finest mask by which the drive's totals tell its partitions apart."""
+        return 0 if self.record is None else self.record.tagged_mask
 
     @property
     def has_old_tags(self) -> bool:
-        """Whether a set has been split since the rows were last tagged."""
+        """Whether the partitions have been split since the rows were last tagged."""
         return self.record is not None and self.record.tagged != self.record.masks
 
 

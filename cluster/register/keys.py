@@ -47,7 +47,7 @@ def object_key(row: RowKey) -> bytes:
 
 
 def part_row(bucket: BucketId, upload: UploadId, number: int, key: bytes = b"") -> RowKey:
-    """Returns the row key of one part of a multipart upload. The register is in the home set of the upload's key.
+    """Returns the row key of one part of a multipart upload. The register is in the partition of the upload's key.
 
     Without `key`, the result is the start of a scan for the part.
     """
@@ -136,7 +136,7 @@ def system_row(name: bytes) -> RowKey:
 
 
 def queue_id(subscriber: str) -> BucketId:
-    """Returns the id of the pseudo-bucket that holds a subscriber's queue in every set."""
+    """Returns the id of the pseudo-bucket that holds a subscriber's queue."""
     digest = blake2b(subscriber.encode(), digest_size=BUCKET_ID_BYTES - len(QUEUES)).digest()
     return BucketId(QUEUES + digest)
 

@@ -4,9 +4,8 @@ Every request goes through the drive interface, even within one process, so that
 `epoch` is the layout epoch. `bucket_epoch` is the packed era and epoch of the row's bucket (see cluster.register.eras),
 or 0 for system registers. A drive that may not vote replies NotVoting, and never reports a row as absent (I12).
 
-`set_id` is the set of the rows, which a drive cannot tell from their keys. A negative one means the drive's
-first set. A request for a range concerns all of the set's partitions in which the
-drive votes.
+`key_space` is the KeySpace of the rows. A drive tells it from their keys, but the field is part of the format. A
+request for a range concerns all partitions of its key space in which the drive votes.
 
 The messages are encoded as they are declared. Their tags must never be changed or reused.
 """
@@ -81,7 +80,7 @@ class Prepare(_BesideAccept, frozen=True, kw_only=True, tag=1):
     ballot: Ballot
     epoch: WireInt
     bucket_epoch: WireInt
-    set_id: WireInt = -1
+    key_space: WireInt = -1
 
 
 class StoredState(msgspec.Struct, frozen=True):
@@ -106,7 +105,7 @@ class Accept(Wire, frozen=True, kw_only=True, eq=False, dict=True, tag=2):
     base: Ballot  # ballot of the state that this one was derived from
     state: KeyState
     bodies: WireBodies = msgspec.field(default_factory=dict)
-    set_id: WireInt = -1
+    key_space: WireInt = -1
 
     @functools.cached_property
     def stored(self) -> StoredState:
@@ -130,7 +129,7 @@ class Learn(_BesideAccept, frozen=True, kw_only=True, tag=3):
     ballot: Ballot
     # Bitmap of the partition's positions. -1 means that more drives may still accept, so no hints are stored yet.
     acceptors: WireInt = -1
-    set_id: WireInt = -1
+    key_space: WireInt = -1
 
 
 class Query(Wire, frozen=True, kw_only=True, tag=4):
@@ -140,7 +139,7 @@ class Query(Wire, frozen=True, kw_only=True, tag=4):
     epoch: WireInt
     bucket_epoch: WireInt
     bodies: bool = False
-    set_id: WireInt = -1
+    key_space: WireInt = -1
     with_shards: bool = False  # see Value
 
 
@@ -206,7 +205,7 @@ class Scan(Wire, frozen=True, kw_only=True, tag=6):
     delimiter: WireBytes = b""
     prefix_len: WireInt = 0
     skip: Skip = Skip.NOTHING
-    set_id: WireInt = -1
+    key_space: WireInt = -1
 
 
 class ScanUploads(Wire, frozen=True, kw_only=True, tag=7):
@@ -217,7 +216,7 @@ class ScanUploads(Wire, frozen=True, kw_only=True, tag=7):
     limit: WireLimit
     epoch: WireInt
     bucket_epoch: WireInt
-    set_id: WireInt = -1
+    key_space: WireInt = -1
 
 
 class Fence(Wire, frozen=True, kw_only=True, tag=8):

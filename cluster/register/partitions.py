@@ -1,24 +1,28 @@
-"""Maps a row to the partition of its set that stores it (ADR 55).
+"""Maps a row to the partition that stores it (ADR 55).
 
 Rows that a drive needs together, or that one request scans, have the same hash: an object with its parts and its spill
 registers, a shared body with its referrers, and the segments of a queue. The shards of a body follow its owner's row.
 The hash is a stored format.
 """
 
-from collections.abc import Mapping
-
 from xxhash import xxh3_64_intdigest
 
 from cluster.base.ids import PartitionId, RowKey
-from cluster.layout.partitions import SET_BITS
-from cluster.register.keys import bucket_of, is_segment, owner_row
+from cluster.layout.partitions import SET_BITS, SYSTEM, KeySpace
+from cluster.register.keys import AFTER_SYSTEM, bucket_of, is_segment, owner_row
 from cluster.register.shared import SpacePart, is_shared, split_referrer_row
 
 
-def partition_of(masks: Mapping[int, int], set_id: int, row: RowKey) -> PartitionId:
-    """Returns the partition of a row in a set. `masks` is that of the layout."""
-    mask = masks.get(set_id)
-    return PartitionId(set_id | (_hash(row) & mask) << SET_BITS if mask else set_id)
+def key_space_of(row: RowKey) -> KeySpace:
+    """Returns the key space of a row, or of the range that begins with it."""
+    return KeySpace.SYSTEM if row < AFTER_SYSTEM else KeySpace.OBJECTS
+
+
+def partition_of(mask: int, row: RowKey) -> PartitionId:
+    """Returns the partition of a row, which is SYSTEM for a system register. `mask` is that of the layout."""
+    if row < AFTER_SYSTEM:
+        return SYSTEM
+    return PartitionId((_hash(row) & mask) << SET_BITS if mask else 0)
 
 
 def _hash(row: RowKey) -> int:
@@ -31,7 +35,7 @@ def _hash(row: RowKey) -> int:
 
 def family_of(partition: PartitionId, coarse: int, fine: int) -> list[PartitionId]:
     """Returns the partitions under the mask `fine` that were one with `partition` under the earlier mask `coarse`."""
-    if coarse == fine:
+    if coarse == fine or partition == SYSTEM:  # the system registers are never split
         return [partition]
     ancestor = partition & (coarse + 1 << SET_BITS) - 1
     return [PartitionId(ancestor | high << SET_BITS) for high in range(0, fine + 1, coarse + 1)]

@@ -45,6 +45,7 @@ from cluster.register.mutations import (
     check_preconditions,
     removed_data,
 )
+from cluster.register.partitions import key_space_of
 from cluster.register.records import BOTTOM, Applied, BodyId, KeyState, Register
 from cluster.register.spill import SpillMutation
 from cluster.register.tiering import NO_RELEASE, Release, find_unreleased
@@ -67,7 +68,6 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     announce: Announcement | None = None  # records the change for subscribers
     wall_ms: int = 0  # the time of that change
     release: Release = NO_RELEASE
-    set_id: int = -1
 
 
 class Send(msgspec.Struct, frozen=True):
@@ -186,7 +186,11 @@ class Proposer:
         # The promises that led to the first ACCEPT have validated a cached bucket record.
         asked = op.bucket_epoch if self.first_accept is None else any_revision(op.bucket_epoch)
         prepare = Prepare(
-            row=op.row, ballot=ballot, epoch=epoch, bucket_epoch=asked, set_id=op.set_id
+            row=op.row,
+            ballot=ballot,
+            epoch=epoch,
+            bucket_epoch=asked,
+            key_space=key_space_of(op.row),
         )
         return Send(prepare.routed(is_bulk=sum(map(len, op.bodies.values())) > FEW_PACKETS))
 
@@ -357,7 +361,7 @@ class Proposer:
                 base=base.ballot,
                 state=state,
                 bodies=bodies if bodies is not None else {},
-                set_id=op.set_id,
+                key_space=key_space_of(op.row),
             )
         )
 

@@ -24,8 +24,6 @@ BodyId = NewType("BodyId", bytes)
 
 # A longer part list is stored as a body row, so that HEAD and LIST do not read it.
 PARTS_IN_RECORD = 16
-# The set of a part that has no shards of its own.
-NO_SET = 0xFFFF_FFFF
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -40,7 +38,7 @@ class SharedBody(_Record, frozen=True):
     """The register that owns the shards of a shared body. See cluster.register.shared."""
 
     row: RowKey
-    set_id: int
+    reserved: int  # always 0
 
 
 class PartOutline(_Record, frozen=True):
@@ -55,14 +53,14 @@ class PartOutline(_Record, frozen=True):
 class Part(PartOutline, frozen=True):
     """An erasure-coded body: the data of a whole PUT, or of one part of a multipart upload.
 
-    With `shared`, it is a reference. It then has a unique data id but no shards, its set is NO_SET, and its code is
-    0+0.
+    With `shared`, it is a reference. It then has a unique data id but no shards, and its code is 0+0.
+    Otherwise, shard p lies at position p of the partition of its owner.
     """
 
     data_id: DataId
     intro: Ballot  # ballot of the state that introduced this data
     codec: str  # identity of the code, e.g. "isa_l_rs_cauchy/8"
-    set_id: int  # shard p lies on the drive at position p of that set
+    reserved: int  # 0, or 0xFFFFFFFF in a reference
     k: int
     m: int
     block: int  # bytes of a block: the unit of coding and of CRC

@@ -3,9 +3,9 @@
 A check proves nothing by itself. It concerns either a body whose shards are on the drive that keeps the check, or a
 reference to a shared body.
 
-Such a reference is called remote, because its part names no set. The shared body does not see the states of the key, so
-a drive that accepts a state without the reference writes a check in the same transaction. If the reference turns out
-to be garbage, its referrer is removed.
+Such a reference is called remote, because another register owns its shards. The shared body does not see the states of
+the key, so a drive that accepts a state without the reference writes a check in the same transaction. If the reference
+turns out to be garbage, its referrer is removed.
 """
 
 import enum
@@ -35,15 +35,15 @@ class ReferenceCheck(Wire, frozen=True):
     """A pending task to ask a register whether it refers to a body, and to act on the answer at `positions`."""
 
     data_id: Bytes16
-    set_id: Uint32  # the body's set
-    home: Uint32  # the register's set
+    reserved_1: Uint32  # always 0
+    reserved_2: Uint32  # always 0
     owner: _Row
     ballot: Bytes16  # packed ballot of the state that added or dropped the body
     upload: _Upload  # the upload that the body is a part of; empty for a plain PUT
     seen: bool  # a chosen state referred to the body, or its writer knows that none ever will
     dead: bool  # the bucket is deleted
     positions: _Bits
-    shared: _Row = b""  # for a reference, the row of its shared body, whose register is in `set_id`
+    shared: _Row = b""  # for a reference, the row of its shared body
 
     @property
     def rank(self) -> bytes:
@@ -68,34 +68,29 @@ class BodyVerdict(enum.Enum):
 
 
 def checks_on_change(
-    row: RowKey, home: int, held: Register, state: KeyState, ballot: Ballot
+    row: RowKey, held: Register, state: KeyState, ballot: Ballot
 ) -> list[ReferenceCheck]:
-    """Returns the reference checks needed when `state` replaces `held`, for bodies outside the set `home`."""
-    if not has_remote_body(held.state, home) and not has_remote_body(state, home):
+    """Returns the reference checks needed when `state` replaces `held`, for the references that it drops."""
+    if not has_remote_body(held.state):
         return []
-    before = _remote_parts(held.state, home)
-    after = _remote_parts(state, home)
-    checks = []
-    for data_id, (part, upload) in after.items():
-        missing = ~part.staged & all_positions(part)
-        if missing and data_id not in before:
-            checks.append(make_check(row, home, part, ballot, upload, positions=missing))
-    for data_id, (part, upload) in before.items():
-        if data_id not in after:
-            checks.append(make_check(row, home, part, ballot, upload, seen=held.chosen))
-    return checks
+    kept = _remote_parts(state)
+    return [
+        make_check(row, part, ballot, upload, seen=held.chosen)
+        for data_id, (part, upload) in _remote_parts(held.state).items()
+        if data_id not in kept
+    ]
 
 
-def has_remote_body(state: KeyState, home: int) -> bool:
-    """Returns whether the record refers to a body outside the set `home`."""
+def has_remote_body(state: KeyState) -> bool:
+    """Returns whether the record refers to a shared body."""
     for version in state.versions:
         for part in version.parts:
-            if part.set_id != home:
+            if part.shared is not None:
                 return True
     return False
 
 
-def _remote_parts(state: KeyState, home: int) -> dict[DataId, tuple[Part, UploadId | None]]:
+def _remote_parts(state: KeyState) -> dict[DataId, tuple[Part, UploadId | None]]:
     """Returns the remote bodies of a record, each with the upload that it belongs to.
 
     A copy that replaced a part later belongs to no upload, because it may have been made long after the upload closed.
@@ -104,18 +99,17 @@ def _remote_parts(state: KeyState, home: int) -> dict[DataId, tuple[Part, Upload
         part.data_id: (part, version.upload_id if part.intro <= version.version_ballot else None)
         for version in state.versions
         for part in version.parts
-        if part.set_id != home
+        if part.shared is not None
     }
 
 
 def all_positions(part: Part) -> int:
-    """Returns the bitmap of all positions of a body's set."""
+    """Returns the bitmap of all positions of a body."""
     return (1 << part.k + part.m) - 1
 
 
 def make_check(
     row: RowKey,
-    home: int,
     part: Part,
     ballot: Ballot,
     upload: UploadId | None,
@@ -127,12 +121,11 @@ def make_check(
     """Returns a check for a body that `row` refers or referred to. By default, it covers all positions."""
     if is_part(row):
         upload = part_upload(row)
-    body = part.shared
-    set_id, shared = (part.set_id, b"") if body is None else (body.set_id, body.row)
+    shared = b"" if part.shared is None else part.shared.row
     return ReferenceCheck(
         part.data_id,
-        set_id,
-        home,
+        0,
+        0,
         owner_row(row),
         ballot.pack(),
         upload or b"",
@@ -143,26 +136,22 @@ def make_check(
     )
 
 
-def first_check(
-    data_id: DataId, owner: RowKey, home: int, *, set_id: int = 0, positions: int = 0
-) -> ReferenceCheck:
+def first_check(data_id: DataId, owner: RowKey, *, positions: int = 0) -> ReferenceCheck:
     """Returns a check for a body of which only the owner is known. Every other check outranks it."""
-    return ReferenceCheck(
-        data_id, set_id, home, owner, BALLOT_ZERO.pack(), b"", False, False, positions
-    )
+    return ReferenceCheck(data_id, 0, 0, owner, BALLOT_ZERO.pack(), b"", False, False, positions)
 
 
 def unreferenced_check(
-    data_id: DataId, owner: RowKey, set_id: int, position: int, upload: UploadId | None
+    data_id: DataId, owner: RowKey, position: int, upload: UploadId | None
 ) -> ReferenceCheck:
-    """Returns the check for a shard in the set of its register, to which no row on its drive refers."""
-    check = first_check(data_id, owner, set_id, set_id=set_id, positions=1 << position)
+    """Returns the check for a shard to which no row on its drive refers."""
+    check = first_check(data_id, owner, positions=1 << position)
     if upload is None:
         return msgspec.structs.replace(check, ballot=_UNREFERENCED)
     return msgspec.structs.replace(check, ballot=_UNREFERENCED_PART, upload=upload)
 
 
-def first_shared_check(row: RowKey, set_id: int, state: KeyState) -> ReferenceCheck | None:
+def first_shared_check(row: RowKey, state: KeyState) -> ReferenceCheck | None:
     """Returns the check that finds out whether a referrer or a shared body is still needed, or None for other states.
 
     The check of a body has the body's own row as its owner. Raises msgspec.DecodeError.
@@ -172,21 +161,22 @@ def first_shared_check(row: RowKey, set_id: int, state: KeyState) -> ReferenceCh
     if SpacePart.BODIES.has(row):
         body = row
         data_id = DataId(object_key(row))
-        referrer = Referrer(row, set_id)
+        referrer = Referrer(row, reserved=0)
     elif SpacePart.REFERRERS.has(row):
         body, data_id = split_referrer_row(row)
         referrer = decode_referrer(state.live.attributes)
     else:
         return None
-    check = first_check(data_id, referrer.owner, referrer.home, set_id=set_id)
+    check = first_check(
+        data_id,
+        referrer.owner,
+    )
     return msgspec.structs.replace(check, shared=body)
 
 
-def unreferenced_remote_parts(
-    parts: Iterable[Part], referred: Collection[DataId], home: int
-) -> list[Part]:
-    """Returns the parts outside the set `home` whose data ids are not in `referred`."""
-    return [part for part in parts if part.set_id != home and part.data_id not in referred]
+def unreferenced_remote_parts(parts: Iterable[Part], referred: Collection[DataId]) -> list[Part]:
+    """Returns the references whose data ids are not in `referred`."""
+    return [part for part in parts if part.shared is not None and part.data_id not in referred]
 
 
 def decide_body(

@@ -4,7 +4,7 @@ An account that deduplicates has a *space*, which is eight random bytes. The spa
 rows are ordinary object registers, and are therefore replicated, repaired, moved and counted like all others:
 
     bodies       key: body id                  owns the shards of a shared body; the id is never reused
-    referrers    key: body id ‖ reference id   names the key that may hold that reference; in the set of the body
+    referrers    key: body id ‖ reference id   names the key that may hold that reference; in its body's partition
     index        key: SHA-256                  names a body with that content; it is only a hint
 
 A version holds a *reference* in place of a part with shards. The reference has a data id of its own, so the rules that
@@ -18,7 +18,7 @@ import msgspec
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.register.keys import bucket_of, object_key, object_row
-from cluster.register.records import NO_SET, Part, SharedBody
+from cluster.register.records import Part, SharedBody
 
 SPACE_BYTES = 8
 _PREFIX = b"\xfeshared"  # one random bucket id in 2**56 begins with it
@@ -49,14 +49,14 @@ class Referrer(_Stored, frozen=True):
     """The attributes of a referrer: the register of the key that may hold the reference."""
 
     owner: RowKey
-    home: int
+    reserved: int  # always 0
 
 
 class BodyStatus(_Stored, frozen=True):
     """The attributes of a shared body."""
 
     sha256: bytes
-    index_set: int  # the set of the index entry for that digest
+    reserved: int  # always 0
     # A random mark of an attempt to close the body, which a new referrer removes.
     closing: bytes = b""
     is_closed: bool = False  # final: the body has no referrers, and accepts none
@@ -119,7 +119,7 @@ def make_reference(
         data_id,
         intro=BALLOT_ZERO,
         codec="",
-        set_id=NO_SET,
+        reserved=0xFFFF_FFFF,
         k=0,
         m=0,
         block=0,

@@ -1,7 +1,7 @@
 """Spill registers, which hold a key's older versions so that its record stays small.
 
 The cost of a write grows with the size of the record. When a record has too many versions, the older half moves to a
-new register in the same set, whose name is never reused. When the remaining versions are deleted, the newest spill
+new register in its partition, whose name is never reused. When the remaining versions are deleted, the newest spill
 register is emptied back into the record, so the record's first version is always the current one. Each move takes
 several commits:
 

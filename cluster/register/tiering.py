@@ -120,7 +120,7 @@ class TierTask(msgspec.Struct, frozen=True, array_like=True):
     tier: str
     copy_id: DataId
     owner: RowKey  # the key's own register
-    home: int  # its set
+    reserved: int  # always 0
     version_id: bytes | None
     until_ms: int  # hybrid time after which the step that the task guards has no effect
     bucket: str = ""  # its name, only in a RESTORE task, whose steps are announced to subscribers

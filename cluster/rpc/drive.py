@@ -38,12 +38,10 @@ _ReplyT = TypeVar("_ReplyT", rpc.Stored, rpc.Blocks, rpc.Digests, rpc.Size, rpc.
 class RemoteDrive:
     """The Drive implementation for a drive of another node."""
 
-    def __init__(
-        self, node: RemoteNode, drive_id: DriveId, *, set_id: int = 0, position: int = 0
-    ) -> None:
+    def __init__(self, node: RemoteNode, drive_id: DriveId, *, position: int = 0) -> None:
         self._node = node
         self._drive_id = drive_id
-        self._set_and_position = set_id, position
+        self._position = position
 
     @property
     def drive_id(self) -> DriveId:
@@ -139,12 +137,10 @@ class RemoteDrive:
             reason = str(error)
         except DriveError as error:
             reason = f"node {self._node.name}: {error}"
-        set_id, position = self._set_and_position
         return DriveStatus(
             drive=self._drive_id,
             path=f"node {self._node.name}",
-            set_id=set_id,
-            position=position,
+            position=self._position,
             state=DriveState.MISSING,
             reason=reason,
             usage=None,

@@ -80,7 +80,7 @@ class ShardName(Wire, frozen=True):
     m: Annotated[int, msgspec.Meta(ge=0, le=31)]
     block: Annotated[int, msgspec.Meta(ge=1, le=MAX_BLOCK)]
     codec: Annotated[str, msgspec.Meta(max_length=24)]
-    home: Uint32 | None = None
+    reserved: Uint32 | None = None
 
     @property
     def header(self) -> ShardHeader:
@@ -95,7 +95,6 @@ class ShardName(Wire, frozen=True):
             m=self.m,
             block=self.block,
             codec=self.codec,
-            home=self.home,
         )
 
 
@@ -115,7 +114,6 @@ def pack_shard(header: ShardHeader) -> ShardName:
         header.m,
         header.block,
         header.codec,
-        header.home,
     )
 
 
@@ -361,7 +359,7 @@ class Status(Wire, frozen=True, tag=6):
 
     state: DriveState
     path: Text
-    set_id: Uint32
+    reserved: Uint32  # always 0
     position: Uint16
     reason: Text
     usage: tuple[Uint63, Uint63, Uint63, Uint63] | None  # the first fields of DriveUsage
@@ -394,7 +392,6 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
     return DriveStatus(
         drive=drive,
         path=status.path,
-        set_id=status.set_id,
         position=status.position,
         state=status.state,
         reason=status.reason,
@@ -420,7 +417,7 @@ def pack_status(status: DriveStatus) -> Status:
     return Status(
         state=status.state,
         path=status.path[:1024],
-        set_id=status.set_id,
+        reserved=0,
         position=status.position,
         reason=status.reason[:1024],
         usage=sizes,

@@ -9,7 +9,7 @@ from cluster.drive_lifecycle.lost_drive import LostDrive
 from cluster.drives.drive import ANSWERING, Drive, DriveStatus
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM, DriveRef, Partition, set_of
+from cluster.layout.partitions import SYSTEM, DriveRef, Partition
 from cluster.layout.votes import voters_of
 from cluster.rpc.drive import RemoteDrive
 from cluster.rpc.node import RemoteNode
@@ -52,7 +52,7 @@ class LayoutDrives:
                 refs = voters_of(layout, partition).refs
             except KeyError:
                 raise UnavailableError(f"partition {partition} is not known here yet") from None
-            drives = [self._find(ref, set_of(partition), index) for index, ref in enumerate(refs)]
+            drives = [self._find(ref, index) for index, ref in enumerate(refs)]
             self._lists[partition] = drives
         return drives
 
@@ -71,7 +71,7 @@ class LayoutDrives:
     def _join_former(self, partition: Partition, drives: Sequence[Drive]) -> list[Drive]:
         """Wraps each drive that may still lack shards, so that reads fall back to its predecessor."""
         return [
-            SucceedingDrive(drive, self._find(position.previous, partition.set_id, index))
+            SucceedingDrive(drive, self._find(position.previous, index))
             if position.previous is not None and not position.data_complete
             else drive
             for index, (position, drive) in enumerate(
@@ -81,7 +81,7 @@ class LayoutDrives:
 
     def drive(self, ref: DriveRef) -> Drive:
         """Returns the drive for a reference, which may come from any layout."""
-        return self._find(ref, 0, 0)
+        return self._find(ref, 0)
 
     def free_drives(self) -> dict[NodeId, list[DriveId]]:
         """Returns, for each active node, the drives that it has reported and that are not in the layout yet."""
@@ -131,16 +131,14 @@ class LayoutDrives:
             self._lost = layout.given_up
         return layout
 
-    def _find(self, ref: DriveRef, set_id: int, position: int) -> Drive:
+    def _find(self, ref: DriveRef, position: int) -> Drive:
         self._refresh()
-        drive = self._connect(ref, set_id, position)
+        drive = self._connect(ref, position)
         return LostDrive(drive) if ref.drive in self._lost else drive
 
-    def _connect(self, ref: DriveRef, set_id: int, position: int) -> Drive:
+    def _connect(self, ref: DriveRef, position: int) -> Drive:
         if ref.node != self._me:
-            return self._make_remote(
-                self._peer(ref.node), ref.drive, set_id=set_id, position=position
-            )
+            return self._make_remote(self._peer(ref.node), ref.drive, position=position)
         drive = self._own().get(ref.drive)
         if drive is not None:
             return drive

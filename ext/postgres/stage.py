@@ -117,7 +117,6 @@ class PostgresStage:
             position=header.position,
             owner=header.owner,
             payload_bytes=self._bytes,
-            home=header.home,
         )
         if not self._for_repair:
             await self._rows.add(row, None, self._release)

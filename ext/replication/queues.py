@@ -128,4 +128,4 @@ async def enqueue_scan(
         )
         for key in keys
     ]
-    await core.feed.enqueue(queue, changes, bucket.placement_sets)
+    await core.feed.enqueue(queue, changes)

@@ -98,7 +98,7 @@ async def _mark(
             tiered.tier,
             tiered.copy_id,
             ref.row,
-            ref.set_id,
+            0,  # reserved
             version.version_id,
             now_ms + registers.op_ttl_ms,
             bucket.name,
@@ -170,7 +170,7 @@ class Restorer:
     async def _download(self, task: TierTask, cold: Object, tiered: Tiered) -> None:
         context = self._context
         begun = context.layout()
-        ref = healing_ref(task.owner, task.home)
+        ref = healing_ref(task.owner)
         parts = []
         offset = 0
         context.registers.members_for(ref).require_free_space()

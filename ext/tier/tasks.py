@@ -8,7 +8,6 @@ import msgspec
 from cluster.base.errors import StaleBucketError
 from cluster.base.ids import RowKey
 from cluster.healing.settings import healing_ref
-from cluster.layout.partitions import SYSTEM
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.spill.registers import locate_version
@@ -48,9 +47,9 @@ async def read_tasks(
     """
     stop = system_row(queue_position(tier, queue, due_ms) + b"~")
     span = Span(start=start or system_row(queue_position(tier, queue)), stop=stop, bucket_epoch=0)
-    rows, cursor = await Scanner(registers).scan([SYSTEM], span, limit)
+    rows, cursor = await Scanner(registers).scan(span, limit)
     tasks = [
-        QueuedTask(RegisterRef(row.row, SYSTEM), decode_task(row.state.versions[0]))
+        QueuedTask(RegisterRef(row.row), decode_task(row.state.versions[0]))
         for row in rows
         if row.state is not None
     ]
@@ -69,9 +68,7 @@ async def find_referrer(
 ) -> TierReferrer | None:
     """Returns the version that refers to a task's copy in a chosen state, and its register. Raises ClusterError."""
     try:
-        holder, state = await locate_version(
-            registers, healing_ref(task.owner, task.home), task.version_id
-        )
+        holder, state = await locate_version(registers, healing_ref(task.owner), task.version_id)
     except StaleBucketError:  # background work gets this only for deleted buckets
         return None
     version = find_version(state, task.version_id)
@@ -88,7 +85,7 @@ async def settle(registers: RegisterClient, task: TierTask) -> bool:
     """
     if registers.clock.tick().hlc <= task.until_ms:
         return False
-    ref = healing_ref(task.owner, task.home)
+    ref = healing_ref(task.owner)
     with suppress(StaleBucketError):  # the bucket is deleted
         await registers.confirm(ref, rewrite=True)
         holder, _ = await locate_version(registers, ref, task.version_id)

@@ -110,7 +110,13 @@ class _Transition:
         tiered = Tiered(tier, context.draw_data_id(), mac_key, settings.block, BALLOT_ZERO)
         ref = context.key_ref(self._bucket, self._key)
         task = TierTask(
-            TaskKind.UPLOAD, tier, tiered.copy_id, ref.row, ref.set_id, version.version_id, until_ms
+            TaskKind.UPLOAD,
+            tier,
+            tiered.copy_id,
+            ref.row,
+            reserved=0,
+            version_id=version.version_id,
+            until_ms=until_ms,
         )
         task_ref = await registers.add_tier_task(task, until_ms)
         try:

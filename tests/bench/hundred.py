@@ -94,7 +94,7 @@ async def open_cores(stack, nursery, layout, options):
     for one in layout.partitions:
         for number, position in enumerate(one.positions):
             drives[position.node][position.drive] = MemoryDrive(
-                position.drive, runtime, nursery, set_id=one.set_id, position=number
+                position.drive, runtime, nursery, position=number
             )
     cores, settings = [], CoreSettings(peers=PeerSettings(ping_seconds=HEARTBEAT_SECONDS))
     for node, own in drives.items():

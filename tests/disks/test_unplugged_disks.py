@@ -18,7 +18,7 @@ FORMAT = Format(
     drive=DRIVE,
     code="1+0",
     forming=False,
-    members=(NodeDrive(drive=DRIVE, path="", set_id=1, position=0),),
+    members=(NodeDrive(drive=DRIVE, path="", position=0),),
 )
 
 

@@ -62,7 +62,7 @@ class ChangingWorld(ClusterWorld):
         drive_id = DriveId(next(self._ids).to_bytes(16, "big"))
         self._homes[drive_id] = node
         bare = MemoryDrive(
-            drive_id, self.runtime, self._nursery, set_id=place.set_id, position=place.position,
+            drive_id, self.runtime, self._nursery, position=place.position,
             limits=self.extremes.limits, grace_ms=self.extremes.grace_ms, cache_bytes=self.extremes.cache_bytes,
         )  # fmt: skip
         drive = self.oracle.watch(bare, bare)

@@ -218,7 +218,7 @@ class ClientWorld(ScriptedCluster):
             raise ViolationError(f"{key!r}: wrong bytes")
 
     async def _parts_of(self, process, home: RegisterRef) -> dict:
-        """Returns the bodies of a key's versions and open uploads, each with the key's home set."""
+        """Returns the bodies of a key's versions and open uploads, by data id."""
         registers = process.core.registers
         state = (await with_retries(lambda: registers.read(home))).state
         parts = [part for version in state.versions for part in version.parts]
@@ -229,12 +229,12 @@ class ClientWorld(ScriptedCluster):
         still_open = {upload.upload_id for upload in state.uploads}
         rows = {
             row
-            for drive in self.bare[home.set_id]
+            for drive in self.bare[0]
             for row in drive.disk.index.rows
             if is_part(row) and owner_row(row) == home.row and row[17:33] in still_open
         }
         for row in sorted(rows):
-            ref = RegisterRef(row, home.set_id, ANY_EPOCH)
+            ref = RegisterRef(row, ANY_EPOCH)
             part_state = (await with_retries(partial(registers.read, ref))).state
             parts += [part for version in part_state.versions for part in version.parts]
-        return {(part.set_id, part.data_id): (part, home.set_id) for part in parts}
+        return {part.data_id: part for part in parts}

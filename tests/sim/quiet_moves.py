@@ -102,7 +102,7 @@ class QuietMoves(MovingWorld):
     async def grow(self, count):
         nodes = [NODES[(len(self.hosted) + number) % len(NODES)] for number in range(count)]
         await self.use([self.add_drive(node) for node in nodes])
-        await self.until(lambda: self.follow().masks)
+        await self.until(lambda: self.follow().mask)
 
     async def until_moved(self):
         await self.until(lambda: not self.unfinished())

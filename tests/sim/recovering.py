@@ -15,7 +15,7 @@ from cluster.healing.repair.undecodable import Survey
 from cluster.healing.settings import span_of
 from cluster.layout.levels import SUPPORTED_LEVEL
 from cluster.layout.members import NodeEntry
-from cluster.layout.partitions import DriveRef
+from cluster.layout.partitions import DriveRef, KeySpace
 from cluster.layout.quorum import Quorum
 from cluster.register.keys import object_key
 from cluster.topology.changes.forced_recovery import Risk
@@ -133,10 +133,9 @@ class Recovering(ScriptedCluster):
         planned, _ = await prepare_recovery(core)
         survey = Survey(core.registers, core.layout, core.layout_drives, planned.survivors.drives)
         assert list((await survey.bucket_names()).values()) == ["bucket"]
-        for set_id in core.layout.by_set:
-            found, following = await survey.check_page(set_id, span_of(set_id)[0])
-            assert following is None
-            self.undecodable |= {object_key(lost.owner) for lost in found}
+        found, following = await survey.check_page(span_of(KeySpace.OBJECTS)[0])
+        assert following is None
+        self.undecodable |= {object_key(lost.owner) for lost in found}
         await force_recovery(core, planned)
         return max(planned.risks.values(), key=list(Risk).index)
 

@@ -67,7 +67,7 @@ async def scene(rng, trace, *, checks=True, limits=LIMITS):
     plan = attrs.evolve(plan, profile=Profile(2, 1), healing=healing, limits=limits)
     with (
         replaced(RegisterClient, "_read_newest", _stepped),
-        replaced(RegisterClient, "query_set", _stepped),
+        replaced(RegisterClient, "query_key_space", _stepped),
         replaced(RegisterClient, "commit", _stepped),
     ):
         async with trio.open_nursery() as nursery:

@@ -170,13 +170,13 @@ class SharingWorld(ClientWorld):
         for key in KEYS:
             await with_retries(partial(read_and_verify, process.store, bucket, key))
             found = await self._parts_of(process, process.store.context.key_ref(bucket, key))
-            references += [part for part, _ in found.values()]
+            references += found.values()
         stored = check_space(self, references)
         for part in stored:
             held = [
                 position
                 for position in range(part.k + part.m)
-                if any(drive.disk.holds(part.data_id, position) for drive in self.bare[part.set_id])
+                if any(drive.disk.holds(part.data_id, position) for drive in self.bare[0])
             ]
             if len(held) <= part.k:
                 raise ViolationError(f"{part.data_id.hex()}: {len(held)} shards are left")

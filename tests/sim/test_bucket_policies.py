@@ -154,7 +154,7 @@ def test_a_change_that_cannot_fence_has_no_effect_and_the_cache_returns(monkeypa
         raise QuorumError(4, 2, "were fenced")
 
     async def work(_, here, there):
-        monkeypatch.setattr(catalog, "fence_set", away)
+        monkeypatch.setattr(catalog, "fence_cover", away)
         monkeypatch.setattr(catalog, "_ABANDONED_SECONDS", 1.0)
         assert (await send(here, "PUT", "/sim?policy", policy(2)))[0] == 503
         assert await send(there, "GET", "/sim?policy") == (200, policy(1))

@@ -9,7 +9,7 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.feed import backlog, collector, outboxes
 from cluster.feed.collector import ChangeCollector
-from cluster.feed.delivery import SetDelivery
+from cluster.feed.delivery import QueueDelivery
 from cluster.feed.model import SubscriberUnavailableError
 from cluster.feed.outboxes import ChosenChanges
 from cluster.feed.queues import ChangeQueue
@@ -74,7 +74,7 @@ async def rows_are_corrupt(rng, trace):
                 drive.disk.index.corrupt.update(rows)
                 drive.drop_caches()
 
-        with replaced(SetDelivery, "add_segment", lambda _: lambda *_, **__: None):
+        with replaced(QueueDelivery, "add_segment", lambda _: lambda *_, **__: None):
             await clients.put(store, bucket, b"queued")
             await trio.sleep(2)
         segments = {row for one in world.hosted for row in one.disk.index.rows if is_segment(row)}
@@ -88,7 +88,7 @@ async def rows_are_corrupt(rng, trace):
             while clients.deliveries < 2:  # noqa: ASYNC110 - a simulator may poll
                 await trio.sleep(1)
         await trio.sleep(2)
-        queue = ChangeQueue(store.context.registers, 0, STEADY)
+        queue = ChangeQueue(store.context.registers, STEADY)
         assert await queue.read(queue.start) == ([], None)
         for drive in world.hosted:
             drive.disk.index.corrupt.clear()
@@ -192,7 +192,7 @@ async def the_leader_misses_a_segment(rng, trace):
     async with subscribed(rng, trace) as (_, clients, store, bucket):
         await clients.put(store, bucket, b"first")
         await trio.sleep(3)
-        with replaced(SetDelivery, "add_segment", lambda _: lambda *_, **__: None):
+        with replaced(QueueDelivery, "add_segment", lambda _: lambda *_, **__: None):
             await clients.put(store, bucket, b"second")
             await trio.sleep(3)
         assert clients.deliveries == 2
@@ -231,9 +231,9 @@ async def only_the_leader_accepts(rng, trace):
 
 
 def _trusts_one_copy(_):
-    async def read_changes(registers, set_id, rows):
+    async def read_changes(registers, rows):
         await trio.lowlevel.checkpoint()
-        heads = registers.members_of(set_id).drives[0].disk.index.rows
+        heads = registers.members_of(0).drives[0].disk.index.rows
         return {
             row: ChosenChanges(heads[row].ballot, decode_state(heads[row].state).changes)
             for row in rows

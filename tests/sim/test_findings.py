@@ -21,7 +21,7 @@ from cluster.healing import scheduler as service
 from cluster.healing.anti_entropy.missing_rows import DeliveredHints, FilledRows
 from cluster.layout.partitions import SYSTEM
 from cluster.metadata.cover import Cover
-from cluster.objects.buckets.fence import fence_set
+from cluster.objects.buckets.fence import fence_cover
 from cluster.objects.model import BodySummary, PutRequest
 from cluster.register.keys import bucket_of, object_row
 from cluster.register.messages import (
@@ -116,7 +116,7 @@ def test_a_drive_that_missed_a_body_queues_its_shard_when_it_accepts_the_next_wr
             replies = []
             part = Part(
                 number=1, size=9000, etag="v", attributes=b"", data_id=DataId(b"d" * 16),
-                intro=BALLOT, codec="c", set_id=0, k=4, m=2, block=65536, staged=0b111101,
+                intro=BALLOT, codec="c", reserved=0, k=4, m=2, block=65536, staged=0b111101,
                 digest_root=bytes(16),
             )  # fmt: skip
             version = Version(
@@ -240,7 +240,7 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
             members = registers.members_of(0)
 
             def cover(drives):
-                return Cover(0, {}, {0: attrs.evolve(members, drives=drives)})
+                return Cover(0, {0: attrs.evolve(members, drives=drives)})
 
             busy = [Failed("too many operations wait")] * 3
             drives = [
@@ -249,11 +249,11 @@ def test_a_fence_that_busy_nodes_refuse_is_asked_for_again():
             ]
             fence = Fence(bucket=BucketId(b"b" * 16), bucket_epoch=2)
             began = trio.current_time()
-            await fence_set(cover(drives), fence, registers.timer)
+            await fence_cover(cover(drives), fence, registers.timer)
             assert trio.current_time() - began < 1
             broken = [Busy(drive, busy * 1000) for drive in members.drives]
             with pytest.raises(QuorumError):
-                await fence_set(cover(broken), fence, registers.timer)
+                await fence_cover(cover(broken), fence, registers.timer)
             assert trio.current_time() - began < 7
 
     simulate(main, seed=1)

@@ -82,7 +82,7 @@ async def listing_beside_stale_rows(rng, trace):
         await world.until(lambda: any(one.handover for one in world.positions))
         world.kept = [old]
         await world.until_moved()
-        moved = [k for k in keys if holdings_of(world.hosted[1]).find(0, object_row(bucket.bucket_id, k))]  # fmt: skip
+        moved = [k for k in keys if holdings_of(world.hosted[1]).find(object_row(bucket.bucket_id, k))]  # fmt: skip
         await world.store.delete(bucket, moved[0])
         assert await world.purge(object_row(bucket.bucket_id, moved[0]))
         if {key for key, _ in await list_all(world.store, bucket)} != set(keys) - {moved[0]}:
@@ -304,7 +304,7 @@ MUTANTS = {
     ),
     "a drive lists the rows of partitions in which it has no vote": (
         listing_beside_stale_rows,
-        lambda: edited(listing_pages._scan_voted, " and holdings.votes_on(home, row.row)", ""),
+        lambda: edited(listing_pages._scan_voted, " if holdings.votes_on(row.row)", ""),
         "listing",
     ),
     "tombstones are purged during a handover": (
@@ -320,7 +320,7 @@ MUTANTS = {
     ),
     "the usage of a partition is counted twice": (
         still_bucket_during_growth,
-        lambda: edited(usage._read_set, "len(partitions) == len(cover.voted[index])", "True"),
+        lambda: edited(usage._read_batch, "len(partitions) == len(cover.voted[index])", "True"),
         "usage",
     ),
     "the usage of a partition is not counted": (
@@ -347,8 +347,8 @@ MUTANTS = {
     ),
     "the old drive does not queue the shards that go to the new one": (
         partial(forced_recovery_in_a_handover, step="switched", lost="new"),
-        lambda: edited(acceptor._own_parts, "if part.set_id",
-                       "if holding.role is not DriveRole.FORMER and part.set_id"),
+        lambda: edited(acceptor._own_parts, "if part.shared",
+                       "if holding.role is not DriveRole.FORMER and part.shared"),
         "I17",
     ),
     "the segments of a queue are in several partitions": (
@@ -410,7 +410,7 @@ async def hint_for_a_purged_row(rng, trace):
                 (drive, row, holding.position)
                 for drive in world.hosted
                 for row in rows
-                if (holding := holdings_of(drive).find(0, row)) and holding.role is DriveRole.FORMER
+                if (holding := holdings_of(drive).find(row)) and holding.role is DriveRole.FORMER
             )
             world.kept = [old]
             await world.store.delete(bucket, rows[row])

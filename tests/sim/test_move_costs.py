@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from cluster.admin.moves import describe_moves, read_move_progress
 from cluster.drives.drive import DriveUsage
 from cluster.erasure.profile import Profile
+from cluster.layout.partitions import KeySpace
 from cluster.register.anti_entropy import Sync, SyncPage
 from cluster.register.messages import Scan
 from tests.sim.quiet_moves import fill
@@ -63,7 +64,11 @@ def test_a_new_drive_scans_each_source_once_for_all_its_partitions():
         await fill(world, 60, 10)
 
         def note(drive, request, reply):
-            if isinstance(request, Sync) and isinstance(reply, SyncPage) and request.set_id == 0:
+            if (
+                isinstance(request, Sync)
+                and isinstance(reply, SyncPage)
+                and request.key_space == KeySpace.OBJECTS
+            ):
                 passes[drive] += reply.next is None
                 moved[drive] = len(request.partitions)
 

@@ -22,7 +22,7 @@ def test_a_mutant_applies_and_finds_its_names(name):
 @pytest.mark.parametrize("unknown", ["Role.FORMER", "DriveRole.PREVIOUS"])
 def test_a_mutant_with_an_unknown_name_is_refused(unknown):
     with pytest.raises(AssertionError, match="has no"):
-        edited(acceptor._own_parts, "if part.set_id", f"if {unknown} and part.set_id")
+        edited(acceptor._own_parts, "if part.shared", f"if {unknown} and part.shared")
 
 
 def find_replaced(source):

@@ -93,7 +93,7 @@ async def stop_a_retirement(rng, trace):
         )
         assert own_positions()
         with trio.fail_after(300):
-            while not world.newest_layout.masks or not has_converged(world.newest_layout):
+            while not world.newest_layout.mask or not has_converged(world.newest_layout):
                 await trio.sleep(0.5)
                 for drive in world.hosted:  # moves wait for their cleanup
                     await drive.collect()

@@ -15,7 +15,7 @@ from cluster.engine.rows.lost_rows import LostRows
 from cluster.healing.anti_entropy import lost_ranges
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import SYSTEM, KeySpace
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.buckets.records import record_ref
 from cluster.register.anti_entropy import Install, Purge, RowAt
@@ -44,14 +44,16 @@ class Script:
         core = world.processes[NODES[0]].core
         self.store, self.registers = core.store, core.registers
         self.row = self.row_of(b"key")
-        self.ask = Copier(self.registers, 0, HealingSettings()).ask
+        self.ask = Copier(self.registers, KeySpace.OBJECTS, HealingSettings()).ask
 
     def row_of(self, key):
         return object_row(self.bucket.bucket_id, key)
 
     def about(self, kind, **fields):
         epoch = self.registers.layout().epoch
-        return kind(row=self.row, epoch=epoch, bucket_epoch=ANY_EPOCH, set_id=0, **fields)
+        return kind(
+            row=self.row, epoch=epoch, bucket_epoch=ANY_EPOCH, key_space=KeySpace.OBJECTS, **fields
+        )
 
     def accept(self, ballot, state=EMPTY):
         return self.about(Accept, ballot=ballot, base=BALLOT_ZERO, state=state, bodies={})
@@ -83,16 +85,14 @@ class Script:
     async def list_rows(self):
         start = self.row_of(b"")
         span = Span(start=start, stop=end_of(start), bucket_epoch=ANY_EPOCH)
-        return [one.row for one in (await Scanner(self.registers).scan([0], span, 100))[0]]
+        return [one.row for one in (await Scanner(self.registers).scan(span, 100))[0]]
 
     async def expect_row(self):
         """The store may be unavailable, but it must not deny the row."""
         with suppress(UnavailableError), trio.move_on_after(2):
-            await self.registers.read(
-                healing_ref(self.row_of(b"b"), 0)
-            )  # looks up the gap around it
+            await self.registers.read(healing_ref(self.row_of(b"b")))  # looks up the gap around it
         with suppress(UnavailableError), trio.move_on_after(2):
-            if (await self.registers.read(healing_ref(self.row, 0))).state.live is None:
+            if (await self.registers.read(healing_ref(self.row))).state.live is None:
                 raise ViolationError("I36: a read denies the row")
         with suppress(UnavailableError), trio.move_on_after(2):
             if self.row not in await self.list_rows():
@@ -258,7 +258,7 @@ async def tombstone_is_purged_meanwhile(rng, trace):
         head = drive.disk.index.rows[s.row]
         install = Install(
             row=s.row, ballot=head.ballot, epoch=epoch, version=drive.watermark.durable,
-            state=decode_state(head.state), chosen=True, set_id=0,
+            state=decode_state(head.state), chosen=True, key_space=KeySpace.OBJECTS,
         )  # fmt: skip
         await s.store.delete(s.bucket, b"key")
         await trio.sleep(1)

@@ -16,6 +16,7 @@ from cluster.healing.gc.lost_referrers import restore_referrers
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.repair.lost_data import find_lost_data
 from cluster.healing.row_repair import Copier
+from cluster.layout.partitions import KeySpace
 from cluster.objects.model import Versioning
 from cluster.objects.sharing import references, referrers
 from cluster.objects.sharing.spaces import Savings
@@ -257,7 +258,10 @@ async def a_lost_body(rng, trace):
             )  # fmt: skip
             drive.report_bad_shard(header, "missing")
         await trio.sleep(1)
-        lost, copier = [], Copier(world.store.context.registers, 0, world.plan.healing)
+        lost, copier = (
+            [],
+            Copier(world.store.context.registers, KeySpace.OBJECTS, world.plan.healing),
+        )
         await find_lost_data(copier, world.store.context.drives_of, 10, lost)
         assert {object_key(one.owner) for one in lost} == {b"old", b"older"}
 
@@ -274,7 +278,7 @@ def test_a_shared_body_is_repaired():
             await trio.sleep(1)
             version = live_rows(world)[body.row]
             (stored,) = version.parts
-            drive = world.bare[stored.set_id][0]
+            drive = world.bare[0][0]
             del drive.disk.index.shards[stored.data_id, 0]
             drive.drop_caches()
             for node in world.nodes:  # one of them asks that drive, and reports the shard

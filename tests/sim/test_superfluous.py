@@ -7,7 +7,6 @@ import pytest
 import trio
 
 from cluster.base.errors import NotEmptyError, NotFoundError
-from cluster.engine.index.rows import CheckKind
 from cluster.engine.rows.queues import reference_checks
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.healing import due_checks
@@ -62,21 +61,16 @@ def is_empty(world):
     return not any(drive.disk.index.shards for drive in world.drives())
 
 
-def test_a_reference_check_for_an_unknown_set_is_postponed():
+def test_a_reference_check_without_a_valid_owner_is_ignored():
     """Reference checks come from other nodes, so invalid ones must be harmless."""
 
     async def work(world):
         drive, worker = world.bare[0][0], world.processes[world.nodes[0]].core.reference_checks
-        owner = b"b" * 16 + b"okey"
-        check = ReferenceCheck(bytes(16), 0, 99, owner, bytes(16), b"", False, False, 1)
-        await drive.check_references(
-            [check, msgspec.structs.replace(check, data_id=b"x" * 16, owner=b"?", home=0)]
-        )
+        check = ReferenceCheck(b"x" * 16, 0, 0, b"?", bytes(16), b"", False, False, 1)
+        await drive.check_references([check])
         await worker.check()
         await trio.sleep(1)
-        # the check ran, and was rescheduled
-        assert not await drive.reference_checks.due(CheckKind.OWN)
-        assert len(drive.disk.index.checks) == 1  # the other check has no valid owner
+        assert not drive.disk.index.checks
         assert not drive.disk.index.garbage
 
     run(work)
@@ -139,14 +133,14 @@ def test_all_pages_of_due_reference_checks_are_processed_in_one_period(monkeypat
 @pytest.mark.long
 def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage(monkeypatch):
     """The coordinator crashes after it has deleted the record of a bucket with open uploads."""
-    fence_set = bucket_deletion.fence_set
+    fence_cover = bucket_deletion.fence_cover
 
     async def work(world):
         async def die(members, fence, watch):
             if fence.dead:
                 world.crash(world.nodes[0])
                 await trio.sleep_forever()
-            return await fence_set(members, fence, watch)
+            return await fence_cover(members, fence, watch)
 
         world.nursery.start_soon(run_cleanup, world)
         stores = [world.processes[node].store for node in world.nodes]
@@ -160,7 +154,7 @@ def test_a_bucket_deletion_that_crashes_before_the_final_fence_leaves_no_garbage
         with pytest.raises(NotEmptyError):
             await stores[0].delete_bucket(alive)
         assert not is_empty(world)
-        monkeypatch.setattr(bucket_deletion, "fence_set", die)
+        monkeypatch.setattr(bucket_deletion, "fence_cover", die)
         with trio.move_on_after(5):
             await stores[0].delete_bucket(bucket)
         monkeypatch.undo()
@@ -239,7 +233,7 @@ async def check_of_a_referenced_body(world):
     (part,) = (await store.put(bucket, b"key", put_request((1, SIZE), Random(1)))).parts
     row = object_row(bucket.bucket_id, b"key")
     for drive in world.drives():
-        await drive.check_references([first_check(part.data_id, row, 0, positions=0b111111)])
+        await drive.check_references([first_check(part.data_id, row, positions=0b111111)])
     await trio.sleep(3)
     return part.data_id
 

@@ -101,7 +101,7 @@ async def interleave(store, pause_at, request, interference):
 
         return access
 
-    for name in ("_read_newest", "query_set", "commit", "read_body"):
+    for name in ("_read_newest", "query_key_space", "commit", "read_body"):
         setattr(registers, name, paused(getattr(registers, name)))
     await request()
     return next(accesses) > pause_at

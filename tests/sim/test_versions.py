@@ -80,7 +80,7 @@ def test_a_change_of_mode_without_its_fence_is_caught(monkeypatch):
         return members
 
     sweep(write_with_a_stale_bucket, range(2))
-    monkeypatch.setattr(buckets, "fence_set", wrong)
+    monkeypatch.setattr(buckets, "fence_cover", wrong)
     find_violation(write_with_a_stale_bucket, range(2), "no order explains")
 
 

@@ -31,7 +31,7 @@ def test_a_weak_store_takes_a_weaker_code_or_refuses(fault):
         await trio.sleep(2)
         name = key()
         (part,) = (await store.put(bucket, name, put_request((1, SIZE), Random(1)))).parts
-        assert (part.set_id, part.k < 4) == (0, True)
+        assert part.k < 4
         await read(store, bucket, name, SIZE)
         fill_up(world)
         await trio.sleep(2)
@@ -60,7 +60,7 @@ def test_a_drive_that_only_votes_takes_no_bodies():
         await trio.sleep(2)
         assert world.bare[0][0].state is DriveState.READONLY
         version = await store.put(bucket, key(), put_request((1, SIZE), Random(1)))
-        assert (version.parts[0].set_id, version.parts[0].staged) == (0, 0b111110)
+        assert version.parts[0].staged == 0b111110
 
     run(work)
 

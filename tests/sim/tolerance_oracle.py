@@ -49,7 +49,7 @@ def _quorum(voters, group):
 
 def _needs_of_an_object(layout, disks, row):
     """Yields the drives that have its record, and those that have each shard, with the number that a read needs."""
-    partition = layout.partition(partition_of(layout.masks, 0, row))
+    partition = layout.partition(partition_of(layout.mask, row))
     voters = voters_of(layout, partition.id)
     heads = {ref.drive: disks[ref.drive].index.rows.get(row) for ref in voters.refs}
     stored = [head for head in heads.values() if head is not None]

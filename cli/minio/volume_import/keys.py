@@ -37,7 +37,7 @@ class BucketImport:
     def locate(self, key: str) -> RegisterRef:
         """Returns the register of a key. An import depends on no setting of the bucket, so it passes fences."""
         ref = self.context.key_ref(self.bucket, key.encode())
-        return healing_ref(ref.row, ref.set_id)
+        return healing_ref(ref.row)
 
     async def import_key(self, key: str, found: VolumeKey | None = None) -> KeyState:
         """Returns the authoritative record of a key. `found` is what a walk has read of it.

@@ -17,7 +17,7 @@ from cluster.healing.repair.undecodable import Survey, Undecodable
 from cluster.healing.settings import span_of
 from cluster.layout.document import Layout
 from cluster.layout.names import node_names
-from cluster.layout.partitions import SYSTEM, set_of
+from cluster.layout.partitions import SYSTEM, KeySpace, set_of
 from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
 from cluster.node.running import Node
@@ -129,11 +129,11 @@ async def _list_undecodable(
     if request.set not in node.layout.by_set:
         raise NotFoundError("set", str(request.set))
     survey = Survey(node.registers, node.layout, node.core.layout_drives, planned.survivors.drives)
-    start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(request.set)[0]
+    start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(KeySpace.OBJECTS)[0]
     found = list[Undecodable]()
     deadline = trio.current_time() + _PAGE_SECONDS
     while start is not None and len(found) < _PAGE_OBJECTS and trio.current_time() < deadline:
-        more, start = await survey.check_page(request.set, start)
+        more, start = await survey.check_page(start)
         found += more
     names = await survey.bucket_names() if found else {}
     objects = [

@@ -255,7 +255,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
         bucket=api.BucketIdentity(bucket.name, bucket.bucket_id.hex(), bucket.epoch),
         key=request.key,
         row=row.hex(),
-        home_set=ref.set_id,
+        home_set=0,
         ballot=astuple(reading.ballot),
         version=api.VersionInfo(
             size=live.size,
@@ -275,9 +275,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
 
 
 async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlacement:
-    drives = node.store.context.drives_for(
-        part.set_id, row if part.shared is None else part.shared.row
-    )
+    drives = node.store.context.drives_for(row if part.shared is None else part.shared.row)
     shards = [
         api.ShardInfo(
             position=position,
@@ -294,7 +292,7 @@ async def _describe_part(node: Node, row: RowKey, part: Part) -> api.PartPlaceme
         data_id=part.data_id.hex(),
         code=f"{part.k}+{part.m}",
         codec=part.codec,
-        set=part.set_id,
+        set=part.reserved,
         shards=shards,
         shared=part.shared is not None,
     )

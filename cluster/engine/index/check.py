@@ -84,10 +84,10 @@ class SqlChecks(SqlIndex[_Db]):
                     continue
                 bodies = self._check_bodies(head, page)
                 page.size += _ROW_BYTES + len(head.state) + sum(map(len, bodies.values()))
-                place = holdings.find(holdings.set_of(head.flags), row)
+                place = holdings.find(row)
                 is_old = head.flags & CHOSEN and head.ballot.hlc <= old_ms
                 if is_old and place is not None and place.role is DriveRole.VOTER:
-                    named = _named_data(head, bodies, place.set_id)
+                    named = _named_data(head, bodies)
                     owners |= dict.fromkeys(named, (owner_row(row), place.position))
             page.lacking = {data_id: owners[data_id] for data_id in self.lacking(list(owners))}
         if len(heads) == limit:
@@ -204,9 +204,9 @@ class IndexCheck(Index, SqlChecks[apsw.Connection]):
                 self._db.execute("ROLLBACK")
 
 
-def _named_data(head: HeadRow, bodies: dict[bytes, bytes], set_id: int) -> Sequence[DataId]:
-    """Returns the data ids that a record references in the given erasure set."""
+def _named_data(head: HeadRow, bodies: dict[bytes, bytes]) -> Sequence[DataId]:
+    """Returns the data ids of the bodies whose shards a record owns."""
     with suppress(msgspec.DecodeError):  # the checksum passed; readers report this error
         parts = named_parts(decode_state(head.state), bodies.get)
-        return [part.data_id for part in parts if part.set_id == set_id]
+        return [part.data_id for part in parts if part.shared is None]
     return ()

@@ -53,7 +53,6 @@ class ShardRow(msgspec.Struct, frozen=True, kw_only=True):
     payload_bytes: int
     digests: bytes | None = None
     body: int | None = None  # rowid of a small shard
-    home: int | None = None  # its register's set, if that differs (see ShardHeader)
 
 
 class CheckKind(enum.IntEnum):

@@ -3,7 +3,6 @@
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, closing
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
@@ -244,7 +243,7 @@ class LocalDrive(IndexedDrive):
         layout = self._acceptor.holdings.layout
         if layout is None or not self._knows_its_shards():
             return False
-        for partition in chain.from_iterable(layout.by_set.values()):
+        for partition in layout.partitions:
             for position in partition.positions:
                 if any(ref and ref.drive in formers for ref in (position.ref, position.previous)):
                     return False
@@ -363,17 +362,17 @@ class LocalDrive(IndexedDrive):
             writing=self._writing,
             row_bytes=row_shard_limit(self._acceptor.holdings.layout),
             states=states,
-            awaits_record=header.home is None and not for_repair,
+            awaits_record=not for_repair,
             # A repair has reserved the space for its commit already.
             reserve_log=None if for_repair else self._space.of_index.reserve_log,
         )
 
     def lease_shard(self, header: ShardHeader, size_hint: int) -> ShardLease | None:
-        """Admits a shard whose file a gateway writes, or returns None if it must use `open_stage`. Raises as that does.
+        """Admits a shard whose file a gateway writes, or returns None if it must use `open_stage`.
 
-        A shard outside the set of its record gets no lease, because it must wait for its row.
+        It raises the same errors as that method.
         """
-        if header.home is not None or self._is_closing or self._must_free_space(size_hint):
+        if self._is_closing or self._must_free_space(size_hint):
             return None
         self._admit(header, size_hint, for_repair=False)
         return ShardLease(
@@ -539,7 +538,6 @@ async def open_local_drive(
     """
     opening = DriveOpening(
         drive=member.drive,
-        set_id=member.set_id,
         position=member.position,
         runtime=runtime,
         settings=settings or DriveSettings(),

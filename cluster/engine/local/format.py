@@ -57,7 +57,6 @@ class NodeDrive(msgspec.Struct, frozen=True, kw_only=True):
 
     drive: DriveId
     path: str
-    set_id: int
     position: int
     faulty: str = ""  # if set, why the drive must not vote again (lost commits)
 
@@ -121,7 +120,7 @@ def encode_format(form: Format) -> bytes:
             {
                 "drive": member.drive.hex(),
                 "path": member.path,
-                "set": member.set_id,
+                "set": 0,  # reserved
                 "position": member.position,
                 "faulty": member.faulty,
             }
@@ -159,7 +158,6 @@ def decode_format(data: bytes) -> Format:
                 NodeDrive(
                     drive=DriveId(bytes.fromhex(member_fields["drive"])),
                     path=member_fields["path"],
-                    set_id=member_fields["set"],
                     position=member_fields["position"],
                     faulty=member_fields["faulty"],
                 )

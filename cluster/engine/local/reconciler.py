@@ -214,7 +214,6 @@ class Reconciler:
             position=header.position,
             owner=header.owner,
             payload_bytes=verified.payload_bytes,
-            home=header.home,
         )
         self._rows.restore(row, verified.corruption)
 

@@ -3,7 +3,7 @@
 The messages are defined in register.anti_entropy.
 """
 
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from typing import TypeAlias
@@ -21,7 +21,6 @@ from cluster.engine.index.rows import ROWS_PASSED, HeadRow, IndexReads, unpack_b
 from cluster.engine.rows.deleted_buckets import DeletedBuckets
 from cluster.engine.rows.register_rows import RegisterRows
 from cluster.engine.rows.scan_cursors import ScanCursors
-from cluster.layout.partitions import set_of
 from cluster.register.acceptor import (
     CORRUPT,
     REBUILDING,
@@ -56,6 +55,7 @@ from cluster.register.anti_entropy import (
 from cluster.register.holdings import TAG_SHIFT, DriveRole, Holdings
 from cluster.register.keys import bucket_of, is_part
 from cluster.register.messages import Done, Failed, Learn, Reply, ReplyTo, Withdraw
+from cluster.register.partitions import key_space_of
 from cluster.register.records import BOTTOM, BodyId
 
 _PURGED_BUDGET = 16 << 20  # bytes for tracking purged rows; older purges share one batch number
@@ -156,7 +156,7 @@ class RowComparison:
         refusal = self._acceptor.check_epoch(request.epoch)
         holdings = self._acceptor.holdings
         if refusal is None and isinstance(request, GetBallots | Purge):
-            votes = all(holdings.votes_on(request.set_id, named.row) for named in request.rows)
+            votes = all(holdings.votes_on(named.row) for named in request.rows)
             return None if votes and holdings.votes else REBUILDING
         if refusal is None and isinstance(request, Sync) and not request.is_survey:
             served = _served_partitions(holdings, request)
@@ -176,14 +176,10 @@ class RowComparison:
         )
 
         def on_read(by_tag: dict[int, tuple[int, int]] | None, error: str) -> None:
-            sizes = Counter[int]()
-            versions = 0
-            for tag, (size, count) in (by_tag or {}).items():
-                sizes[holdings.set_of(tag)] += size
-                versions += count
-            sized = replace(
-                report, sets=list(sizes), set_bytes=list(sizes.values()), versions=versions
-            )
+            totals = list((by_tag or {}).values())
+            sizes = [sum(size for size, _ in totals)] if totals else []
+            versions = sum(count for _, count in totals)
+            sized = replace(report, reserved=[0] * len(sizes), sizes=sizes, versions=versions)
             reply(Failed(error) if error else sized)
 
         if request.sizes:
@@ -252,10 +248,10 @@ class RowComparison:
         ballot = stored.ballot
         undecided = self._rows.undecided
         holdings = self._acceptor.holdings
-        place = holdings.find(holdings.set_of(flags), row)
+        place = holdings.find(row)
         is_needed = place is not None and place.role is not DriveRole.FORMER
         if place and is_needed and row not in undecided and self._is_current(row, ballot):
-            undecided.add(row, place.set_id, ballot, trio.current_time())
+            undecided.add(row, ballot, trio.current_time())
 
     def _is_current(self, key: RowKey, ballot: Ballot) -> bool:
         """Returns whether a stored row is still undecided at `ballot`, taking cached changes into account."""
@@ -309,7 +305,6 @@ class RowComparison:
         """Replies with the ballots of the requested rows, and records a row as missing if its ballot is too old."""
         ballots: list[Ballot | None] = [None] * len(request.rows)
         seq = 0
-        holdings = self._acceptor.holdings
 
         def handle_row(offset: int, named: RowAt, row: Row) -> None:
             nonlocal seq
@@ -317,8 +312,7 @@ class RowComparison:
             if row.register is not None:
                 ballots[offset] = row.register.ballot
                 if row.register.ballot < named.ballot:
-                    set_id = set_of(holdings.locate(request.set_id, named.row))
-                    self._rows.missing.add(named.row, set_id, named.ballot)
+                    self._rows.missing.add(named.row, named.ballot)
 
         def conclude() -> None:
             answer = HeldBallots(ballots, self._commits.durable)
@@ -403,12 +397,12 @@ class RowComparison:
         )
         if request.is_corrupt and (row.register is None or isinstance(decision, Done)):
             if row.register == BOTTOM:
-                self._rows.write_corrupt(request.row, row, request.set_id)
+                self._rows.write_corrupt(request.row, row)
             self._rows.reply_when_durable(row.seq, reply, Done())
         elif isinstance(decision, WriteRow):
             self._rows.write(request.row, row, decision)
             if request.lost:
-                self._rows.missing.add(request.row, decision.holding.set_id, None)
+                self._rows.missing.add(request.row, None)
             self._rows.reply_when_durable(row.seq, reply, Done())
         elif isinstance(decision, MarkChosen):
             self._rows.mark_chosen(request.row, row, decision)
@@ -432,7 +426,7 @@ class RowComparison:
                 return
             for row in rows:
                 if row.ballot is None:
-                    self._rows.missing.add(row.row, holdings.set_of(row.flags), None)
+                    self._rows.missing.add(row.row, None)
             control = self._acceptor.control
             fences = control.fences.items() if request.fences else []
             dead = control.dead
@@ -458,8 +452,8 @@ def _find_unchosen(
 
 
 def _served_partitions(holdings: Holdings, request: Sync) -> set[int]:
-    """Returns the partitions of the requested set whose rows the drive can supply."""
-    places = holdings.of_set(request.set_id, request.start)
+    """Returns the partitions of the requested key space whose rows the drive can supply."""
+    places = holdings.of_key_space(key_space_of(request.start))
     return {place.partition for place in places if request.is_survey or not place.is_copying}
 
 
@@ -487,11 +481,7 @@ def _read_page(
     size = 0
     for _ in range(ROWS_PASSED // request.limit + 1):
         listed = index.scan_flags(cursor, request.stop, request.limit)
-        found = [
-            (key, flags)
-            for key, _, flags in listed
-            if holdings.locate(holdings.set_of(flags), key) in wanted
-        ]
+        found = [(key, flags) for key, _, flags in listed if holdings.locate(key) in wanted]
         for at in range(0, len(found), _ROWS_AT_A_TIME):
             if at and not index.has_time():
                 return rows, found[at][0]

@@ -67,7 +67,7 @@ class DeletedBuckets:
             self._commits.schedule()
 
     def _drop(self, head: HeadRow, parts: Sequence[Part], removed: set[DataId]) -> None:
-        self._rows.reference_checks.on_dead(head.row, head.flags, parts)
+        self._rows.reference_checks.on_dead(head.row, parts)
         self._rows.delete_stored(head)
         self._rows.superseded.discard(removed | {part.data_id for part in parts})
 

@@ -12,7 +12,7 @@ from cluster.engine.index.reads.pages import find_voted_rows
 from cluster.engine.index.rows import IndexReads
 from cluster.engine.rows.common_prefixes import ScanPage, roll_up
 from cluster.engine.rows.register_rows import RegisterRows
-from cluster.layout.partitions import SYSTEM, set_of
+from cluster.layout.partitions import KeySpace
 from cluster.register.acceptor import REBUILDING, ROW_DAMAGED, Acceptor
 from cluster.register.counts import DriveCounts, ReadCounts
 from cluster.register.holdings import DriveRole, Holdings
@@ -66,7 +66,11 @@ class ListingPages:
             self._rows.reply_when_durable(_DURABLE, reply, found or Failed(error))
 
         holdings = self._acceptor.holdings
-        voted = {p.partition for p in holdings.of_set(request.set_id) if p.role is DriveRole.VOTER}
+        voted = {
+            p.partition
+            for p in holdings.of_key_space(KeySpace.OBJECTS)
+            if p.role is DriveRole.VOTER
+        }
         asked = {PartitionId(one) for one in request.partitions} or voted
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None or not asked or not asked <= voted:
@@ -81,7 +85,7 @@ class ListingPages:
         def work(index: IndexReads) -> _Found:
             scan: ScanPage = partial(index.scan_past, skip=request.skip)
             if not holdings.is_plain:
-                scan = partial(_scan_voted, scan, index.has_time, holdings, request.set_id)
+                scan = partial(_scan_voted, scan, index.has_time, holdings)
             if not request.delimiter:
                 return scan(request.start, request.stop, request.limit)
             return roll_up(
@@ -133,7 +137,7 @@ class ListingPages:
                 if at and not index.has_time():
                     return Page(found, rows[at])
                 some = rows[at : at + _UPLOADS_AT_A_TIME]
-                voted = find_voted_rows(holdings, request.set_id, some)
+                voted = find_voted_rows(holdings, some)
                 found += [ScanRow(row, None, 0, b"") for row in some if row in voted]
             return Page(found, RowKey(rows[-1] + b"\0") if len(rows) == request.limit else lost)
 
@@ -156,22 +160,18 @@ def _scan_voted(
     scan: ScanPage,
     has_time: Callable[[], bool],
     holdings: Holdings,
-    set_id: int,
     start: RowKey,
     stop: RowKey | None,
     limit: int,
 ) -> _Found:
-    """Scans like `scan`, but returns only the rows of a set on which the drive votes."""
+    """Scans like `scan`, but returns only the rows on which the drive votes."""
     found: list[ScanRow] = []
     cursor: RowKey | None = start
     for _ in range(_READS_PER_PAGE):
         if cursor is None or len(found) >= limit:
             break
         rows, cursor = scan(cursor, stop, limit)
-        for row in rows:
-            home = holdings.set_of(row.flags)
-            if set_id in {SYSTEM, home} and holdings.votes_on(home, row.row):
-                found.append(row)
+        found += [row for row in rows if holdings.votes_on(row.row)]
         if not has_time():
             break
     return (found[:limit], found[limit].row) if len(found) > limit else (found, cursor)
@@ -185,15 +185,13 @@ def _read_counts(
 ) -> Reply:
     if index.losses.lacks_totals:
         return NotVoting("the drive is counting its rows again")
-    set_id = set_of(min(asked))
-    tagged = holdings.tagged_mask(set_id)
-    mask = holdings.masks.get(set_id, 0)
-    is_whole = all(asked >= set(family_of(one, tagged, mask)) for one in asked)
+    tagged = holdings.tagged_mask
+    is_whole = all(asked >= set(family_of(one, tagged, holdings.mask)) for one in asked)
     tags = [holdings.tag_of(one) for one in asked]
     hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
     return DriveCounts(
         counts=index.totals(buckets, tags) if is_whole else [],
         hints=list(hints.values()),
-        hinted=tuple(holdings.locate(holdings.first_set, row) for row in hints),
+        hinted=tuple(holdings.locate(row) for row in hints),
         tagged_mask=tagged,
     )

@@ -1,6 +1,6 @@
 """Turns the lost ranges of a drive's index into corrupt rows, once other drives have supplied the keys (ADR 84)."""
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Sequence
 
 import attrs
 
@@ -43,7 +43,7 @@ class LostRows:
         self,
         lost: LostRange,
         until: RowKey,
-        sets: Mapping[RowKey, int],
+        keys: Sequence[RowKey],
         floor: Ballot,
         *,
         with_changes: Container[RowKey],
@@ -51,21 +51,21 @@ class LostRows:
     ) -> None:
         """Durably ends the part of a range below `until`. Raises DriveError.
 
-        `sets` has the set of every row in that part that the drive must not report as absent. Those that it lacks are
+        `keys` has every row in that part that the drive must not report as absent. Those that it lacks are
         stored as corrupt rows, which are then repaired like any others, or with `gives_up` become absent after all.
         `floor` is the highest floor of the sources, and `with_changes` has the rows that are in their outboxes.
         """
 
         def restore(key: RowKey, row: Row) -> None:
-            is_held = self.holdings.find(sets[key], key) is not None
+            is_held = self.holdings.find(key) is not None
             if not is_held or bucket_of(key) in self._acceptor.control.dead:
                 return
             if row.register is not None:  # it may exist only in the cache
                 self._rows.write_again(key, row)
             elif not gives_up:
-                self._rows.write_corrupt(key, row, sets[key], has_changes=key in with_changes)
+                self._rows.write_corrupt(key, row, has_changes=key in with_changes)
 
-        await self._rows.visit(list(sets), restore)
+        await self._rows.visit(keys, restore)
         self._comparison.note_forgotten(floor)
         commits = self._commits
         commits.batch.refilled[lost.number] = until

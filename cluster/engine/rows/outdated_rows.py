@@ -137,7 +137,7 @@ def _find_outdated(
     found = []
     for head in (head for _, head in heads if head is not None):
         outdated = [part for part in _list_parts(head, index) if holdings.is_outdated(part)]
-        holding = holdings.find(holdings.set_of(head.flags), head.row) if outdated else None
+        holding = holdings.find(head.row) if outdated else None
         # The rows of a former drive are never updated, and are about to be deleted.
         if holding is not None and holding.role is not DriveRole.FORMER:
             size = sum(part.size for part in outdated)

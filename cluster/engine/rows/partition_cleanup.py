@@ -1,7 +1,7 @@
 """Deletes what a drive has of partitions that have left it, and tags its rows after a split (I31).
 
-One pass serves all partitions. It goes through the shards, the repair queue and the rows, in this order, because the
-rows tell the sets of the others. A pass that a restart interrupts begins again, and skips what is already deleted.
+One pass serves all partitions. It goes through the shards, the repair queue and the rows, in this order. A pass
+that a restart interrupts begins again, and skips what is already deleted.
 
 A partition leaves a drive only when its successor has all rows and shards, so nothing here needs a grace period. The
 shards at a position that the layout has given back to the drive are kept, since they cannot be out of date (I6).
@@ -138,7 +138,7 @@ class PartitionCleanup:
         )
         untagged = []
         for head in heads:
-            partition = holdings.locate(holdings.set_of(head.flags), head.row)
+            partition = holdings.locate(head.row)
             if partition in now.deleted:
                 rows.delete_stored(head)
             elif head.flags >> TAG_SHIFT << TAG_SHIFT != holdings.tag_of(partition):

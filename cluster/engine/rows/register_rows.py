@@ -185,7 +185,7 @@ class RegisterRows:
                 continue
             row = self.cache.get(key)
             if row is None and key in found.lost:
-                # It counts as corrupt, but only while its range lasts. It cannot be repaired, since its set is unknown.
+                # It counts as corrupt, but only while its range lasts. It cannot be repaired on its own.
                 row = decode_row(None, {})
                 is_kept = False
                 self.cache.put(key, row)
@@ -201,7 +201,7 @@ class RegisterRows:
                     self.on_corrupt()
                     is_kept = False  # the fault may pass
                     self._acceptor.corrupt_bound(key)
-                    self.missing.add(key, self.set_of(row), None)
+                    self.missing.add(key, None)
             for then, _ in waiting:  # an earlier waiter may have evicted or replaced the row
                 then(self.cache.get_or_put_back(key, row))
             if not is_kept:  # not earlier, because all waiters must modify the same cached row
@@ -209,10 +209,6 @@ class RegisterRows:
         if not error and len(rows) < len(wanted):
             self._gaps.find_gap(next(key for key in wanted if key not in rows))
         self._trim()
-
-    def set_of(self, row: Row) -> int:
-        """Returns the set of a row that is stored."""
-        return self._acceptor.holdings.set_of(row.tag)
 
     def read_again(self, key: RowKey) -> None:
         """Rereads a row that appears to be corrupt in the index, and records it as missing if it is."""
@@ -229,7 +225,7 @@ class RegisterRows:
                 self.on_corrupt()
                 self.on_bad_body()
                 self.bodies.mark_corrupt(rowid)
-                self.missing.add(key, self.set_of(row), None)
+                self.missing.add(key, None)
 
         self.with_row(key, note, lambda _: None)
 
@@ -298,7 +294,7 @@ class RegisterRows:
         if write.names_data or state.uploads or old.uploads:
             self._write_dependents(key, row, old, write)
         if is_shared(key):
-            self.reference_checks.on_shared_write(key, write.holding.set_id, old, state)
+            self.reference_checks.on_shared_write(key, old, state)
         if not state.versions or old.uploads:
             self.deletions += 1
         row.register = register
@@ -318,21 +314,19 @@ class RegisterRows:
         if state.changes:
             self.outbox.note_write()
         if register.chosen:
-            self.outbox.note_chosen(key, row.tag, register)
+            self.outbox.note_chosen(key, register)
             if write.missed:
                 row.closed_uploads += tuple(done.upload_id for done in state.done)
             self.superseded.discard_replaced(key, row, register)
             self.unreferenced.note_chosen(key, state)
             self.undecided.drop(key)
         else:
-            self.undecided.add(key, write.holding.set_id, register.ballot, trio.current_time())
+            self.undecided.add(key, register.ballot, trio.current_time())
         self.missing.drop_up_to(key, register.ballot)
         self.cache.put_again(key, row, len(encoded) + sum(map(len, row.body_data.values())))
         commits.schedule()
 
-    def write_corrupt(
-        self, key: RowKey, row: Row, set_id: int, *, has_changes: bool = False
-    ) -> None:
+    def write_corrupt(self, key: RowKey, row: Row, *, has_changes: bool = False) -> None:
         """Adds a row that fails its checksum to the open batch, in the place of one whose state is unknown.
 
         With `has_changes`, it appears in the outbox, whose readers then get its changes from a quorum (I24).
@@ -341,12 +335,12 @@ class RegisterRows:
         holdings = self._acceptor.holdings
         row.register = None
         row.seq = self._commits.seq
-        row.tag = holdings.tag_of(holdings.locate(set_id, key))
+        row.tag = holdings.tag_of(holdings.locate(key))
         flags = CHOSEN | LIVE | row.tag | (CHANGES if has_changes else 0)
         self._commits.batch.heads[key] = HeadRow(key, BALLOT_ZERO, flags, b"", b"", is_corrupt=True)
         self._gaps.add_row(key)
         self._acceptor.corrupt_bound(key)
-        self.missing.add(key, set_id, None)
+        self.missing.add(key, None)
         self.cache.put_again(key, row, 0)
         self._commits.schedule()
 
@@ -405,7 +399,7 @@ class RegisterRows:
         self.undecided.drop(key)
         self.superseded.discard_replaced(key, row, register)
         self.unreferenced.note_chosen(key, register.state)
-        self.outbox.note_chosen(key, row.tag, register)
+        self.outbox.note_chosen(key, register)
 
     def drop_changes(self, message: DropChanges) -> None:
         """Removes queued changes from rows, which keep their ballots. Nothing waits for this write."""
@@ -451,13 +445,13 @@ class RegisterRows:
         self._commits.schedule()
 
     def update_tag(self, key: RowKey, row: Row) -> None:
-        """Writes a row again if its set has been split since it was tagged. A corrupt row is tagged by its repair."""
+        """Writes a row again if it was tagged before a split. A corrupt row is tagged by its repair."""
         if row.tag != self._find_tag(key, row):
             self.write_again(key, row)
 
     def _find_tag(self, key: RowKey, row: Row) -> int:
         holdings = self._acceptor.holdings
-        return holdings.tag_of(holdings.locate(self.set_of(row), key))
+        return holdings.tag_of(holdings.locate(key))
 
     def write_again(self, key: RowKey, row: Row) -> None:
         """Adds a row to the open batch as it is, but with a current tag, unless it is corrupt or empty."""
@@ -476,8 +470,8 @@ class RegisterRows:
         """Empties the queues in memory of rows whose partitions have left the drive."""
         holdings = self._acceptor.holdings
 
-        def is_needed(set_id: int, key: RowKey) -> bool:
-            place = holdings.find(set_id, key)
+        def is_needed(key: RowKey) -> bool:
+            place = holdings.find(key)
             return place is not None and place.role is not DriveRole.FORMER
 
         self.missing.keep_only(is_needed)

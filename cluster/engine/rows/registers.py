@@ -192,7 +192,7 @@ class Registers:
                 self._reads.submit(lambda index: index.body(rowid), partial(on_reread, rowid))
                 return
             if data is None and row.register and request.body in row.register.state.body_ids():
-                self.rows.missing.add(request.row, self.rows.set_of(row), None)
+                self.rows.missing.add(request.row, None)
             self.rows.reply_when_durable(row.seq, reply, Body(data))
 
         def on_reread(rowid: int, data: bytes | None, error: str) -> None:
@@ -261,17 +261,13 @@ class Registers:
             return
         seq = max(row.seq, self._commits.durable)
         holdings = self._acceptor.holdings
-        place = (
-            decision.holding
-            if isinstance(decision, WriteRow)
-            else holdings.find(request.set_id, request.row)
-        )
+        place = decision.holding if isinstance(decision, WriteRow) else holdings.find(request.row)
         counts = place is not None and place.role is not DriveRole.REBUILDING
         self.rows.reply_when_durable(seq, reply, Accepted(seq) if counts else REBUILDING)
         self._commits.launch_early()
 
     def _learn(self, request: Learn, reply: ReplyTo, row: Row) -> None:
-        place = self._acceptor.holdings.find(request.set_id, request.row)
+        place = self._acceptor.holdings.find(request.row)
         if place is None:
             reply(Done())
             return
@@ -280,7 +276,7 @@ class Registers:
         if isinstance(decision, MarkChosen):
             self.rows.mark_chosen(request.row, row, decision)
         elif row.register is not None and self._acceptor.misses(request, held):
-            self.rows.missing.add(request.row, place.set_id, request.ballot)
+            self.rows.missing.add(request.row, request.ballot)
         if request.acceptors != -1:
             self._keep_hints(request, row.register)
         reply(Done())

@@ -112,9 +112,7 @@ class SupersededData:
                     p for p in decode_parts(data) if made is None or p.intro <= final_below(made)
                 ]
                 self.discard({part.data_id for part in parts} - referred, is_recoded=has_list)
-                self._reference_checks.on_unreferenced(
-                    key, row.tag, parts, referred, upload, chosen.ballot
-                )
+                self._reference_checks.on_unreferenced(key, parts, referred, upload, chosen.ballot)
             self._commits.batch.drop_bodies.add(rowid)
             self._commits.schedule()
 
@@ -156,9 +154,7 @@ class SupersededData:
                 data = set(record_data(part)).union(*(applied.removed for applied in part.ring))
                 self.discard(data - referred)
                 parts = [part for version in part.versions for part in version.parts]
-                self._reference_checks.on_unreferenced(
-                    found.row, row.tag, parts, referred, upload, chosen
-                )
+                self._reference_checks.on_unreferenced(found.row, parts, referred, upload, chosen)
                 self._commits.batch.delete_head(found.row)
                 self._on_deleted(found.row)
                 self._commits.schedule()

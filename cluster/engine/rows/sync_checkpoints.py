@@ -9,6 +9,7 @@ import msgspec
 from cluster.base.ids import DriveId, RowKey
 from cluster.engine.index.group_commit import GroupCommit
 from cluster.engine.index.group_read import GroupRead
+from cluster.layout.partitions import KeySpace
 
 
 class SyncCheckpoint(msgspec.Struct, frozen=True, array_like=True):
@@ -27,23 +28,23 @@ _KEPT = 64  # a sync whose checkpoint is dropped only takes longer after a resta
 
 
 class SyncCheckpoints:
-    """The checkpoints of one drive, one for the partitions of a set that it got in one epoch."""
+    """The checkpoints of one drive, one for the partitions of a key space that it got in one epoch."""
 
     def __init__(self, commits: GroupCommit, reads: GroupRead) -> None:
         self._commits = commits
         self._reads = reads
         self._saved: dict[tuple[int, int], SyncCheckpoint] | None = None
 
-    async def load(self, set_id: int, since: int) -> SyncCheckpoint:
+    async def load(self, key_space: KeySpace, since: int) -> SyncCheckpoint:
         """Returns the checkpoint of the sync that began in the epoch `since`, or an empty one. Raises DriveError."""
         if self._saved is None:
             data = await self._reads.run(lambda index: index.value(_NAME))
             self._saved = {} if data is None else _decoder.decode(data)
-        return self._saved.get((set_id, since), SyncCheckpoint(since))
+        return self._saved.get((key_space, since), SyncCheckpoint(since))
 
-    def save(self, set_id: int, checkpoint: SyncCheckpoint) -> None:
+    def save(self, key_space: KeySpace, checkpoint: SyncCheckpoint) -> None:
         """Adds a checkpoint to the next commit. The drive must have acknowledged all rows that it covers."""
-        saved = (self._saved or {}) | {(set_id, checkpoint.since): checkpoint}
+        saved = (self._saved or {}) | {(key_space, checkpoint.since): checkpoint}
         self._saved = dict(sorted(saved.items(), key=lambda item: item[1].since)[-_KEPT:])
         self._commits.batch.ctl[_NAME] = msgspec.msgpack.encode(self._saved)
         self._commits.schedule()

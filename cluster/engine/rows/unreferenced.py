@@ -25,7 +25,7 @@ from cluster.engine.index.rows import HeadRow, IndexReads, unpack_bodies
 from cluster.engine.rows.drive_clock import DriveClock
 from cluster.engine.rows.queues.reference_checks import ReferenceChecks
 from cluster.register.acceptor import Acceptor
-from cluster.register.holdings import DriveRole, Holdings
+from cluster.register.holdings import DriveRole
 from cluster.register.keys import (
     MAX_PART_NUMBER,
     bucket_of,
@@ -59,11 +59,6 @@ class _Range(NamedTuple):
 
     after: DataId
     last: DataId
-
-
-class _Unreferenced(NamedTuple):
-    owner: RowKey
-    set_id: int
 
 
 class UnreferencedShards:
@@ -144,7 +139,7 @@ class UnreferencedShards:
 
     async def _examine(self, due: Mapping[DataId, _NewBody]) -> None:
         part_rows = {data_id: body.part_row for data_id, body in due.items() if body.part_row}
-        find = partial(_find_among, list(due), part_rows, self._acceptor.holdings)
+        find = partial(_find_among, list(due), part_rows)
         found = await self._reads.run_scan(find)
         for data_id, body in due.items():
             if self._new.get(data_id) is not body:
@@ -152,7 +147,7 @@ class UnreferencedShards:
             del self._new[data_id]
             if data_id in found:
                 upload = None if body.part_row is None else part_upload(body.part_row)
-                self._checks.add_unreferenced(data_id, *found[data_id], upload)
+                self._checks.add_unreferenced(data_id, found[data_id], upload)
 
     def _begin_pass(self) -> None:
         """Plans a pass that begins with the last day, because that has nearly all that a crash leaves."""
@@ -184,10 +179,10 @@ class UnreferencedShards:
         await self._search(after, min(last, _first_id_at(self._checks.old_before_ms)))
 
     async def _search(self, after: DataId, last: DataId) -> None:
-        find = partial(_find_between, after, last, self._acceptor.holdings)
-        for data_id, body in (await self._reads.run_scan(find)).items():
+        find = partial(_find_between, after, last)
+        for data_id, owner in (await self._reads.run_scan(find)).items():
             if data_id not in self._new:
-                self._checks.add_unreferenced(data_id, body.owner, body.set_id, None)
+                self._checks.add_unreferenced(data_id, owner, None)
 
 
 def _first_id_at(hybrid_ms: int) -> DataId:
@@ -199,31 +194,27 @@ def _find_page_end(after: DataId, last: DataId, index: IndexReads) -> DataId:
     return last if len(shards) < _PAGE_BODIES else min(last, shards[-1].data_id)
 
 
-def _find_between(
-    after: DataId, last: DataId, holdings: Holdings, index: IndexReads
-) -> dict[DataId, _Unreferenced]:
-    return _find_unreferenced(index.unchecked_bodies(after, last), {}, holdings, index)
+def _find_between(after: DataId, last: DataId, index: IndexReads) -> dict[DataId, RowKey]:
+    return _find_unreferenced(index.unchecked_bodies(after, last), {}, index)
 
 
 def _find_among(
     bodies: Iterable[DataId],
     part_rows: Mapping[DataId, RowKey],
-    holdings: Holdings,
     index: IndexReads,
-) -> dict[DataId, _Unreferenced]:
+) -> dict[DataId, RowKey]:
     owners: dict[DataId, RowKey] = {}
     for data_id in bodies:
         if owner := index.unchecked_bodies(DataId(data_id[:-1]), data_id).get(data_id):
             owners[data_id] = owner
-    return _find_unreferenced(owners, part_rows, holdings, index)
+    return _find_unreferenced(owners, part_rows, index)
 
 
 def _find_unreferenced(
     owners: Mapping[DataId, RowKey],
     part_rows: Mapping[DataId, RowKey],
-    holdings: Holdings,
     index: IndexReads,
-) -> dict[DataId, _Unreferenced]:
+) -> dict[DataId, RowKey]:
     """Returns those of the bodies in `owners` that no chosen local row references.
 
     The number of rows that are read for one key is limited. A reference that this misses merely causes a quorum read.
@@ -235,11 +226,7 @@ def _find_unreferenced(
         if head is not None and head.flags & CHOSEN:
             with suppress(msgspec.DecodeError):  # the references of a corrupt row are unknown
                 by_owner[owner] = _without_referenced(by_owner[owner], head, part_rows, index)
-    return {
-        data_id: _Unreferenced(owner, holdings.first_set)
-        for data_id, owner in owners.items()
-        if data_id in by_owner[owner]
-    }
+    return {data_id: owner for data_id, owner in owners.items() if data_id in by_owner[owner]}
 
 
 def _without_referenced(

@@ -1,1 +1,1 @@
-"""Anti-entropy: brings the rows of all drives of a set to the same state."""
+"""Anti-entropy: brings the rows of all drives of a partition to the same state."""

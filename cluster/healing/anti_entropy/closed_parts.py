@@ -18,6 +18,7 @@ from cluster.register.anti_entropy import (
 from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import owner_row, part_upload
 from cluster.register.messages import Done, Learn, Query, Value
+from cluster.register.partitions import key_space_of
 from cluster.register.records import BOTTOM
 
 
@@ -44,7 +45,7 @@ async def drop_closed_parts(
     closed_at: dict[RowKey, Ballot] = {}  # by owner
 
     async def check_owner(owner: RowKey) -> None:
-        ref = healing_ref(owner, copier.set_id)
+        ref = healing_ref(owner)
         reading = await copier.registers.read(ref)
         still_open = {upload.upload_id for upload in reading.state.uploads}
         closed = [s for s in by_owner[owner] if part_upload(s.row) not in still_open]
@@ -82,9 +83,7 @@ async def _drop_on_others(
 
     others = [
         (drive, some)
-        for drives, some in group_by_drives(
-            copier.registers, copier.set_id, parts, only_voters=True
-        )
+        for drives, some in group_by_drives(copier.registers, parts, only_voters=True)
         for drive in drives
         if drive.drive_id != own.drive_id and drive.state in VOTING
     ]
@@ -92,7 +91,7 @@ async def _drop_on_others(
 
 
 def _query(copier: Copier, row: RowKey) -> Query:
-    return Query(row=row, epoch=copier.epoch, bucket_epoch=ANY_EPOCH, set_id=copier.set_id)
+    return Query(row=row, epoch=copier.epoch, bucket_epoch=ANY_EPOCH, key_space=copier.key_space)
 
 
 async def _knows_chosen(copier: Copier, drive: Drive, ref: RegisterRef, chosen: Ballot) -> bool:
@@ -102,5 +101,5 @@ async def _knows_chosen(copier: Copier, drive: Drive, ref: RegisterRef, chosen: 
         return False
     if value.register.chosen or value.register == BOTTOM:
         return True
-    await copier.ask(drive, Learn(row=ref.row, ballot=chosen, set_id=ref.set_id))
+    await copier.ask(drive, Learn(row=ref.row, ballot=chosen, key_space=key_space_of(ref.row)))
     return False

@@ -1,6 +1,6 @@
 """Copies all rows of some partitions to a new drive, so that the drive can vote in them.
 
-The partitions of a set that the drive got in one epoch are copied together, in one pass over each source.
+The partitions that the drive got in one epoch are copied together, in one pass over each source.
 
 A rebuilding drive starts empty, and its predecessor may have helped to choose a value. For every row, the new drive
 therefore takes the state with the highest ballot, chosen or not, from a read quorum of the other drives. Every accept
@@ -17,7 +17,7 @@ a value that the new drive helps to choose at a lower ballot. Any Qw drives incl
 ballot, so a floor at the ceilings of Qw drives makes the new drive refuse the lower ballot.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import islice
 
@@ -51,7 +51,7 @@ class SyncProgress:
     voted: dict[DriveId, int] = attrs.field(factory=dict)  # see `request_from`
     # By source. The default is all that it has.
     partitions: dict[DriveId, tuple[int, ...]] = attrs.field(factory=dict)
-    masks: Mapping[int, int] | None = None  # those of the layout in which `partitions` were named
+    mask: int | None = None  # that of the layout in which `partitions` were named
     floor: Ballot = BALLOT_ZERO  # the highest floor given to the drive
     pages: int = 0  # copied by this process
     page_bytes: int = _LEAST_PAGE_BYTES
@@ -95,7 +95,7 @@ async def sync(
     The sources are the other voting drives of the partitions and the position's previous drive. They advance together,
     so that a row that is the same on all of them is copied only once. In a handover, the old drive is the only source.
     """
-    start, _ = span_of(copier.set_id)
+    start, _ = span_of(copier.key_space)
     left = [source for source in sources if source.drive_id not in progress.synced]
     while left and pages > 0:
         pages -= 1
@@ -107,7 +107,7 @@ async def sync(
 
 async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: SyncProgress) -> bool:
     """Copies the next page of a source. Returns whether the whole page was copied."""
-    start, stop = span_of(copier.set_id)
+    start, stop = span_of(copier.key_space)
     cursor = progress.cursors.get(source.drive_id, start)
     is_first = cursor == start
     found = await _read_page(copier, drive, source, cursor, stop, progress, fences=is_first)
@@ -160,7 +160,7 @@ async def _read_page(
     if epoch < progress.since:
         # A source in an older epoch could still accept states that this page would not show.
         return None
-    if progress.masks not in (None, copier.registers.layout().masks):
+    if progress.mask not in (None, copier.registers.layout().mask):
         return None  # after a split, the same ids stand for fewer rows
     missing = await copier.missing_rows(drive, 0)
     if missing is None:
@@ -174,7 +174,7 @@ async def _read_page(
         max_bytes=size,
         epoch=epoch,
         fences=fences,
-        set_id=copier.set_id,
+        key_space=copier.key_space,
         partitions=progress.partitions.get(source.drive_id, ()),
     )
     page = await copier.ask(source, request)
@@ -230,13 +230,13 @@ async def _copy_row(
                     version=version,
                     state=EMPTY,
                     chosen=False,
-                    set_id=copier.set_id,
+                    key_space=copier.key_space,
                     is_corrupt=True,
                 )
                 is_lost = await copier.is_record_lost(row.row)
                 return is_lost and isinstance(await copier.ask(drive, corrupt), Done)
         else:
-            message = make_install(row, copier.set_id, version, epoch)
+            message = make_install(row, version, epoch)
             if message is None:
                 break  # the source's state cannot be decoded
             if await copier.install(drive, message):

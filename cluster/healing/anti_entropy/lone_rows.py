@@ -20,6 +20,7 @@ from cluster.register.anti_entropy import RowAt, Sync, SyncPage
 from cluster.register.keys import bucket_of, is_object, object_key
 from cluster.register.lone_states import LEAST_TO_OUTVOTE
 from cluster.register.messages import Query, Value
+from cluster.register.partitions import key_space_of
 
 
 class LostWriteFound(msgspec.Struct, frozen=True):
@@ -35,10 +36,16 @@ async def settle_lone_row(copier: Copier, own: Drive, lone: RowAt) -> None:
     """Writes a new tombstone if enough drives can have purged a row, or else copies it to them. Raises ClusterError."""
     row = lone.row
     registers = copier.registers
-    ref = healing_ref(lone.row, copier.set_id)
+    ref = healing_ref(lone.row)
     members = registers.members_for(ref)
     held = await copier.ask(
-        own, Query(row=row, epoch=members.epoch, bucket_epoch=ref.bucket_epoch, set_id=ref.set_id)
+        own,
+        Query(
+            row=row,
+            epoch=members.epoch,
+            bucket_epoch=ref.bucket_epoch,
+            key_space=key_space_of(ref.row),
+        ),
     )
     if not isinstance(held, Value) or held.register.state.is_tombstone:
         return
@@ -51,7 +58,7 @@ async def settle_lone_row(copier: Copier, own: Drive, lone: RowAt) -> None:
         limit=1,
         max_bytes=1,
         epoch=members.epoch,
-        set_id=ref.set_id,
+        key_space=key_space_of(ref.row),
     )
     pages = await copier.ask_each([(drive, request) for drive in others])
     can_have_purged = [

@@ -22,12 +22,12 @@ from cluster.engine.index.losses import LostRange
 from cluster.engine.rows.lost_rows import LostRows
 from cluster.healing.row_repair import Copier, make_install
 from cluster.healing.settings import HealingSettings
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.members import Members
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow
-from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import CHANGES, Done
+from cluster.register.partitions import key_space_of
 
 
 async def refill_page(
@@ -54,25 +54,27 @@ async def refill_page(
     epoch = registers.layout().epoch
     if holdings.layout is None or holdings.layout.epoch != epoch:
         raise UnavailableError("the layout is changing: try again")
-    by_set: dict[int, dict[PartitionId, Members]] = {}
-    for partition, place in holdings.held.items():
-        if (partition == SYSTEM) is (lost.start < AFTER_SYSTEM):
-            by_set.setdefault(place.set_id, {})[partition] = registers.members_of(partition)
+    key_space = key_space_of(lost.start)
+    copier = Copier(registers, key_space, settings)
+    partitions = {
+        place.partition: registers.members_of(place.partition)
+        for place in holdings.of_key_space(key_space)
+    }
     until = lost.stop
-    found = list[tuple[int, SyncRow]]()
+    found = list[SyncRow]()
     floor = BALLOT_ZERO
-    for set_id, partitions in by_set.items():
+    if partitions:
         request = Sync(
             start=lost.start,
             stop=until,
             limit=settings.rows,
             max_bytes=settings.page_bytes,
             epoch=epoch,
-            set_id=set_id,
-            is_survey=gives_up and set_id != SYSTEM,
+            key_space=key_space,
+            is_survey=gives_up and key_space is KeySpace.OBJECTS,
         )
         sources = {key: _other_voters(one, holdings.drive) for key, one in partitions.items()}
-        pages = await _read_pages(Copier(registers, set_id, settings), sources, lost, request)
+        pages = await _read_pages(copier, sources, lost, request)
         for partition, drives in sources.items():
             needed = partitions[partition].electorate.read.needed
             if gives_up:
@@ -81,14 +83,14 @@ async def refill_page(
             if len(ends) < needed:
                 raise QuorumError(needed, len(ends))
             until = min([until, *sorted(ends, reverse=True)[:needed]])
-        found += [(set_id, one) for page in pages.values() for one in page.rows]
+        found = [copy for page in pages.values() for copy in page.rows if copy.row < until]
         floor = max([floor, *(page.gc_floor for page in pages.values())])
-    found = [(set_id, one) for set_id, one in found if one.row < until]
-    sets = {one.row: set_id for set_id, one in found}
-    with_changes = {one.row for _, one in found if one.flags & CHANGES}
-    await drive.name(lost, until, sets, floor, with_changes=with_changes, gives_up=gives_up)
-    for set_id, one in found if gives_up else ():
-        await _take_copy(Copier(registers, set_id, settings), holdings.drive, one)
+    keys = list(dict.fromkeys(copy.row for copy in found))
+    with_changes = {copy.row for copy in found if copy.flags & CHANGES}
+    await drive.name(lost, until, keys, floor, with_changes=with_changes, gives_up=gives_up)
+    if gives_up:
+        for copy in found:
+            await _take_copy(copier, holdings.drive, copy)
 
 
 async def _take_copy(copier: Copier, target: DriveId, row: SyncRow) -> None:
@@ -96,11 +98,7 @@ async def _take_copy(copier: Copier, target: DriveId, row: SyncRow) -> None:
     drives = copier.registers.members_of(copier.locate(row.row)).drives
     drive = next((one for one in drives if one.drive_id == target), None)
     listed = drive and await copier.missing_rows(drive, 0)
-    if (
-        drive
-        and listed
-        and (message := make_install(row, copier.set_id, listed.version, copier.epoch))
-    ):
+    if drive and listed and (message := make_install(row, listed.version, copier.epoch)):
         await copier.install(drive, message)
 
 

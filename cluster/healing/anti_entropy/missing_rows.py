@@ -13,7 +13,7 @@ from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import span_of
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import KeySpace
 from cluster.register.anti_entropy import (
     DropHints,
     GetBallots,
@@ -70,7 +70,7 @@ async def deliver_hints(
     epoch = copier.epoch
     lacked = 0
     dropped = 0
-    start, _ = span_of(copier.set_id)
+    start, _ = span_of(copier.key_space)
     afters = [(peer, cursors.get(peer.drive_id, start)) for peer in peers]
     for peer, page in zip(peers, await list_hints(copier, drive.drive_id, afters), strict=True):
         if page is None:
@@ -91,7 +91,7 @@ async def list_hints(
 ) -> list[RowPage | None]:
     """Returns from each peer the next page of the rows that a drive has missed, or None if it does not respond."""
     partitions = copier.partitions_of(drive)
-    (_, stop) = span_of(copier.set_id)
+    (_, stop) = span_of(copier.key_space)
     members = copier.registers.members_of(partitions[0]).drives if partitions else ()
     position = next((at for at, one in enumerate(members) if one.drive_id == drive), None)
     if position is None:
@@ -104,8 +104,8 @@ async def list_hints(
             stop=stop,
             limit=copier.settings.rows,
             epoch=copier.epoch,
-            set_id=copier.set_id,
-            drive=b"" if copier.set_id == SYSTEM else drive,
+            key_space=copier.key_space,
+            drive=b"" if copier.key_space is KeySpace.SYSTEM else drive,
         )
         for _, after in afters
     }
@@ -122,7 +122,7 @@ async def find_missed_rows(
     the row's partition: it hears of no more deletions, so it may name a row that no drive needs. Raises
     UnavailableError if a drive does not respond.
     """
-    cursors = [(peer, span_of(copier.set_id)[0]) for peer in peers]
+    cursors = [(peer, span_of(copier.key_space)[0]) for peer in peers]
     while cursors:
         epoch = copier.epoch
         asked = cursors
@@ -171,7 +171,7 @@ async def held_by(
     """Returns the rows that the drive holds at the same or a higher ballot, or None if it does not respond."""
     if not rows:
         return []
-    held = await copier.ask(drive, GetBallots(rows=rows, epoch=epoch, set_id=copier.set_id))
+    held = await copier.ask(drive, GetBallots(rows=rows, epoch=epoch, key_space=copier.key_space))
     if not isinstance(held, HeldBallots) or len(held.ballots) != len(rows):
         return None
     answers = zip(rows, held.ballots, strict=True)

@@ -41,7 +41,7 @@ async def list_rows(
     copier: Copier, own: Drive, kind: RowKind, start: RowKey | None, *, before_ms: int = 0
 ) -> RowPage | None:
     """Returns the next page of rows of one kind, or None if the drive does not respond."""
-    first, stop = span_of(copier.set_id)
+    first, stop = span_of(copier.key_space)
     request = ListRows(
         kind=kind,
         start=first if start is None else start,
@@ -49,7 +49,7 @@ async def list_rows(
         before_ms=before_ms,
         limit=copier.settings.rows,
         epoch=copier.epoch,
-        set_id=copier.set_id,
+        key_space=copier.key_space,
     )
     page = await copier.ask(own, request)
     return page if isinstance(page, RowPage) else None
@@ -61,8 +61,8 @@ async def ask_ballots(
     """Asks each voting drive once for its ballots of these rows. As a side effect, it records those that it lacks."""
     questions = [
         (drive, request)
-        for drives, some in group_by_drives(copier.registers, copier.set_id, rows, only_voters=True)
-        for request in [GetBallots(rows=some, epoch=copier.epoch, set_id=copier.set_id)]
+        for drives, some in group_by_drives(copier.registers, rows, only_voters=True)
+        for request in [GetBallots(rows=some, epoch=copier.epoch, key_space=copier.key_space)]
         for drive in drives
         if is_asked(drive)
     ]

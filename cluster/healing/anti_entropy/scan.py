@@ -1,13 +1,13 @@
 """The anti-entropy scan, which compares the rows of a drive, page by page, with the other drives that hold them.
 
-One pass serves all partitions of a set. It handles three kinds of rows:
+One pass serves all partitions of a key space. It handles three kinds of rows:
 
 - Chosen rows. A drive that lacks one adds it to its list of missing rows (see missing_rows.py).
 - Old tombstones, which are purged from all drives once all of them hold them (see tombstones.py).
 - Parts of closed uploads, which are dropped (see closed_parts.py).
 
 The scan speeds up when it finds work (see schedule.py). A row can be missed without a hint only if a process died or
-was unreachable, so the scan also speeds up after each outage and while a drive of the set is out of service. It
+was unreachable, so the scan also speeds up after each outage and while another drive is out of service. It
 goes on where it was after a restart. Outside the scrub window, an idle drive is scanned only for those reasons.
 """
 
@@ -31,7 +31,7 @@ from cluster.healing.anti_entropy.schedule import ScanSchedule
 from cluster.healing.anti_entropy.tombstones import purge
 from cluster.healing.row_repair import Copier
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import KeySpace
 from cluster.register.anti_entropy import (
     RowKind,
 )
@@ -43,7 +43,7 @@ _PERIODS = {RowKind.CHOSEN: 1440, RowKind.TOMBSTONE: 10, RowKind.STRAY_PART: 10}
 
 
 class AntiEntropyScan:
-    """The scan of one set's rows on one drive."""
+    """The scan of one key space's rows on one drive."""
 
     def __init__(self, drive: DriveId, pause: float, count_outages: Callable[[], int]) -> None:
         """Creates the scan. `pause` is the number of seconds between two passes."""
@@ -99,12 +99,14 @@ class AntiEntropyScan:
         self._rest_if_idle(cursors, purge_after_ms, may_sleep=may_sleep)
         for kind, schedule in self._schedules.items():
             begun = trio.current_time()
-            name = f"{copier.set_id}/{kind.name.lower()}"
+            name = f"{copier.key_space.value}/{kind.name.lower()}"
             if begun < schedule.due:
                 continue
             start = await cursors.load(name)
             done = ScannedPage(next=start)
-            if copier.set_id != SYSTEM or kind is not RowKind.STRAY_PART:  # SYSTEM has no uploads
+            if (
+                copier.key_space is KeySpace.OBJECTS or kind is not RowKind.STRAY_PART
+            ):  # SYSTEM has no uploads
                 with suppress(ClusterError):  # no quorum now
                     done = await work(kind, start)
             cursors.note(name, done.next)

@@ -64,8 +64,8 @@ async def purge(
     ready = held_by_all(rows, answers) if layout.epoch == copier.epoch else []
     requests = [
         (drive, request)
-        for drives, some in group_by_drives(copier.registers, copier.set_id, ready)
-        for request in [Purge(rows=some, epoch=layout.epoch, set_id=copier.set_id)]
+        for drives, some in group_by_drives(copier.registers, ready)
+        for request in [Purge(rows=some, epoch=layout.epoch, key_space=copier.key_space)]
         for drive in drives
     ]
     if not all(isinstance(reply, Done) for reply in await copier.ask_each(requests)):

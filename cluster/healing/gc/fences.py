@@ -64,7 +64,7 @@ async def find_deleted_buckets(registers: RegisterClient, fenced: set[BucketId])
 
 async def _was_emptied(registers: RegisterClient, bucket: BucketId) -> bool:
     try:
-        return await is_bucket_empty(registers, bucket, list(registers.layout().by_set))
+        return await is_bucket_empty(registers, bucket)
     except StaleBucketError:  # the coordinator of the deletion has reached another drive
         return True
     except CorruptRowError:

@@ -25,27 +25,24 @@ _AT_ONCE = 32
 async def restore_referrers(registers: RegisterClient, bucket: Bucket) -> None:
     """Writes the referrer of every reference in a bucket again. Raises UnavailableError; it can then be repeated."""
     stop = parts_span(bucket.bucket_id)[0]  # the part rows follow the object rows
-    for set_id in dict.fromkeys(bucket.placement_sets):
-        cursor: RowKey | None = object_row(bucket.bucket_id, b"")
-        while cursor is not None:
-            span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH)
-            try:
-                rows, cursor = await Scanner(registers).scan(
-                    [set_id], span, _PAGE_ROWS, only_live=False
-                )
-            except StaleBucketError:  # the bucket has been deleted
-                return
-            keys = [
-                row.row
-                for row in rows
-                if (state := row.state) and (state.names_data or state.uploads or state.spilled)
-            ]
-            if await for_each(keys, _AT_ONCE, partial(_restore_key, registers, set_id)):
-                raise UnavailableError(f"the shared data of bucket {bucket.name} cannot be checked")
+    cursor: RowKey | None = object_row(bucket.bucket_id, b"")
+    while cursor is not None:
+        span = Span(start=cursor, stop=stop, bucket_epoch=ANY_EPOCH)
+        try:
+            rows, cursor = await Scanner(registers).scan(span, _PAGE_ROWS, only_live=False)
+        except StaleBucketError:  # the bucket has been deleted
+            return
+        keys = [
+            row.row
+            for row in rows
+            if (state := row.state) and (state.names_data or state.uploads or state.spilled)
+        ]
+        if await for_each(keys, _AT_ONCE, partial(_restore_key, registers)):
+            raise UnavailableError(f"the shared data of bucket {bucket.name} cannot be checked")
 
 
-async def _restore_key(registers: RegisterClient, set_id: int, row: RowKey) -> None:
-    ref = healing_ref(row, set_id)
+async def _restore_key(registers: RegisterClient, row: RowKey) -> None:
+    ref = healing_ref(row)
     # Open uploads are read first, so that the parts of one that is completed meanwhile are found in its version.
     parts = await read_open_parts(registers, ref, (await registers.read(ref)).state)
     # The search for an id that no body has reads all versions.

@@ -19,7 +19,7 @@ from cluster.base.supervision import run_for_each
 from cluster.healing.gc.fences import read_fences
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
-from cluster.layout.document import Layout
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.register_client import RegisterClient
 from cluster.objects.buckets.records import (
     begin_era,
@@ -52,12 +52,12 @@ async def retry_while_unavailable(step: Callable[[], Awaitable[_T]]) -> _T:
     raise UnavailableError(reason)
 
 
-async def catch_up_with_fences(registers: RegisterClient, layout: Layout) -> None:
+async def catch_up_with_fences(registers: RegisterClient) -> None:
     """Raises the epochs of buckets and the era to their fences, and removes the records of deleted buckets.
 
     Raises UnavailableError if a step makes no progress for 20 seconds, for example because a drive does not answer.
     """
-    epochs, dead = await retry_while_unavailable(partial(_collect_fences, registers, layout))
+    epochs, dead = await retry_while_unavailable(partial(_collect_fences, registers))
 
     async def raise_era() -> None:
         while pack_bucket_epoch(await read_era(registers), 0) < epochs.get(EVERY_BUCKET, 0):
@@ -82,19 +82,16 @@ async def catch_up_with_fences(registers: RegisterClient, layout: Layout) -> Non
     await run_for_each(steps, retry_while_unavailable, _AT_ONCE)
 
 
-async def _collect_fences(
-    registers: RegisterClient, layout: Layout
-) -> tuple[dict[BucketId, int], set[BucketId]]:
+async def _collect_fences(registers: RegisterClient) -> tuple[dict[BucketId, int], set[BucketId]]:
     """Returns each bucket's highest fence on any readable drive, and the buckets that any of them marks as dead."""
     epochs = dict[BucketId, int]()
     dead = set[BucketId]()
-    for set_id in layout.by_set:
-        cover = registers.directory.of_set(set_id)
-        drives = [cover.drives[index] for index in cover.voted]
-        for fences in await read_fences(Copier(registers, set_id, HealingSettings()), drives):
-            if fences is None:
-                raise UnavailableError("a drive does not answer")
-            for fence in fences:
-                epochs[fence.bucket] = max(epochs.get(fence.bucket, 0), fence.bucket_epoch)
-            dead.update(fence.bucket for fence in fences if fence.dead)
+    cover = registers.directory.of_key_space(KeySpace.OBJECTS)
+    drives = [cover.drives[index] for index in cover.voted]
+    for fences in await read_fences(Copier(registers, KeySpace.OBJECTS, HealingSettings()), drives):
+        if fences is None:
+            raise UnavailableError("a drive does not answer")
+        for fence in fences:
+            epochs[fence.bucket] = max(epochs.get(fence.bucket, 0), fence.bucket_epoch)
+        dead.update(fence.bucket for fence in fences if fence.dead)
     return epochs, dead

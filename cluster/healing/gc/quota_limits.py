@@ -140,7 +140,7 @@ def _find_limit(quotas: BucketQuotas, layout: Layout, bucket: BucketId) -> Garba
     quota = quotas.find(bucket)
     if quota is None:
         return None
-    return limit_for_drive(quota, layout.code_of(layout.used_sets[0]), len(layout.holders))
+    return limit_for_drive(quota, layout.code, len(layout.holders))
 
 
 async def _find_waiting(drives: Collection[HostedDrive]) -> list[LimitedCollector]:

@@ -115,10 +115,6 @@ class ReferenceCheckWorker:
         # Only its referrers keep a shared body, and `_release` looks for those.
         if all(check.dead or check.owner == check.shared for check in checks):
             return [BodyVerdict.COLLECT] * len(checks)
-        if checks[0].home not in self._layout().by_set:
-            return [BodyVerdict.LATER] * len(
-                checks
-            )  # checks come from other nodes, and may be invalid
         return await decide_bodies(self._registers, checks, self._settings.limits)
 
     # -- checks of shared bodies
@@ -131,7 +127,7 @@ class ReferenceCheckWorker:
         async def judge(of_one_key: Sequence[DueBody]) -> None:
             for one, verdict, again_ms in await self._judge(of_one_key):
                 if verdict is BodyVerdict.COLLECT:
-                    body = SharedBody(RowKey(one.check.shared), one.check.set_id)
+                    body = SharedBody(RowKey(one.check.shared), reserved=0)
                     garbage.setdefault(body, []).append(one)
                 else:
                     one.finish_shared(verdict, again_ms)
@@ -179,7 +175,7 @@ def _choose_delay_ms(
 
 def _by_owner(bodies: Sequence[DueBody]) -> list[list[DueBody]]:
     """Groups bodies by the key that they belong to."""
-    groups: dict[tuple[int, bytes], list[DueBody]] = {}
+    groups: dict[bytes, list[DueBody]] = {}
     for body in bodies:
-        groups.setdefault((body.check.home, body.check.owner), []).append(body)
+        groups.setdefault(body.check.owner, []).append(body)
     return list(groups.values())

@@ -15,7 +15,7 @@ from cluster.base.ids import NodeId
 from cluster.drives.drive import VOTING
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
-from cluster.layout.partitions import SYSTEM, DriveRef
+from cluster.layout.partitions import SYSTEM, DriveRef, KeySpace
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
 from cluster.register.messages import StaleEpoch
@@ -76,7 +76,7 @@ class ClusterGrowth:
 
     async def is_fresh(self, ref: DriveRef) -> bool:
         """Returns whether an unused drive responds and holds no rows. Old rows could resurrect deleted data."""
-        copier = Copier(self._registers, SYSTEM, self._settings)
+        copier = Copier(self._registers, KeySpace.SYSTEM, self._settings)
         reply = None
         for _ in range(_ADOPTION_TRIES):
             request = ListRows(

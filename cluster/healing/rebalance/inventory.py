@@ -59,11 +59,9 @@ class Inventory:
         if report is None:
             return used or 0
         overhead = report.versions * _VERSION_BYTES
-        if used is not None and used <= sum(report.set_bytes) + overhead:
+        if used is not None and used <= sum(report.sizes) + overhead:
             return used
-        sizes = zip(report.sets, report.set_bytes, strict=True)
-        known = ((key, size) for key, size in sizes if key in self.layout.by_set)
-        return overhead + sum(size // self.layout.code_of(key).k for key, size in known)
+        return overhead + sum(report.sizes) // self.layout.code.k
 
     def position_bytes(self, partition: Partition) -> int:
         """Returns about how much one position of a partition stores."""
@@ -83,7 +81,7 @@ class Inventory:
 
     def _weight(self, partition: Partition) -> float:
         size = self.set_bytes.get(partition.set_id, 0) + 1
-        return size / self.layout.code_of(partition.set_id).k / (1 << partition.bits)
+        return size / self.layout.code.k / (1 << partition.bits)
 
     @cached_property
     def set_bytes(self) -> Mapping[int, int]:
@@ -91,7 +89,7 @@ class Inventory:
         sizes = Counter[int]()
         shares = dict.fromkeys(self.layout.by_set, 0.0)
         for drive, report in self.reports.items():
-            sizes.update(dict(zip(report.sets, report.set_bytes, strict=True)))
+            sizes.update({0: sum(report.sizes)})
             for target in find_positions(self.layout, drive):
                 shares[target.set_id] += 1 / len(self.layout.by_set[target.set_id])
         return {key: round(sizes[key] / share) for key, share in shares.items() if share}
@@ -99,8 +97,7 @@ class Inventory:
     @property
     def user_bytes(self) -> int:
         """About how much the objects take on the drives, without their parity."""
-        codes = self.layout.code_of
-        return sum(self.position_bytes(one) * codes(one.set_id).k for one in self.layout.partitions)
+        return sum(self.position_bytes(one) * self.layout.code.k for one in self.layout.partitions)
 
     def entries(self) -> list[DriveEntry]:
         """Returns the drives that are not listed yet, and the listed ones whose size has changed.

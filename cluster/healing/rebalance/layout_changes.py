@@ -23,7 +23,7 @@ from cluster.healing.rebalance.inventory import ask_holdings
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM, DriveRef, Partition, Position
+from cluster.layout.partitions import SYSTEM, DriveRef, KeySpace, Partition, Position
 from cluster.layout.quorum import Quorum
 from cluster.metadata.register_client import RegisterClient
 from cluster.register.anti_entropy import HoldingsReport, ListMissing, MissingRows, ReadHoldings
@@ -137,7 +137,7 @@ class LayoutChanger:
         self._is_routable = is_routable
         self._own = own
         self._settings = settings
-        self._progress: dict[tuple[DriveId, int, int], SyncProgress] = {}  # drive, set, since
+        self._progress: dict[tuple[DriveId, KeySpace, int], SyncProgress] = {}
 
     @property
     def copied_pages(self) -> int:
@@ -160,9 +160,11 @@ class LayoutChanger:
 
     async def _rebuild_all(self, layout: Layout) -> None:
         """Copies some rows to each drive, and lets all positions that have enough take their next step in one epoch."""
-        groups: dict[tuple[DriveRef, int, int], list[Rebuild]] = {}
+        groups: dict[tuple[DriveRef, KeySpace, int], list[Rebuild]] = {}
         for one in rebuilds_of(layout, self._me):
-            groups.setdefault((one.drive, one.target.set_id, one.since), []).append(one)
+            groups.setdefault((one.drive, KeySpace.of(one.target.partition), one.since), []).append(
+                one
+            )
         ready: list[tuple[Rebuild, set[DriveId]]] = []
         for rebuilds in groups.values():
             with suppress(ClusterError):
@@ -187,9 +189,9 @@ class LayoutChanger:
     ) -> list[tuple[Rebuild, set[DriveId]]]:
         """Continues the sync of positions that one drive got together, and returns those that have enough sources."""
         drive = self._layout_drives.drive(rebuilds[0].drive)
-        set_id = rebuilds[0].target.set_id
+        key_space = KeySpace.of(rebuilds[0].target.partition)
         since = rebuilds[0].since
-        report = await Copier(self._registers, set_id, self._settings).ask(
+        report = await Copier(self._registers, key_space, self._settings).ask(
             drive, ReadHoldings(epoch=layout.epoch)
         )
         if not isinstance(report, HoldingsReport):
@@ -200,57 +202,62 @@ class LayoutChanger:
             one.target.partition == layout.system_set for one in rebuilds
         ):
             return []
-        copied = await self._resume_sync(layout, set_id, drive, rebuilds, since)
+        copied = await self._resume_sync(layout, key_space, drive, rebuilds, since)
         ready = []
         for one in rebuilds:
             synced = copied & {ref.drive for ref in one.sources}
             if one.target.partition == layout.system_set:
-                synced &= await self._resume_sync(layout, SYSTEM, drive, [one], since)
+                synced &= await self._resume_sync(layout, KeySpace.SYSTEM, drive, [one], since)
             if len(synced) >= one.needed:
                 ready.append((one, synced))
         return ready
 
     async def _resume_sync(
-        self, layout: Layout, set_id: int, drive: Drive, rebuilds: Sequence[Rebuild], since: int
+        self,
+        layout: Layout,
+        key_space: KeySpace,
+        drive: Drive,
+        rebuilds: Sequence[Rebuild],
+        since: int,
     ) -> set[DriveId]:
         """Like `_sync` for a drive of this node, which stores the progress, so that a restart does not undo it."""
-        key = (drive.drive_id, set_id, since)
+        key = (drive.drive_id, key_space, since)
         hosted = self._own().get(drive.drive_id)
         checkpoints = None if hosted is None else hosted.sync_checkpoints
         if checkpoints is None:
             raise UnavailableError("the drive is out of service")
         if key not in self._progress:
-            self._progress[key] = await self._load_progress(checkpoints, set_id, since)
+            self._progress[key] = await self._load_progress(checkpoints, key_space, since)
         progress = self._progress[key]
         sources = tuple(dict.fromkeys(ref for one in rebuilds for ref in one.sources))
-        for ref in sources if set_id != SYSTEM else ():
+        for ref in sources if key_space is KeySpace.OBJECTS else ():
             served = [one for one in rebuilds if ref in one.sources]
             partitions = [one.target.partition for one in served]
             progress.request_from(ref.drive, partitions, max(one.sources[ref] for one in served))
-        progress.masks = layout.masks
+        progress.mask = layout.mask
         pages = progress.pages
-        synced = await self._sync(set_id, drive, sources, since)
+        synced = await self._sync(key_space, drive, sources, since)
         if progress.pages > pages:
             saved = SyncCheckpoint(
                 since, dict(progress.cursors), tuple(sorted(synced)), dict(progress.voted)
             )
-            checkpoints.save(set_id, saved)
+            checkpoints.save(key_space, saved)
         return set(synced)
 
     async def _load_progress(
-        self, checkpoints: SyncCheckpoints, set_id: int, since: int
+        self, checkpoints: SyncCheckpoints, key_space: KeySpace, since: int
     ) -> SyncProgress:
         with suppress(DriveError), trio.move_on_after(self._settings.round_seconds):
-            saved = await checkpoints.load(set_id, since)
+            saved = await checkpoints.load(key_space, since)
             return SyncProgress(since, dict(saved.cursors), set(saved.synced), dict(saved.voted))
         raise UnavailableError("the drive's index cannot be read")
 
     async def _sync(
-        self, set_id: int, drive: Drive, sources: tuple[DriveRef, ...], since: int
+        self, key_space: KeySpace, drive: Drive, sources: tuple[DriveRef, ...], since: int
     ) -> set[DriveId]:
-        key = (drive.drive_id, set_id, since)
+        key = (drive.drive_id, key_space, since)
         progress = self._progress.setdefault(key, SyncProgress(since))
-        copier = Copier(self._registers, set_id, self._settings)
+        copier = Copier(self._registers, key_space, self._settings)
         source_drives = [
             self._layout_drives.drive(ref) for ref in sources if ref.drive != drive.drive_id
         ]
@@ -272,7 +279,7 @@ class LayoutChanger:
         synced: dict[DriveId, set[DriveId]] = {}
         for ref in layout.system_next:
             drive = self._layout_drives.drive(ref)
-            synced[ref.drive] = await self._sync(SYSTEM, drive, old, layout.system_since)
+            synced[ref.drive] = await self._sync(KeySpace.SYSTEM, drive, old, layout.system_since)
         return Evidence(
             epochs=await self._ask_epochs(layout, layout.all_drives()),
             synced=synced,
@@ -294,7 +301,7 @@ class LayoutChanger:
         self, layout: Layout, drives: Collection[DriveRef]
     ) -> Mapping[DriveId, int]:
         """Returns the layout epoch that each of these drives, if it responds, has stored durably."""
-        copier = Copier(self._registers, SYSTEM, self._settings)
+        copier = Copier(self._registers, KeySpace.SYSTEM, self._settings)
         epochs: dict[DriveId, int] = {}
 
         async def ask(ref: DriveRef) -> None:

@@ -40,17 +40,17 @@ class UnreadableBodyError(UnavailableError):
 
 
 def is_outdated(layout: Layout, part: Part) -> bool:
-    """Returns whether a part has shards, and another code than new bodies in its set get."""
+    """Returns whether a part has shards, and another code than new bodies get."""
     if part.shared is not None:
         return False
-    code = layout.code_of(part.set_id)
+    code = layout.code
     return (part.k, part.m) != (code.k, code.m)
 
 
-def has_all_drives(context: StoreContext, set_id: int, row: RowKey) -> bool:
+def has_all_drives(context: StoreContext, row: RowKey) -> bool:
     """Returns whether every drive that would get a shard of a new body of this row can take it."""
     try:
-        return not TargetChoice(context, context.partition_for(set_id, row)).first().avoid
+        return not TargetChoice(context, context.partition_for(row)).first().avoid
     except ClusterError:
         return False
 

@@ -34,6 +34,7 @@ from cluster.healing.repair.shards import RoundPacing
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Layout
+from cluster.layout.partitions import KeySpace
 from cluster.objects.context import StoreContext
 from cluster.register.holdings import DriveRole
 from cluster.register.keys import AFTER_SYSTEM, is_part, owner_row, part_upload
@@ -79,7 +80,7 @@ class _Scan:
 
 def find_responsible(layout: Layout, outdated: OutdatedRow) -> int:
     """Returns the position whose node recodes the bodies of a row."""
-    code = layout.code_of(outdated.holding.set_id)
+    code = layout.code
     return xxhash.xxh3_64_intdigest(owner_row(outdated.row), seed=1) % code.n
 
 
@@ -221,9 +222,8 @@ class Recoder:
         """Recodes the bodies of a row's chosen state. Raises ClusterError."""
         context = self._context
         row = outdated.row
-        set_id = outdated.holding.set_id
         await self._switch.wait_running()
-        if not self._may_work() or not has_all_drives(context, set_id, row):
+        if not self._may_work() or not has_all_drives(context, row):
             return
         if await self._drop_if_closed(scan, outdated):
             return
@@ -234,7 +234,7 @@ class Recoder:
             scan.own_bytes -= part.size
             scan.rows.note_recoded(part.size)
 
-        ref = healing_ref(row, set_id)
+        ref = healing_ref(row)
         throttle = self._switch.throttle(scan.drive.drive_id)
         recoder = BodyRecoder(context, ref, throttle, self._settings.limits.max_put_ms, on_recoded)
         is_current = False  # whether the chosen state is outdated too, and not only this drive's
@@ -245,7 +245,7 @@ class Recoder:
                 is_current = True
                 self._report(scan, row, str(error))
         if not is_current:
-            await self._copier(outdated).decide_row(scan.drive, row, outdated.ballot)
+            await self._copier().decide_row(scan.drive, row, outdated.ballot)
 
     def _report(self, scan: _Scan, row: RowKey, reason: str) -> None:
         if len(scan.stuck) < _REPORTED_KEPT:
@@ -259,7 +259,7 @@ class Recoder:
         if await self._drop_if_closed(scan, outdated):
             return
         context = self._context
-        copier = self._copier(outdated)
+        copier = self._copier()
         row = outdated.row
         await copier.decide_row(scan.drive, row, outdated.ballot)
         members = context.registers.members_of(copier.locate(row))
@@ -272,14 +272,14 @@ class Recoder:
         row = outdated.row
         if not is_part(row):
             return False
-        ref = healing_ref(owner_row(row), outdated.holding.set_id)
+        ref = healing_ref(owner_row(row))
         if (
             find_upload((await self._context.registers.read(ref)).state, part_upload(row))
             is not None
         ):
             return False
-        await drop_closed_parts(self._copier(outdated), scan.drive, row)
+        await drop_closed_parts(self._copier(), scan.drive, row)
         return True
 
-    def _copier(self, outdated: OutdatedRow) -> Copier:
-        return Copier(self._context.registers, outdated.holding.set_id, self._settings)
+    def _copier(self) -> Copier:
+        return Copier(self._context.registers, KeySpace.OBJECTS, self._settings)

@@ -27,7 +27,7 @@ from cluster.healing.repair.undecodable import Survey
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout
-from cluster.layout.partitions import DriveRef, Position, set_of
+from cluster.layout.partitions import DriveRef, KeySpace, Position
 from cluster.objects.context import StoreContext
 from cluster.register.anti_entropy import (
     FindLacking,
@@ -53,17 +53,17 @@ from cluster.topology.layout_drives import LayoutDrives
 
 _SALVAGED_KEPT = 100_000  # further lost bodies are examined again in each step
 _Cursors: TypeAlias = dict[
-    tuple[DriveId, int, DriveId], tuple[set[tuple[PositionRef, int]], DataId | None]
+    tuple[DriveId, DriveId], tuple[set[tuple[PositionRef, int]], DataId | None]
 ]
 
 
-def incomplete_positions(layout: Layout, drive: DriveId) -> dict[int, dict[PositionRef, Position]]:
-    """Returns, by set, the positions at which a drive votes alone but may still lack shards."""
-    found: dict[int, dict[PositionRef, Position]] = {}
+def incomplete_positions(layout: Layout, drive: DriveId) -> dict[PositionRef, Position]:
+    """Returns the positions at which a drive votes alone but may still lack shards."""
+    found: dict[PositionRef, Position] = {}
     for target in find_positions(layout, drive):
         position = position_at(layout, target)
         if position.voting and not (position.data_complete or position.handover):
-            found.setdefault(target.set_id, {})[target] = position
+            found[target] = position
     return found
 
 
@@ -88,7 +88,6 @@ def _make_header(shard: MissingShard, part: Part, target: PositionRef) -> ShardH
         m=part.m,
         block=part.block,
         codec=part.codec,
-        home=shard.home,
     )
 
 
@@ -125,19 +124,21 @@ class Completion:
         is_idle = True
         for drive in self._own().values():
             drive.exclude_unreferenced(unreferenced)
-            for set_id, positions in incomplete_positions(layout, drive.drive_id).items():
-                is_idle = False
-                copier = Copier(self._registers, set_id, self._settings)
-                with suppress(ClusterError, DriveError):  # the next step tries again
-                    for target in await self._find_complete(
-                        copier, layout, drive, positions, unreferenced
-                    ):
-                        steps[target] = partial(_complete, seen=positions[target])
+            positions = incomplete_positions(layout, drive.drive_id)
+            if not positions:
+                continue
+            is_idle = False
+            copier = Copier(self._registers, KeySpace.OBJECTS, self._settings)
+            with suppress(ClusterError, DriveError):  # the next step tries again
+                for target in await self._find_complete(
+                    copier, layout, drive, positions, unreferenced
+                ):
+                    steps[target] = partial(_complete, seen=positions[target])
         if is_idle:
             self._compared.clear()
             self._salvaged.clear()
         # After a split, the keys that were searched under a partition's id may have been only a part of it.
-        if steps and self._agreement.current.masks == layout.masks:
+        if steps and self._agreement.current.mask == layout.mask:
             with suppress(ClusterError):
                 await self._agreement.propose(
                     self._registers, partial(change_positions, steps=steps)
@@ -193,7 +194,7 @@ class Completion:
                     return {}
         for previous, some in by_previous.items():
             source = self._layout_drives.drive(previous)
-            key = drive.drive_id, copier.set_id, previous.drive
+            key = drive.drive_id, previous.drive
             wanted = {(target, position_at(layout, target).since) for target in some.values()}
             covered, after = self._compared.get(key, (set(), None))
             if not wanted <= covered:
@@ -225,11 +226,11 @@ class Completion:
         shard: MissingShard,
     ) -> bool:
         """Returns True if the drive has a shard or does not need it. Otherwise it queues the shard for repair."""
-        target = targets.get(partition_of(layout.masks, copier.set_id, shard.owner))
+        target = targets.get(partition_of(layout.mask, shard.owner))
         try:
             if target is None or await drive.stat_shard(shard.data_id, target.position) is not None:
                 return True
-            part = await find_queued_part(self._registers, shard, copier.set_id)
+            part = await find_queued_part(self._registers, shard)
         except StaleBucketError:  # background work gets this only for deleted buckets
             return True
         except (QuorumError, DriveError):
@@ -248,7 +249,7 @@ class Completion:
         if previous is None or not await copier.is_record_lost(shard.owner):
             return False
         source = self._layout_drives.drive(previous)
-        code = layout.code_of(target.set_id)
+        code = layout.code
         header = ShardHeader(
             data_id=shard.data_id,
             owner=shard.owner,
@@ -275,7 +276,10 @@ class Completion:
         after: DataId | None = NO_DATA_ID
         while left and after is not None:
             request = ListMissingShards(
-                after=after, limit=self._settings.rows, epoch=copier.epoch, set_id=copier.set_id
+                after=after,
+                limit=self._settings.rows,
+                epoch=copier.epoch,
+                key_space=copier.key_space,
             )
             page = await copier.ask(drive, request)
             if not isinstance(page, MissingShardPage):
@@ -302,7 +306,7 @@ class Completion:
         key = shard.data_id, drive.drive_id, position_at(layout, target).since
         if key in self._salvaged or not self._may_be_lost(shard.data_id):
             return key in self._salvaged
-        part = await find_queued_part(self._registers, shard, target.set_id)
+        part = await find_queued_part(self._registers, shard)
         if part is None or target.position >= part.k + part.m:
             return False
         written_off = find_written_off(layout, self._layout_drives.find_dropped())
@@ -332,4 +336,4 @@ class Completion:
         may_return = down - self._layout_drives.find_dropped()
         absent = [number for number, former_drive in former.items() if former_drive in may_return]
         survey = Survey(self._registers, layout, self._layout_drives, holders)
-        return await survey.is_lost(repair, set_of(partition), absent)
+        return await survey.is_lost(repair, absent)

@@ -69,7 +69,7 @@ class DamagedBody:
         )
         self._sources = [
             (one.successor, one.former) if isinstance(one, SucceedingDrive) else (one,)
-            for one in context.drives_for(part.set_id, owner)[: part.k + part.m]
+            for one in context.drives_for(owner)[: part.k + part.m]
         ]
         self._written_off = written_off
         self._silent: set[DriveId] = set()

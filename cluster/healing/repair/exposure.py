@@ -22,12 +22,12 @@ from cluster.register.records import Part
 async def find_lagging_drive(
     copier: Copier, gone: Collection[DriveId], ignored: range
 ) -> DriveId | None:
-    """Returns a remaining drive of the set that lacks a record for which another drive holds a hint, or None.
+    """Returns a remaining drive that lacks a record for which another drive holds a hint, or None.
 
     `gone` holds the drives that are stopping or out of service. Writes whose hybrid time in milliseconds is in
     `ignored` do not count. Raises UnavailableError if a drive does not respond.
     """
-    for drive in copier.registers.directory.of_set(copier.set_id).drives:
+    for drive in copier.registers.directory.of_key_space(copier.key_space).drives:
         peers = [peer for peer in copier.peers_of(drive.drive_id) if peer.state in ANSWERING]
         if drive.drive_id not in gone and await find_missed_rows(copier, drive, peers, ignored):
             return drive.drive_id
@@ -64,7 +64,7 @@ async def has_exposed_body(
     while after is not None and not exposed:
         remaining = [
             d
-            for d in copier.registers.directory.of_set(copier.set_id).drives
+            for d in copier.registers.directory.of_key_space(copier.key_space).drives
             if d.drive_id not in gone
         ]
         bodies, after, is_complete = await read_repair_queues(
@@ -81,7 +81,7 @@ async def has_exposed_body(
 async def _find_part(copier: Copier, body: LackingBody) -> Part | None:
     """Returns None if no readable record refers to the body. Raises UnavailableError."""
     try:
-        return await find_queued_part(copier.registers, body.repair, copier.set_id)
+        return await find_queued_part(copier.registers, body.repair)
     except (StaleBucketError, CorruptError):  # the bucket is deleted, or the part list is lost
         return None
 

@@ -31,6 +31,7 @@ from cluster.register.changes import Cause
 from cluster.register.keys import LAST_ORDER, is_part, owner_row, part_row
 from cluster.register.messages import Accept, Accepted, Done
 from cluster.register.mutations import AttributesAre, DeleteVersion, find_version
+from cluster.register.partitions import key_space_of
 from cluster.register.records import EMPTY, Part, Version, encode_state
 
 _DELETION = Cause("delete")  # subscribers see an ordinary deletion of the version
@@ -55,12 +56,12 @@ class GivingUp:
     def key_ref(self) -> RegisterRef:
         """The register of the key."""
         ref = self._store.context.key_ref(self._bucket, self._key)
-        return healing_ref(ref.row, ref.set_id)
+        return healing_ref(ref.row)
 
     def part_ref(self, upload: UploadId, number: int) -> RegisterRef:
         """Returns the register of a part of an open upload."""
         row = part_row(self._bucket.bucket_id, upload, number, self._key)
-        return healing_ref(row, self.key_ref.set_id)
+        return healing_ref(row)
 
     async def delete_version(self, version_id: bytes | None) -> None:
         """Deletes a version of which some data is lost. None is the null version."""
@@ -101,7 +102,7 @@ class GivingUp:
             bucket_epoch=ref.bucket_epoch,
             state=EMPTY,
             bodies={},
-            set_id=ref.set_id,
+            key_space=key_space_of(ref.row),
         )
         replies = await registers.ask_each([(drive, tombstone) for drive in members.drives])
         if not any(isinstance(one, Accepted) for one in replies):
@@ -114,7 +115,9 @@ class GivingUp:
         try:
             await registers.read(ref)
         except QuorumError:
-            pages = await Copier(registers, ref.set_id, HealingSettings()).survey(ref.row)
+            pages = await Copier(registers, key_space_of(ref.row), HealingSettings()).survey(
+                ref.row
+            )
         else:
             raise ConfigError("the metadata of this key can be read, so it cannot be given up")
         if pages is None:
@@ -150,7 +153,7 @@ class GivingUp:
 
     async def _is_lost(self, ref: RegisterRef, version: Version) -> bool:
         context = self._store.context
-        copier = Copier(context.registers, ref.set_id, HealingSettings())
+        copier = Copier(context.registers, key_space_of(ref.row), HealingSettings())
         if version.body is not None and await copier.is_body_lost(ref.row, version.body):
             return True
         parts = tuple(await StoredObject(context, ref, version, {}).parts())
@@ -176,6 +179,6 @@ class GivingUp:
         """Counts the shards that are known to be bad, so that the damaged part of a large object is read first."""
         context = self._store.context
         request = FindLacking(data=[part.data_id], epoch=context.layout().epoch)
-        drives = context.drives_for(part.set_id, owner)[: part.k + part.m]
+        drives = context.drives_for(owner)[: part.k + part.m]
         replies = await context.registers.ask_each([(drive, request) for drive in drives])
         return sum(isinstance(one, Lacking) and bool(one.data) for one in replies)

@@ -7,7 +7,6 @@ import msgspec
 from cluster.base.errors import QuorumError
 from cluster.base.ids import NO_DATA_ID, DataId, PartitionId, RowKey
 from cluster.drives.drive import ANSWERING
-from cluster.healing.references import owner_ref
 from cluster.healing.repair.shards import LackingBody, read_repair_queues
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref
@@ -47,7 +46,7 @@ class LostData(msgspec.Struct, frozen=True):
 async def find_lost_data(
     copier: Copier, drives_of: DrivesOf, limit: int, lost: list[LostData]
 ) -> None:
-    """Appends what needs the unreadable bodies in a set's repair queues to `lost`, until it has `limit` entries.
+    """Appends what needs the unreadable bodies in the repair queues to `lost`, until it has `limit` entries.
 
     If the call is cancelled, `lost` holds the results so far. Raises ClusterError.
     """
@@ -55,7 +54,7 @@ async def find_lost_data(
     registers = copier.registers
 
     async def check(body: LackingBody) -> None:
-        ref = owner_ref(body.repair, copier.set_id)
+        ref = healing_ref(body.repair.owner)
         users = await _find_users(registers, ref, lambda one: one.data_id == body.repair.data_id)
         if not users or len(lost) >= limit:
             return
@@ -63,16 +62,16 @@ async def find_lost_data(
         if (shards := body.count_intact(part)) >= part.k:
             return
         if is_shared(ref.row):
-            shared = SharedBody(ref.row, ref.set_id)
+            shared = SharedBody(ref.row, reserved=0)
             users = []
             for referrer in dict.fromkeys(await list_referrers(registers, shared, limit)):
-                key = healing_ref(referrer.owner, referrer.home)
+                key = healing_ref(referrer.owner)
                 users += await _find_users(registers, key, lambda one: one.shared == shared)
         lost.extend(LostData(row, body.partition, one, part, shards) for row, one, _ in users)
         del lost[limit:]
 
     while after is not None and len(lost) < limit:
-        drives = registers.directory.of_set(copier.set_id).drives
+        drives = registers.directory.of_key_space(copier.key_space).drives
         bodies, after, _ = await read_repair_queues(copier, drives_of, drives, after)
         few = [body for body in bodies if body.may_be_unreadable(registers.layout())]
         await for_each(few, copier.settings.at_once, check)
@@ -83,7 +82,9 @@ async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> No
     registers = copier.registers
     rows = dict[RowKey, None]()
     drives = [
-        one for one in registers.directory.of_set(copier.set_id).drives if one.state in ANSWERING
+        one
+        for one in registers.directory.of_key_space(copier.key_space).drives
+        if one.state in ANSWERING
     ]
 
     async def collect(at: int) -> None:
@@ -92,7 +93,7 @@ async def find_lost_rows(copier: Copier, limit: int, lost: list[LostData]) -> No
 
     async def check(row: RowKey) -> None:
         try:
-            state = (await registers.read(healing_ref(row, copier.set_id))).state
+            state = (await registers.read(healing_ref(row))).state
         except QuorumError:
             lost.append(LostData(row, copier.locate(row)))
         else:
@@ -115,7 +116,7 @@ async def _find_users(
         for version in state.versions:
             parts = version.parts
             if version.body is not None and version.body.count:
-                data = await registers.read_body(healing_ref(row, ref.set_id), version.body)
+                data = await registers.read_body(healing_ref(row), version.body)
                 parts = () if data is None else decode_parts(data)
             found.extend((row, version, part) for part in parts if is_wanted(part))
 
@@ -132,9 +133,7 @@ async def _find_users(
         cursor = start
         while cursor is not None:
             span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-            rows, cursor = await Scanner(registers).scan(
-                [ref.set_id], span, _ROWS_AT_A_TIME, only_live=False
-            )
+            rows, cursor = await Scanner(registers).scan(span, _ROWS_AT_A_TIME, only_live=False)
             for one in rows:
                 await search(one.row, one.state or KeyState())
     return found

@@ -123,17 +123,17 @@ class Rebuilder:
         return {key: at for drive in sorted(found) for key, at in found[drive].items()}
 
     async def rebuild(
-        self, owner: RowKey, home: int, part: Part, positions: Collection[int]
+        self, owner: RowKey, part: Part, positions: Collection[int]
     ) -> frozenset[int]:
         """Rebuilds a part's shards at `positions` from one read of k others. Returns the positions that succeeded.
 
-        `owner` is the row of the part's key, and `home` is its home set. Raises UnavailableError or CorruptError if
-        fewer than k intact shards can be read.
+        `owner` is the row of the part's key. Raises UnavailableError or CorruptError if fewer than k intact shards can
+        be read.
         """
         context = self._context
-        lost = _open_stages(context, owner, home, part, positions)
+        lost = _open_stages(context, owner, part, positions)
         shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
-        body = _Body(owner, lost, self._find_throttle(context.partition_for(part.set_id, owner)))
+        body = _Body(owner, lost, self._find_throttle(context.partition_for(owner)))
         runs = shape.chunks_for(0, part.size) if lost and part.size else ()
         pieces = [Piece(part, shape, run, 0, part.size) for run in runs]
         try:
@@ -208,7 +208,7 @@ class Rebuilder:
         shards = _find_local_shards(context, body.owner, piece, body.positions)
         if not shards:
             return None
-        drives = context.drives_for(part.set_id, body.owner)
+        drives = context.drives_for(body.owner)
         lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         size = direct_io_buffer_size([part.block] * len(piece.run))
         buffer = context.buffers.take_buffer(part.k * size)
@@ -266,7 +266,7 @@ def _list_local_sources(
     """Returns the files on this node from which the lost shards of a part may be copied or computed."""
     if part.size <= SMALL_WORK:
         return []
-    drives = dict(enumerate(context.drives_for(part.set_id, owner)[: part.k + part.m]))
+    drives = dict(enumerate(context.drives_for(owner)[: part.k + part.m]))
     sources = {
         at: one.former
         for at, one in drives.items()
@@ -289,7 +289,7 @@ def _find_local_shards(
     shards = dict[int, LocalShard]()
     now = trio.current_time()
     part = piece.part
-    drives = context.drives_for(part.set_id, owner)
+    drives = context.drives_for(owner)
     for position, drive in ((p, drives[p]) for p in piece.positions if p < len(drives)):
         is_wanted = len(shards) < part.k and position not in lost
         if is_wanted and not context.read_times.is_slow(drive.drive_id, now):
@@ -338,15 +338,15 @@ async def _compute(
 
 def _is_needed(layout: Layout, partition: PartitionId, part: Part, position: int) -> bool:
     """Returns False if the body has full redundancy without this position, and the position is already complete."""
-    has_parity = part.staged.bit_count() - part.k >= layout.code_of(part.set_id).m
+    has_parity = part.staged.bit_count() - part.k >= layout.code.m
     is_complete = layout.partition(partition).positions[position].data_complete
     return bool(part.staged >> position & 1) or not has_parity or not is_complete
 
 
 def _open_stages(
-    context: StoreContext, owner: RowKey, home: int, part: Part, positions: Collection[int]
+    context: StoreContext, owner: RowKey, part: Part, positions: Collection[int]
 ) -> list[_LostShard]:
-    partition = context.partition_for(part.set_id, owner)
+    partition = context.partition_for(owner)
     drives = context.drives_of(partition)
     lost = []
     for position in positions:
@@ -358,7 +358,6 @@ def _open_stages(
             m=part.m,
             block=part.block,
             codec=part.codec,
-            home=None if part.set_id == home else home,
         )
         # The last half of a drive's reserve is kept for its index, and for shards that are needed.
         is_out_of_space = drives[position].state is DriveState.OUT_OF_SPACE

@@ -29,7 +29,7 @@ from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.layout.document import Layout
-from cluster.layout.partitions import Code
+from cluster.layout.partitions import Code, KeySpace
 from cluster.metadata.members import DrivesOf
 from cluster.objects.context import StoreContext
 from cluster.register.anti_entropy import (
@@ -144,7 +144,7 @@ async def read_repair_queues(
     after: DataId,
     without: Collection[DriveId] = (),
 ) -> tuple[list[LackingBody], DataId | None, bool]:
-    """Reads a page of some drives' repair queues in a set, and asks the drives of these bodies which shards they lack.
+    """Reads a page of some drives' repair queues, and asks the drives of these bodies which shards they lack.
 
     The drives in `without` are not asked, and count as if they had no shards.
 
@@ -153,7 +153,7 @@ async def read_repair_queues(
             all drives in service were read.
     """
     request = ListMissingShards(
-        after=after, limit=copier.settings.rows, epoch=copier.epoch, set_id=copier.set_id
+        after=after, limit=copier.settings.rows, epoch=copier.epoch, key_space=copier.key_space
     )
     asked = [(drive, request) for drive in queues_of if drive.state in ANSWERING]
     pages = [page for page in await copier.ask_each(asked) if isinstance(page, MissingShardPage)]
@@ -276,32 +276,31 @@ class ShardRepair:
                 await wait_for_layout()
 
     async def repair_all(self) -> None:
-        """Processes the repair queues of this node's drives once, set by set."""
+        """Processes the repair queues of this node's drives once."""
         self._unseen = set(self.count.lost)
-        for set_id in self._layout().by_set:
-            try:
-                await self._repair_set(set_id)
-            except ClusterError:  # no quorum now: the next round tries again
-                self._unseen.clear()
+        try:
+            await self._repair_weakest_first()
+        except ClusterError:  # no quorum now: the next round tries again
+            self._unseen.clear()
         for data_id in self._unseen:
             self.count.lost.pop(data_id, None)
 
-    async def _repair_set(self, set_id: int) -> None:
-        """Scans a set's repair queues once for each number of intact shards that occurs, lowest first."""
+    async def _repair_weakest_first(self) -> None:
+        """Scans the repair queues once for each number of intact shards that occurs, lowest first."""
         good: float = 0
         while good < math.inf:
-            good = await self._scan_queues(set_id, good)
+            good = await self._scan_queues(good)
 
-    async def _scan_queues(self, set_id: int, most: float) -> float:
+    async def _scan_queues(self, most: float) -> float:
         """Repairs the bodies with at most `most` intact shards. Returns the next higher count, or infinity."""
-        copier = Copier(self._context.registers, set_id, self._settings)
+        copier = Copier(self._context.registers, KeySpace.OBJECTS, self._settings)
         after: DataId | None = NO_DATA_ID
         left = math.inf
         while after is not None:
             await self._switch.wait_running()
             is_first = after == NO_DATA_ID
             drives_of = self._context.drives_of
-            mine = self._own_drives(set_id)
+            mine = self._own_drives()
             bodies, after, _ = await read_repair_queues(copier, drives_of, mine, after)
             if not bodies:
                 continue
@@ -312,11 +311,11 @@ class ShardRepair:
             left = min([left, *(body.good for body in bodies if body.good > most)])
         return left
 
-    def _own_drives(self, set_id: int) -> list[Drive]:
-        """Returns this node's drives that hold a position in a set."""
+    def _own_drives(self) -> list[Drive]:
+        """Returns this node's drives that hold a position."""
         places = {
             position.drive: (partition.id, number)
-            for partition in self._layout().by_set.get(set_id, ())
+            for partition in self._layout().partitions
             for number, position in enumerate(partition.positions)
             if position.node == self._me
         }
@@ -344,19 +343,18 @@ class ShardRepair:
         self._lacking.update(body.repair.data_id for body in bodies[: max(capacity, 0)])
         parts: dict[DataId, Part] = {}
         gone: list[DataId] = []
-        by_owner: dict[tuple[RowKey, int], list[MissingShard]] = {}
+        by_owner: dict[RowKey, list[MissingShard]] = {}
         for body in mine:
-            home = copier.set_id if body.repair.home is None else body.repair.home
-            by_owner.setdefault((body.repair.owner, home), []).append(body.repair)
+            by_owner.setdefault(body.repair.owner, []).append(body.repair)
 
-        async def find(owner: tuple[RowKey, int]) -> None:
+        async def find(owner: RowKey) -> None:
             async with self._switch.throttle().repair_slot(0):
-                await self._find_parts(*owner, by_owner[owner], parts, gone)
+                await self._find_parts(owner, by_owner[owner], parts, gone)
 
         async def repair(body: LackingBody) -> None:
             part = parts[body.repair.data_id]
             async with self._bodies.hold(min(part.size, _LARGE_BYTES)):
-                await self._repair(body, part, copier.set_id)
+                await self._repair(body, part)
 
         await for_each(sorted(by_owner), self._settings.at_once, find)
         known = [body for body in mine if body.repair.data_id in parts]
@@ -406,13 +404,12 @@ class ShardRepair:
     async def _find_parts(
         self,
         owner: RowKey,
-        home: int,
         repairs: Sequence[MissingShard],
         parts: dict[DataId, Part],
         gone: list[DataId],
     ) -> None:
         """Looks up the queued bodies of one key. Adds referenced ones to `parts`, and garbage to `gone`."""
-        ref = healing_ref(owner, home)
+        ref = healing_ref(owner)
         registers = self._context.registers
         wanted = {repair.data_id for repair in repairs}
         try:
@@ -427,7 +424,7 @@ class ShardRepair:
         unnamed = sorted(wanted - found.keys())
         if not unnamed:
             return
-        checks = [first_check(data_id, owner, home) for data_id in unnamed]
+        checks = [first_check(data_id, owner) for data_id in unnamed]
         verdicts = await decide_bodies(registers, checks, self._settings.limits)
         for data_id, verdict in zip(unnamed, verdicts, strict=True):
             if verdict is BodyVerdict.COLLECT:
@@ -435,25 +432,24 @@ class ShardRepair:
             elif len(self._unnamed) < _UNNAMED_KEPT:
                 self._unnamed.add(data_id)
 
-    async def _repair(self, body: LackingBody, part: Part, set_id: int) -> None:
+    async def _repair(self, body: LackingBody, part: Part) -> None:
         repair = body.repair
         lost = self.count.lost
-        home = set_id if repair.home is None else repair.home
-        drives = self._context.drives_for(part.set_id, repair.owner)
+        drives = self._context.drives_for(repair.owner)
         positions = [at for at in body.lacking if at < min(part.k + part.m, len(drives))]
         if not positions:  # the drives of a wider code have no shard of this body
-            copier = Copier(self._context.registers, set_id, self._settings)
+            copier = Copier(self._context.registers, KeySpace.OBJECTS, self._settings)
             request = DropMissingShards(data=[part.data_id], epoch=copier.epoch)
             await copier.ask_each([(drive, request) for drive in drives[part.k + part.m :]])
             self.count.dropped += 1
             return
         try:
-            done = await self._rebuilder.rebuild(repair.owner, home, part, positions)
+            done = await self._rebuilder.rebuild(repair.owner, part, positions)
         except ClusterError as error:
             if repair.data_id not in lost and len(lost) < _LOST_KEPT:
                 # A throttled page can take longer than the grace period of a body that is deleted meanwhile.
                 needed: dict[DataId, Part] = {}
-                await self._find_parts(repair.owner, home, [repair], needed, [])
+                await self._find_parts(repair.owner, [repair], needed, [])
                 if needed:
                     lost[repair.data_id] = repair.owner
                     self._runtime.emit(BeyondRepair(repair.owner, str(error)))

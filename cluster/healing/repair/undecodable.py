@@ -21,7 +21,7 @@ from cluster.healing.references import find_queued_part
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
 from cluster.layout.document import Layout
-from cluster.layout.partitions import SYSTEM, DriveRef
+from cluster.layout.partitions import SYSTEM, DriveRef, KeySpace
 from cluster.layout.votes import voters_of
 from cluster.metadata.register_client import RegisterClient
 from cluster.objects.buckets.records import bucket_name, decode_bucket
@@ -68,24 +68,22 @@ class Survey:
     async def bucket_names(self) -> dict[BucketId, str]:
         """Returns the names of all buckets by id."""
         names = {}
-        start: RowKey | None = span_of(SYSTEM)[0]
+        start: RowKey | None = span_of(KeySpace.SYSTEM)[0]
         while start is not None:
-            rows, start = await self._read_page(SYSTEM, start)
+            rows, start = await self._read_page(KeySpace.SYSTEM, start)
             for row in rows:
                 name = bucket_name(row.row)
                 live = decode_state(row.encoded).live
                 body = live.body if name and live is not None else None
-                if body is not None and (data := await self._read_body(SYSTEM, row, body)):
+                if body is not None and (data := await self._read_body(row, body)):
                     names[decode_bucket(data).bucket_id] = name
         return names
 
-    async def check_page(
-        self, set_id: int, start: RowKey
-    ) -> tuple[list[Undecodable], RowKey | None]:
-        """Checks the next page of a set's registers. Returns the findings, and the next cursor or None at the end."""
-        rows, following = await self._read_page(set_id, start)
+    async def check_page(self, start: RowKey) -> tuple[list[Undecodable], RowKey | None]:
+        """Checks the next page of objects. Returns the findings, and the next cursor or None at the end."""
+        rows, following = await self._read_page(KeySpace.OBJECTS, start)
         versions = [
-            (owner_row(row.row), version, await self._parts_of(set_id, row, version))
+            (owner_row(row.row), version, await self._parts_of(row, version))
             for row in rows
             if not is_part(row.row) and not is_shared(row.row)
             for version in decode_state(row.encoded).versions
@@ -104,12 +102,12 @@ class Survey:
                 found.append(Undecodable(owner, version.version_id, left, needed))
         return found, following
 
-    async def is_lost(self, repair: MissingShard, set_id: int, absent: Collection[int]) -> bool:
+    async def is_lost(self, repair: MissingShard, absent: Collection[int]) -> bool:
         """Returns whether a body is referenced but has too few shards. Unlike the other methods, this needs a quorum.
 
         The positions in `absent`, whose drives cannot be reached now, are assumed to have their shards.
         """
-        part = await find_queued_part(self._registers, repair, set_id)
+        part = await find_queued_part(self._registers, repair)
         return (
             part is not None
             and (await self._count_shards([(repair.owner, part)], absent))[part.data_id] < part.k
@@ -123,7 +121,7 @@ class Survey:
         size = self._settings.rows
         by_partition: dict[PartitionId, set[DataId]] = {}
         for owner, part in parts:
-            key = partition_of(self._layout.masks, part.set_id, owner)
+            key = partition_of(self._layout.mask, owner)
             by_partition.setdefault(key, set()).add(part.data_id)
         for key, data in by_partition.items():
             partition = self._layout.partition(key)
@@ -142,7 +140,7 @@ class Survey:
 
     async def _count_files(self, owner: RowKey, part: Part) -> int:
         """Counts the shard files of a part on faulty drives, at the positions that have no survivor."""
-        partition = self._layout.partition(partition_of(self._layout.masks, part.set_id, owner))
+        partition = self._layout.partition(partition_of(self._layout.mask, owner))
         stripes = -(-part.size // (part.k * part.block))
         count = 0
         for number, position in enumerate(partition.positions[: part.k + part.m]):
@@ -169,7 +167,9 @@ class Survey:
         self, holders: Sequence[tuple[int, Drive]], data: Sequence[DataId]
     ) -> set[tuple[int, DataId]]:
         request = FindLacking(data=data, epoch=self._layout.epoch, is_survey=True)
-        replies = await self._copier(SYSTEM).ask_each([(drive, request) for _, drive in holders])
+        replies = await self._copier(KeySpace.SYSTEM).ask_each(
+            [(drive, request) for _, drive in holders]
+        )
         held = set[tuple[int, DataId]]()
         for (position, drive), reply in zip(holders, replies, strict=True):
             if not isinstance(reply, Lacking):
@@ -178,12 +178,14 @@ class Survey:
         return held
 
     async def _read_page(
-        self, set_id: int, start: RowKey, stop: RowKey | None = None
+        self, key_space: KeySpace, start: RowKey, stop: RowKey | None = None
     ) -> tuple[list[SyncRow], RowKey | None]:
         """Returns the newest copy of each row in the next page, and the next cursor."""
         held: dict[DriveRef, list[int]] = {}
         for partition in (
-            [SYSTEM] if set_id == SYSTEM else [one.id for one in self._layout.by_set[set_id]]
+            [SYSTEM]
+            if key_space is KeySpace.SYSTEM
+            else [one.id for one in self._layout.partitions]
         ):
             for ref in voters_of(self._layout, partition).refs:
                 if ref.drive in self._survivors:
@@ -191,15 +193,15 @@ class Survey:
         drives = [self._drives.drive(ref) for ref in held]
         request = Sync(
             start=start,
-            stop=stop or span_of(set_id)[1],
+            stop=stop or span_of(key_space)[1],
             limit=self._settings.rows,
             max_bytes=self._settings.page_bytes,
             epoch=self._layout.epoch,
             is_survey=True,
-            set_id=set_id,
+            key_space=key_space,
         )
         requests = (replace(request, partitions=tuple(some)) for some in held.values())
-        replies = await self._copier(set_id).ask_each(list(zip(drives, requests, strict=True)))
+        replies = await self._copier(key_space).ask_each(list(zip(drives, requests, strict=True)))
         pages = []
         for drive, reply in zip(drives, replies, strict=True):
             if not isinstance(reply, SyncPage):
@@ -211,33 +213,33 @@ class Survey:
         return list({row.row: row for row in copies if row.ballot is not None}.values()), end
 
     async def _parts_of(
-        self, set_id: int, row: SyncRow, version: Version
+        self, row: SyncRow, version: Version
     ) -> Sequence[tuple[RowKey, Part]] | None:
         """Returns the parts with a version's shards and their owners, or None if a part list or shared body is lost."""
         parts = version.parts
         if version.body is not None and version.body.count:
-            data = await self._read_body(set_id, row, version.body)
+            data = await self._read_body(row, version.body)
             if data is None:
                 return None
             parts = decode_parts(data)
         found = [(row.row, part) for part in parts if part.shared is None]
         for body in {part.shared for part in parts if part.shared is not None}:
-            rows, _ = await self._read_page(body.set_id, body.row, RowKey(body.row + b"\0"))
+            rows, _ = await self._read_page(KeySpace.OBJECTS, body.row, RowKey(body.row + b"\0"))
             stored = decode_state(rows[0].encoded).live if rows else None
             if stored is None:
                 return None
             found += [(body.row, part) for part in stored.parts]
         return found
 
-    async def _read_body(self, set_id: int, row: SyncRow, body: BodyRef) -> bytes | None:
+    async def _read_body(self, row: SyncRow, body: BodyRef) -> bytes | None:
         try:
-            ref = healing_ref(row.row, set_id)
+            ref = healing_ref(row.row)
             return row.bodies.get(body.id) or await self._registers.read_body(ref, body)
         except CorruptError:
             return None
 
-    def _copier(self, set_id: int) -> Copier:
-        return Copier(self._registers, set_id, self._settings)
+    def _copier(self, key_space: KeySpace) -> Copier:
+        return Copier(self._registers, key_space, self._settings)
 
 
 def _silent(drive: Drive) -> UnavailableError:

@@ -152,9 +152,7 @@ class GatewayCore(Coordinator):
             settings = attrs.evolve(usual, ping_timeout_seconds=_OWN_PING_TIMEOUT_SECONDS)
         return super()._make_peer(node, settings)
 
-    def _make_drive(
-        self, node: RemoteNode, drive_id: DriveId, *, set_id: int, position: int
-    ) -> RemoteDrive:
+    def _make_drive(self, node: RemoteNode, drive_id: DriveId, *, position: int) -> RemoteDrive:
         if node.peer != self.me:
-            return super()._make_drive(node, drive_id, set_id=set_id, position=position)
-        return OwnNodeDrive(node, drive_id, self._files, set_id=set_id, position=position)
+            return super()._make_drive(node, drive_id, position=position)
+        return OwnNodeDrive(node, drive_id, self._files, position=position)

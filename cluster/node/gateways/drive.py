@@ -22,10 +22,9 @@ class OwnNodeDrive(RemoteDrive):
         drive_id: DriveId,
         files: ShardFiles | None,
         *,
-        set_id: int = 0,
         position: int = 0,
     ) -> None:
-        super().__init__(node, drive_id, set_id=set_id, position=position)
+        super().__init__(node, drive_id, position=position)
         self._files = files
 
     @property

@@ -14,7 +14,6 @@ until the mark is removed.
 import contextlib
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from typing import TypeVar
 
 import attrs
@@ -34,13 +33,14 @@ from cluster.base.errors import (
     StaleBucketError,
     UnavailableError,
 )
-from cluster.base.ids import BucketId, PartitionId
+from cluster.base.ids import BucketId
 from cluster.base.runtime import Runtime
-from cluster.base.supervision import run_for_each, run_together
+from cluster.base.supervision import run_for_each
 from cluster.layout.document import Layout
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.objects.buckets.deletion import Deletions
-from cluster.objects.buckets.fence import fence_set
+from cluster.objects.buckets.fence import fence_cover
 from cluster.objects.buckets.records import (
     BucketRecord,
     read_bucket,
@@ -127,19 +127,12 @@ class Buckets:
         quota: Quota | None = None,
         creator: str = "",
     ) -> Bucket:
-        """Creates a bucket. Raises ExistsError or UnavailableError.
-
-        The bucket's placement sets are the used erasure sets that have space for records, or all of them if none has.
-        """
-        sets = self._layout().used_sets
-        with_space = tuple(
-            s for s in sets if self._registers.members_of(PartitionId(s)).takes_records
-        )
+        """Creates a bucket. Raises ExistsError or UnavailableError."""
         record = BucketRecord(
             BucketId(self._runtime.rng.randbytes(16)),
             1,
             False,
-            with_space or sets,
+            (0,),
             self._runtime.wall_ms(),
             owner,
             attributes,
@@ -272,7 +265,7 @@ class Buckets:
         """Changes the versioning mode of a bucket.
 
         Uploads that have already looked the bucket up must follow the new mode too. So this change also begins a new
-        epoch, and fences the sets again after the record is written. A request that is refused at the old epoch
+        epoch, and fences the drives again after the record is written. A request that is refused at the old epoch
         therefore finds the new mode, and a crash between the two steps leaves no fence that blocks requests
         permanently. The fence is raised even if the mode is already the requested one, because an earlier call may have
         failed before raising it.
@@ -353,23 +346,19 @@ class Buckets:
         raise UnavailableError(f"bucket {name} is being changed")
 
     async def _fence(self, name: str, record: BucketRecord) -> None:
-        """Fences all placement sets of a bucket at the epoch of its record. Raises QuorumError."""
+        """Fences a bucket in all partitions at the epoch of its record. Raises QuorumError."""
         registers = self._registers
         fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
-
-        async def fence_one(set_id: int) -> None:
-            while True:
-                cover = registers.directory.of_set(set_id)
-                try:
-                    await fence_set(cover, fence, registers.timer)
-                    break
-                except QuorumError:
-                    # This fetches a newer layout, if there is one.
-                    await registers.read(record_ref(registers, name))
-                    if registers.layout().epoch == cover.epoch:
-                        raise
-
-        await run_together(*(partial(fence_one, set_id) for set_id in record.placement_sets))
+        while True:
+            cover = registers.directory.of_key_space(KeySpace.OBJECTS)
+            try:
+                await fence_cover(cover, fence, registers.timer)
+                break
+            except QuorumError:
+                # This fetches a newer layout, if there is one.
+                await registers.read(record_ref(registers, name))
+                if registers.layout().epoch == cover.epoch:
+                    raise
 
     async def delete(self, bucket: Bucket) -> None:
         """Deletes an empty bucket.
@@ -419,7 +408,6 @@ def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
         name=name,
         bucket_id=record.bucket_id,
         epoch=any_revision(pack_bucket_epoch(era, record.epoch)),
-        placement_sets=record.placement_sets,
         created_ms=record.created_ms,
         owner=record.owner,
         attributes=record.attributes,

@@ -6,8 +6,6 @@ can determine the outcome.
 """
 
 import contextlib
-from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 
 import attrs
 import msgspec
@@ -23,12 +21,11 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from cluster.base.ids import BucketId, OpId, RowKey
-from cluster.base.supervision import run_together
 from cluster.feed.outboxes import flush_bucket
-from cluster.metadata.cover import Cover
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.register_client import RegisterClient
 from cluster.metadata.scan import Scanner, Span
-from cluster.objects.buckets.fence import fence_set
+from cluster.objects.buckets.fence import fence_cover
 from cluster.objects.buckets.records import BucketRecord, record_ref, write_bucket
 from cluster.register.eras import ANY_EPOCH, next_bucket_epoch
 from cluster.register.keys import end_of, object_row
@@ -113,25 +110,15 @@ class Deletions:
     async def _fence_and_scan(self, record: BucketRecord) -> bool:
         registers = self._registers
         fence = Fence(bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch))
-        fenced: dict[int, Cover] = {}
-
-        async def fence_one(set_id: int) -> None:
-            fenced[set_id] = await fence_set(
-                registers.directory.of_set(set_id), fence, registers.timer
-            )
-
-        await _in_all_sets(record, fence_one)
+        cover = registers.directory.of_key_space(KeySpace.OBJECTS)
+        fenced = await fence_cover(cover, fence, registers.timer)
         # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
-        return await is_bucket_empty(
-            registers.with_covers(fenced), record.bucket_id, record.placement_sets
-        )
+        return await is_bucket_empty(registers.with_cover(fenced), record.bucket_id)
 
     async def _flush_changes(self, record: BucketRecord) -> None:
         """Queues the changes that the bucket's tombstones still hold, because they are about to be dropped (I23)."""
         if record.subscriptions is not None:
-            await _in_all_sets(
-                record, lambda set_id: flush_bucket(self._registers, set_id, record.bucket_id)
-            )
+            await flush_bucket(self._registers, record.bucket_id)
 
     async def _remove(self, name: str, record: BucketRecord, version_ballot: Ballot) -> None:
         registers = self._registers
@@ -145,12 +132,9 @@ class Deletions:
         dead = Fence(
             bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch), dead=True
         )
-
-        async def mark_dead(set_id: int) -> None:
-            with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
-                await fence_set(registers.directory.of_set(set_id), dead, registers.timer)
-
-        await _in_all_sets(record, mark_dead)
+        with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
+            cover = registers.directory.of_key_space(KeySpace.OBJECTS)
+            await fence_cover(cover, dead, registers.timer)
 
     async def _read_result(self, name: str, version_ballot: Ballot) -> bool | None:
         """Reads the outcome of a deletion from the register's op ring.
@@ -163,16 +147,12 @@ class Deletions:
         return False if any(applied.ballot == version_ballot for applied in ring) else None
 
 
-async def _in_all_sets(record: BucketRecord, work: Callable[[int], Awaitable[None]]) -> None:
-    await run_together(*(partial(work, set_id) for set_id in record.placement_sets))
-
-
 def _removal_of(version_ballot: Ballot) -> OpId:
     """Returns the id, equal on all nodes, of the operation that removes the record written at `version_ballot`."""
     return OpId(version_ballot.pack())
 
 
-async def is_bucket_empty(registers: RegisterClient, bucket: BucketId, sets: Sequence[int]) -> bool:
+async def is_bucket_empty(registers: RegisterClient, bucket: BucketId) -> bool:
     """Returns whether a quorum of each partition shows no version or delete marker in a bucket.
 
     Raises:
@@ -184,7 +164,7 @@ async def is_bucket_empty(registers: RegisterClient, bucket: BucketId, sets: Seq
     cursor: RowKey | None = low
     while cursor is not None:
         span = Span(start=cursor, stop=end_of(low), bucket_epoch=ANY_EPOCH)
-        found, cursor = await Scanner(registers).scan(sets, span, 100, only_live=False)
+        found, cursor = await Scanner(registers).scan(span, 100, only_live=False)
         if any(decode_outline(item.encoded) for item in found):
             return False
     return True

@@ -1,4 +1,4 @@
-"""Raises a bucket's fence on the drives of a set, so that they refuse writes from older epochs of the bucket."""
+"""Raises a bucket's fence on the drives, so that they refuse writes from older epochs of the bucket."""
 
 import trio
 from msgspec.structs import replace
@@ -13,7 +13,7 @@ _RETRY_SECONDS = 0.05
 _STRAGGLER_SECONDS = 0.1  # extra wait for drives beyond the quorum; only fenced drives may be read
 
 
-async def fence_set(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
+async def fence_cover(cover: Cover, fence: Fence, timer: RoundTimer) -> Cover:
     """Fences enough drives of every partition that no write from an older epoch can be chosen. Raises QuorumError.
 
     Returns `cover` with reads restricted to the fenced drives. The other drives may still accept such a write, so

@@ -8,7 +8,6 @@ import msgspec
 from cluster.base.clock import Ballot
 from cluster.base.errors import NotFoundError, PreconditionError
 from cluster.base.ids import BucketId, RowKey
-from cluster.layout.partitions import SYSTEM
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.model import Quota, Sharing, Versioning
@@ -27,14 +26,14 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     bucket_id: BucketId
     epoch: int
     deleting: bool
-    placement_sets: tuple[int, ...]
+    reserved: tuple[int, ...]  # always (0,)
     created_ms: int
     owner: str
     attributes: bytes
     versioning: Versioning = Versioning.UNVERSIONED
     quota: Quota | None = None
     creator: str = ""
-    changing: bool = False  # a change is fencing the sets at `epoch`, so the record must not be used from a cache
+    changing: bool = False  # a change is fencing the drives at `epoch`, so the record must not be used from a cache
     sharing: Sharing | None = None
     subscriptions: tuple[Subscription, ...] | None = None  # None if it has never had any
 
@@ -104,7 +103,7 @@ async def recorded_names(
     cursor: RowKey | None = RowKey(max(first, last + b"\0"))
     while cursor is not None and len(names) < limit:
         span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
-        found, cursor = await Scanner(registers).scan([SYSTEM], span, min(limit - len(names), 1000))
+        found, cursor = await Scanner(registers).scan(span, min(limit - len(names), 1000))
         names += [
             (item.row[len(low) :].decode(), decode_outline(item.encoded)[0].version_ballot)
             for item in found

@@ -30,7 +30,7 @@ class Sharing(msgspec.Struct, frozen=True, array_like=True):
     """Where a bucket keeps shared bodies (ADR 50). A bucket that has it keeps it, because references may remain."""
 
     space: bytes  # random, and common to the buckets of one account
-    index_sets: tuple[int, ...]  # the sets over which the index of the space is spread; immutable
+    reserved: tuple[int, ...]  # always (0,)
     is_on: bool = True  # new data is deduplicated
 
 
@@ -40,7 +40,6 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     bucket_id: BucketId
     epoch: int
-    placement_sets: tuple[int, ...]  # placement sets, which hold the keys' registers; immutable
     created_ms: int
     owner: str
     attributes: bytes  # opaque to the cluster: S3's bucket settings

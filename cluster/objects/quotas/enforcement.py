@@ -17,7 +17,6 @@ import trio
 
 from cluster.base.errors import OverloadedError, QuotaExceededError, UnavailableError
 from cluster.base.ids import BucketId, RowKey, UploadId
-from cluster.layout.partitions import SYSTEM
 from cluster.metadata.document import Document
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.metadata.scan import Scanner, Span
@@ -316,7 +315,7 @@ class Quotas:
         cursor: RowKey | None = first
         while cursor is not None:
             span = Span(start=cursor, stop=end_of(first), bucket_epoch=0)
-            rows, cursor = await Scanner(self._registers).scan([SYSTEM], span, _LEDGERS_AT_A_TIME)
+            rows, cursor = await Scanner(self._registers).scan(span, _LEDGERS_AT_A_TIME)
             for found in rows:
                 owner = found.row.removeprefix(first).decode()
                 ledgers[owner] = await self.read(owner)
@@ -392,15 +391,16 @@ class Quotas:
         Other requests rely on the result, so it includes the buckets that were created after this request began. The
         request's own bucket counts even if the ledger does not list it yet.
         """
-        placements = {bucket.bucket_id: bucket.placement_sets}
+        buckets = [bucket.bucket_id]
         if kind != "bucket":
             ledger = await self.find_ledger(bucket.owner)
-            placements |= ledger.placements(bucket.creator if kind == "user" else None)
+            listed = ledger.list_buckets(bucket.creator if kind == "user" else None)
+            buckets += [other for other in listed if other != bucket.bucket_id]
         included = tally.written
         ended_before = tally.ended
-        counts = await read_usage(self._registers, placements)
+        counts = await read_usage(self._registers, buckets)
         # An upload is withdrawn before it is committed, so in this order it cannot count twice.
-        tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, placements)
+        tally.arriving_bytes = await self._unfinished.read_others(bucket.owner, buckets)
         tally.stored = stored_usage(add_counts(counts))
         tally.written -= included
         tally.doubtful = tally.begun - ended_before

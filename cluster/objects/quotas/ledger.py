@@ -26,7 +26,7 @@ class LedgerEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The facts about a bucket that are needed to read its usage. They never change."""
 
     creator: str  # the user who created the bucket, or "" for the account itself
-    placement_sets: tuple[int, ...]
+    reserved: tuple[int, ...]  # always (0,)
 
 
 class Ledger(msgspec.Struct, frozen=True, array_like=True):
@@ -36,13 +36,13 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
     buckets: dict[BucketId, LedgerEntry] = {}
     users: dict[str, Quota] = {}  # each applies to the buckets that the user has created
 
-    def placements(self, creator: str | None = None) -> dict[BucketId, tuple[int, ...]]:
-        """Returns the placement sets of all buckets, or of those that `creator` has created."""
-        return {
-            bucket: entry.placement_sets
+    def list_buckets(self, creator: str | None = None) -> list[BucketId]:
+        """Returns all buckets, or those that `creator` has created."""
+        return [
+            bucket
             for bucket, entry in self.buckets.items()
             if creator is None or creator == entry.creator
-        }
+        ]
 
     def find_byte_limits(self, bucket: Bucket) -> dict[QuotaHolder, int]:
         """Returns the quotas in bytes that apply to a bucket, the widest holder first."""
@@ -70,7 +70,7 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True):
 
     def with_buckets(self, buckets: Iterable[Bucket]) -> "Ledger":
         """Returns the ledger with entries for these buckets."""
-        added = {one.bucket_id: LedgerEntry(one.creator, one.placement_sets) for one in buckets}
+        added = {one.bucket_id: LedgerEntry(one.creator, reserved=(0,)) for one in buckets}
         return msgspec.structs.replace(self, buckets=self.buckets | added)
 
     def without(self, buckets: Iterable[Bucket]) -> "Ledger":

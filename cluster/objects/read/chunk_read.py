@@ -133,7 +133,7 @@ class ChunkRead:
         part = piece.part
         self._context = context
         self._piece = piece
-        partition = context.partition_for(part.set_id, owner)
+        partition = context.partition_for(owner)
         self._drives = context.drives_of(partition)[: part.k + part.m]
         if len(self._drives) < part.k:  # the record was read before the body was recoded
             raise UnavailableError("the object has a former erasure code, whose shards are gone")

@@ -461,7 +461,7 @@ class PartsReader:
 
     def _drives_of(self, part: Part) -> Sequence[Drive]:
         row = self._shared.get(part.data_id, self._ref).row
-        return self._context.drives_for(part.set_id, row)[: part.k + part.m]
+        return self._context.drives_for(row)[: part.k + part.m]
 
     def _add_run(self, piece: Piece, rest: Piece | None) -> "_Run":
         """Takes the result of splitting the next piece, for whose first half memory has been reserved."""

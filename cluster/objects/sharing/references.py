@@ -70,7 +70,7 @@ async def abandon_reference(context: StoreContext, reference: Part) -> None:
 
 async def _has_enough_shards(context: StoreContext, body: SharedBody, part: Part) -> bool:
     """Returns whether as many drives report an intact shard as a PUT would need."""
-    partition = context.partition_for(part.set_id, body.row)
+    partition = context.partition_for(body.row)
     layout = context.layout()
     drives = context.drives_of(partition)
     needed = layout.count_needed(layout.partition(partition), Code(part.k, part.m))

@@ -47,14 +47,14 @@ from cluster.register.shared import (
 _MAX_STEPS = 8  # of one caller, while others keep changing the status of the body
 
 
-def space_ref(row: RowKey, set_id: int) -> RegisterRef:
+def space_ref(row: RowKey) -> RegisterRef:
     """Returns the address of a register in a space. Spaces have no fences."""
-    return RegisterRef(row, set_id, ANY_EPOCH)
+    return RegisterRef(row, ANY_EPOCH)
 
 
 def body_ref(body: SharedBody) -> RegisterRef:
     """Returns the address of the register that owns the shards of a shared body."""
-    return space_ref(body.row, body.set_id)
+    return space_ref(body.row)
 
 
 def put_in_space(
@@ -73,7 +73,7 @@ async def add_referrer(registers: RegisterClient, reference: Part, holder: Regis
     This alone does not keep the body, unless the body has not been committed yet. See `hold_open`.
     """
     assert reference.shared is not None
-    referrer = Referrer(owner_row(holder.row), holder.set_id)
+    referrer = Referrer(owner_row(holder.row), reserved=0)
     ref = _referrer_ref(reference.shared, reference.data_id)
     await registers.commit(ref, put_in_space(referrer, size=reference.size))
 
@@ -130,7 +130,7 @@ async def list_referrers(
     span = Span(
         start=referrer_row(body.row, start), stop=stop, bucket_epoch=ANY_EPOCH, owner=body.row
     )
-    rows, _ = await Scanner(registers).scan([body.set_id], span, limit)
+    rows, _ = await Scanner(registers).scan(span, limit)
     states = (row.state for row in rows)
     return [decode_referrer(v.attributes) for state in states if state for v in state.versions]
 
@@ -153,7 +153,7 @@ async def _change_status(
 
 
 async def _delete_closed(registers: RegisterClient, body: SharedBody, status: BodyStatus) -> None:
-    entry = space_ref(index_row(space_of(body.row), status.sha256), status.index_set)
+    entry = space_ref(index_row(space_of(body.row), status.sha256))
     with suppress(PreconditionError):  # the entry is gone, or names another body
         await registers.commit(entry, DeleteVersion(), expect=(ETagIn(etags=(entry_etag(body),)),))
     await registers.commit(body_ref(body), DeleteVersion())
@@ -165,4 +165,4 @@ def entry_etag(body: SharedBody) -> str:
 
 
 def _referrer_ref(body: SharedBody, reference: DataId) -> RegisterRef:
-    return space_ref(referrer_row(body.row, reference), body.set_id)
+    return space_ref(referrer_row(body.row, reference))

@@ -66,7 +66,7 @@ async def set_dedup(context: StoreContext, name: str, *, is_on: bool) -> None:
         if not is_on:
             return
         siblings = (b.sharing for b in await context.buckets.list() if b.owner == bucket.owner)
-        new = Sharing(context.runtime.rng.randbytes(SPACE_BYTES), bucket.placement_sets)
+        new = Sharing(context.runtime.rng.randbytes(SPACE_BYTES), reserved=(0,))
         sharing = next(filter(None, siblings), new)
     await context.buckets.set_sharing(bucket, replace(sharing, is_on=is_on))
 
@@ -78,9 +78,8 @@ async def read_savings(context: StoreContext, buckets: Iterable[Bucket]) -> dict
         spaces = find_spaces(bucket)
         for space in spaces.values():
             accounts[space] = spaces[QuotaHolder.ACCOUNT]
-    sets = context.layout().used_sets
     parts = SpacePart.REFERRERS, SpacePart.BODIES
-    wanted = {part.bucket(space): sets for space in accounts for part in parts}
+    wanted = [part.bucket(space) for space in accounts for part in parts]
     counts = dict(zip(wanted, await read_usage(context.registers, wanted), strict=True))
     savings = dict.fromkeys(accounts.values(), Savings(0, 0))
     for space, account in accounts.items():

@@ -57,9 +57,7 @@ async def read_version_aliases(
     version_ids = []
     while cursor is not None and cursor < stop:
         span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-        page, cursor = await Scanner(registers).scan(
-            [ref.set_id], span, _PAGE_ROWS, only_live=False
-        )
+        page, cursor = await Scanner(registers).scan(span, _PAGE_ROWS, only_live=False)
         version_ids += [alias_order(alias.row) + foreign_id for alias in page]
     return version_ids
 

@@ -63,7 +63,7 @@ async def _read_spills(
     while len(versions) < count:
         span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
         limit = 1 + (count - len(versions)) // KEPT_VERSIONS
-        page, following = await Scanner(registers).scan([ref.set_id], span, limit, only_live=False)
+        page, following = await Scanner(registers).scan(span, limit, only_live=False)
         for row in page:
             # While a spill register is being filled or emptied, the key's record holds its versions.
             if spill_oldest(row.row) < below and (state := row.state) is not None:

@@ -119,7 +119,7 @@ async def find_spill(
     """Returns the newest non-empty spill register among those that begin at or below an order key or id."""
     start, stop = spills_from(ref.row, order[:ORDER_BYTES])
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch, owner=ref.row)
-    found, _ = await Scanner(registers).scan([ref.set_id], span, 1, only_live=False)
+    found, _ = await Scanner(registers).scan(span, 1, only_live=False)
     state = found[0].state if found else None
     return None if state is None else (replace(ref, row=found[0].row), state)
 

@@ -94,7 +94,7 @@ class DeduplicatedBody:
         """Stores the body, unless its content exists. See store_shards."""
         context = self._context
         request, sha256 = _with_sha256(request)
-        body = SharedBody(body_row(self._space, context.draw_data_id()), self._holder.set_id)
+        body = SharedBody(body_row(self._space, context.draw_data_id()), reserved=0)
 
         async def refuse_duplicate(size: int, summary: BodySummary) -> None:
             if (existing := await self._claim_indexed(sha256.digest(), size, summary)) is not None:
@@ -126,7 +126,7 @@ class DeduplicatedBody:
         reference = draw_reference(context, body, self._number, part.size, summary)
         begun = context.layout()
         shards = (replace(part, etag="", attributes=b""),)  # these belong to each reference
-        mutation = put_in_space(BodyStatus(sha256, entry.set_id), size=part.size, parts=shards)
+        mutation = put_in_space(BodyStatus(sha256, reserved=0), size=part.size, parts=shards)
         revise = partial(revise_parts, context, body.row, mutation, begun)
         try:
             # The referrer comes first, so that no scan can miss it.
@@ -175,10 +175,7 @@ class DeduplicatedBody:
         return None
 
     def _entry_ref(self, sha256: bytes) -> RegisterRef:
-        sharing = self._bucket.sharing
-        assert sharing is not None
-        row = index_row(self._space, sha256)
-        return space_ref(row, sharing.index_sets[0])
+        return space_ref(index_row(self._space, sha256))
 
 
 def _with_sha256(request: PutRequest) -> tuple[PutRequest, _Sha256]:

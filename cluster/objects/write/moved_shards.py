@@ -34,8 +34,8 @@ async def follow_moves(context: StoreContext, ref: RegisterRef, part: Part, targ
     owner = owner_row(ref.row)
     drives = target.drives
     before = target.partition
-    while (partition := _partition_in(context.layout(), part, owner)) is not before:
-        now = context.drives_for(part.set_id, owner)
+    while (partition := _partition_in(context.layout(), owner)) is not before:
+        now = context.drives_for(owner)
         pairs = _pair_positions(part, before, partition)
         moved = [p for p, (old, new) in pairs if not _has_stayed(old, new)]
         staged = part.staged & ~sum(1 << position for position in moved)
@@ -103,7 +103,7 @@ def without_replaced(part: Part, owner: RowKey, begun: Layout, layout: Layout) -
     """
     if part.shared is not None:
         return part
-    before, now = (_partition_in(one, part, owner) for one in (begun, layout))
+    before, now = (_partition_in(one, owner) for one in (begun, layout))
     if not layout.admits(now, Code(part.k, part.m)):
         raise UnavailableError(_RECODED)
     pairs = _pair_positions(part, before, now)
@@ -131,8 +131,8 @@ def _is_handing_over(old: Position, new: Position) -> bool:
     return (old.handover, new.handover, old.handover_since) == ("copying", "switched", new.since)
 
 
-def _partition_in(layout: Layout, part: Part, owner: RowKey) -> Partition:
-    return layout.partition(partition_of(layout.masks, part.set_id, owner))
+def _partition_in(layout: Layout, owner: RowKey) -> Partition:
+    return layout.partition(partition_of(layout.mask, owner))
 
 
 def require_in_place(

@@ -111,10 +111,10 @@ class _Put:
         bodies: dict[BodyId, bytes] = {}
         body: BodyRef | None = None
         parts: tuple[Part, ...] = ()
-        home = context.registers.members_for(self._ref)
-        home.require_free_space()
+        members = context.registers.members_for(self._ref)
+        members.require_free_space()
         # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
-        is_inline = size <= INLINE_LIMIT and (not size or home.takes_bodies)
+        is_inline = size <= INLINE_LIMIT and (not size or members.takes_bodies)
         if self._upload_id is not None or not is_inline or is_copy:
             part, summary = await self._store(bucket, request, head[:size])
             size = part.size
@@ -224,7 +224,7 @@ class _Put:
         insertion = insertion_of(received.summary.imported)
         named = insertion is not None or (bucket.names_versions and not is_part)
         mutation = PutVersion(version=version, named=named, insertion=insertion)
-        ref = RegisterRef(self._ref.row, self._ref.set_id, bucket.epoch)
+        ref = RegisterRef(self._ref.row, bucket.epoch)
         revise = partial(revise_parts, context, ref.row, mutation, received.layout)
 
         async def write() -> Committed:

@@ -86,7 +86,7 @@ def give_up_if_unreferenced(context: StoreContext, ref: RegisterRef, part: Part)
 
 async def _give_up_after_fence(context: StoreContext, ref: RegisterRef, part: Part) -> None:
     """Writes the register at a new ballot. An earlier proposal is then either part of its state, or never will be."""
-    register = RegisterRef(ref.row, ref.set_id, ANY_EPOCH)
+    register = RegisterRef(ref.row, ANY_EPOCH)
     for _ in range(_FENCE_TRIES):
         try:
             chosen = await context.registers.confirm(register, rewrite=True)
@@ -103,9 +103,9 @@ async def _give_up_after_fence(context: StoreContext, ref: RegisterRef, part: Pa
 def _send_checks(context: StoreContext, ref: RegisterRef, part: Part, row: RowKey) -> None:
     """Sends a check to the drives of a body. If `row` is that of a part, the body stays while its upload is open."""
     holder = ref if part.shared is None else part.shared
-    drives = context.drives_for(part.set_id if part.shared is None else holder.set_id, holder.row)
+    drives = context.drives_for(holder.row)
     everywhere = (1 << len(drives)) - 1
-    check = make_check(row, ref.set_id, part, BALLOT_ZERO, None, positions=everywhere, seen=True)
+    check = make_check(row, part, BALLOT_ZERO, None, positions=everywhere, seen=True)
     for drive in drives:
         context.nursery.start_soon(_send_check, drive, check, context.settings.stage_seconds)
 

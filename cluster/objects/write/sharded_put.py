@@ -99,7 +99,7 @@ async def store_shards(
 def note_commit(context: StoreContext, ref: RegisterRef, part: Part) -> None:
     """Makes the status count the shards that a part lacks, until their drives have learned of its record (I37)."""
     if part.shared is None and part.staged.bit_count() < part.k + part.m:
-        drives = enumerate(context.drives_for(part.set_id, ref.row)[: part.k + part.m])
+        drives = enumerate(context.drives_for(ref.row)[: part.k + part.m])
         lacking = [drive.drive_id for position, drive in drives if not part.staged >> position & 1]
         context.write_monitor.note_left_out(lacking)
 
@@ -107,7 +107,7 @@ def note_commit(context: StoreContext, ref: RegisterRef, part: Part) -> None:
 def _can_commit(context: StoreContext, ref: RegisterRef, part: Part) -> bool:
     layout = context.layout()
     code = Code(part.k, part.m)
-    partition = layout.partition(context.partition_for(part.set_id, ref.row))
+    partition = layout.partition(context.partition_for(ref.row))
     if not layout.admits(partition, code):
         return False
     return part.staged.bit_count() >= layout.count_needed(partition, code)
@@ -136,7 +136,7 @@ async def _store(upload: _Upload, head: bytes | bytearray) -> tuple[Part, BodySu
     request = upload.request
     layout = context.layout()
     size = request.source.size_hint
-    partition = context.partition_for(ref.set_id, ref.row)
+    partition = context.partition_for(ref.row)
     choice = TargetChoice(context, partition, size, needs_all_drives=request.needs_all_drives)
     target = choice.first()
     intake = Intake(upload.ticket, request.source, head, context.settings.client_seconds)
@@ -202,7 +202,6 @@ class _Body:
         n = target.code.n
         self._context = context
         self._upload = upload
-        self._set_id = target.partition.set_id
         self._header = ShardHeader(
             data_id=context.draw_data_id(),
             owner=owner_row(ref.row),
@@ -211,7 +210,6 @@ class _Body:
             m=n - k,
             block=layout.block,
             codec=codec,
-            home=None if self._set_id == ref.set_id else ref.set_id,
         )
         self._codec = codec_for(k, n - k, codec)
         self._stripe = k * layout.block
@@ -255,7 +253,7 @@ class _Body:
             data_id=header.data_id,
             intro=BALLOT_ZERO,
             codec=header.codec,
-            set_id=self._set_id,
+            reserved=0,
             k=header.k,
             m=header.m,
             block=header.block,

@@ -280,7 +280,7 @@ class Staging:
 
     @property
     def _is_too_full(self) -> bool:
-        """Whether so many drives are full that the body would get fewer parity shards than the set's code has."""
+        """Whether so many drives are full that the body would get fewer parity shards than the store's code has."""
         return self._header.k + self._full.bit_count() > self._target.code.k
 
     @property

@@ -1,6 +1,6 @@
 """Chooses the positions and the number of data shards for a body.
 
-A body gets the full erasure code of its set if enough drives can take shards, and fewer data shards otherwise.
+A body gets the full erasure code of the store if enough drives can take shards, and fewer data shards otherwise.
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     partition: Partition
     drives: Sequence[Drive]  # one for each shard
-    code: Code  # of the set
+    code: Code  # of the store
     k: int  # data shards of this body
     needed: int  # shards that must be durable (I4)
     avoid: int  # positions that get no shard
@@ -46,7 +46,7 @@ class TargetChoice:
         self._needs_all_drives = self._waits_for_slow = needs_all_drives
         self._context = context
         self._layout = context.layout()
-        self._code = self._layout.code_of(partition)
+        self._code = self._layout.code
         self._drives = context.drives_of(partition)[: self._code.n]
         self._partition = self._layout.partition(partition)
         self._size = size

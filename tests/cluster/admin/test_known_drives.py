@@ -19,7 +19,7 @@ ME = NodeId(1)
 def known(node, index, path, *, place=None, total=100, free=50, file_system=0):
     ref = drive_ref(node, index)
     status = DriveStatus(
-        drive=ref.drive, path=path, set_id=0, position=0, state=DriveState.ACTIVE, reason="", missing_shards=0,
+        drive=ref.drive, path=path, position=0, state=DriveState.ACTIVE, reason="", missing_shards=0,
         usage=DriveUsage(total=total, free=free, available=free, file_system=file_system),
     )  # fmt: skip
     return KnownDrive(

@@ -151,11 +151,10 @@ def test_arbitrary_bytes_decode_to_a_footer_or_raise_an_error(junk):
         unpack_footer(junk, b"d" * 16)
 
 
-@pytest.mark.parametrize("home", [None, 0, 7])
-def test_a_file_names_its_owner_and_any_damage_to_that_is_found(home):
-    shard = replace(header(), home=home)
+def test_a_file_names_its_owner_and_any_damage_to_that_is_found():
+    shard = header()
     packed = pack_owner(shard)
-    assert unpack_owner(packed, shard.data_id) == (shard.owner, home)
+    assert unpack_owner(packed, shard.data_id) == shard.owner
     for bit in range(len(packed) * 8):
         damaged = bytearray(packed)
         damaged[bit // 8] ^= 1 << bit % 8

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from cluster.admin.space_warnings import list_space_warnings
 from cluster.drives.drive import DriveUsage
-from cluster.feed.limit import plan_overflow, queue_limits
+from cluster.feed.limit import plan_overflow, queue_limit
 from cluster.feed.model import FeedSettings
 from cluster.feed.sizes import QueueSize
 from cluster.rpc.messages import pack_status, unpack_status
@@ -23,12 +23,10 @@ def drives_of(*sizes, **usage):
 
 def test_the_limit_follows_the_smallest_share_of_a_file_system():
     settings = FeedSettings(max_queue_ratio=0.5, max_queue_bytes=10 * GIB)
-    assert queue_limits(LAYOUT, drives_of(8 * GIB, 2 * GIB), settings) == {0: GIB}
-    assert queue_limits(LAYOUT, drives_of(8 * GIB, 8 * GIB, file_system=1), settings) == {
-        0: 2 * GIB
-    }
+    assert queue_limit(LAYOUT, drives_of(8 * GIB, 2 * GIB), settings) == GIB
+    assert queue_limit(LAYOUT, drives_of(8 * GIB, 8 * GIB, file_system=1), settings) == 2 * GIB
     for size in 0, 100 * GIB:  # 0 is a file system that reports no size
-        assert queue_limits(LAYOUT, drives_of(size), settings) == {0: 10 * GIB}
+        assert queue_limit(LAYOUT, drives_of(size), settings) == 10 * GIB
 
 
 @given(

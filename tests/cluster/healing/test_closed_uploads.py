@@ -26,7 +26,7 @@ async def put_part(w, number=1, key=b"key", parts=()):
         version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=1, etag="v",
         attributes=b"", mtime_ms=0, parts=parts,
     )  # fmt: skip
-    await w.registers.commit(RegisterRef(row, 0, 1), PutVersion(version=version))
+    await w.registers.commit(RegisterRef(row, 1), PutVersion(version=version))
     await trio.sleep(1)  # a majority has it at first
     return row
 

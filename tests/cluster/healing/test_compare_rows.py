@@ -10,7 +10,7 @@ from cluster.engine.rows.queues.undecided_rows import UNDECIDED_SECONDS
 from cluster.healing.anti_entropy.missing_rows import FilledRows, deliver_hints, fill_missing_rows
 from cluster.healing.anti_entropy.pages import ScannedPage
 from cluster.healing.anti_entropy.scan import compare_rows
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import KeySpace
 from cluster.register.anti_entropy import (
     DropHints,
     GetBallots,
@@ -109,13 +109,13 @@ async def test_peers_resend_hints_until_the_drive_has_the_rows(autojump_clock):
         assert [drive.disk.index.hints for drive in peers] == [{}, {}, {}]
 
 
-async def test_hints_are_passed_set_by_set(autojump_clock):
+async def test_hints_are_passed_for_each_key_space(autojump_clock):
     """A drive has different positions in its set and in the system set."""
     async with world() as w:
         with w.hung(3):
             await w.put()
             await trio.sleep(1)
-        system = replace(w.copier, set_id=SYSTEM)
+        system = replace(w.copier, key_space=KeySpace.SYSTEM)
         for drive in (w.drives[3], w.drives[0]):
             assert (await deliver_hints(system, drive, w.drives[1:3], {})).lacked == 0
         await trio.sleep(1)

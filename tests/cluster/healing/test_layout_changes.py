@@ -45,7 +45,7 @@ async def begin_rebuild(w, count):
     """Writes rows, and gives the last position to the spare. Returns the rows and that drive."""
     rows = [object_row(BUCKET, b"%02d" % number) for number in range(count)]
     for row in rows:
-        await w.registers.write_value(RegisterRef(row, 0, 1), b"value", size=5)
+        await w.registers.write_value(RegisterRef(row, 1), b"value", size=5)
     await w.change(lambda layout: begin_replacement(layout, PositionRef(0, 3), drive_ref(1, 9)))
     return rows, w.drives[drive_ref(1, 9).drive]
 

@@ -19,7 +19,6 @@ def make_bucket(name="b", owner="firm", **fields):
         name=name,
         bucket_id=BucketId(name.encode()),
         epoch=1,
-        placement_sets=(0,),
         created_ms=0,
         owner=owner,
         attributes=b"",

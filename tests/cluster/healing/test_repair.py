@@ -20,6 +20,7 @@ from cluster.healing.repair.giving_up import GivingUp
 from cluster.healing.repair.shards import BeyondRepair, RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
+from cluster.layout.partitions import KeySpace
 from cluster.objects.model import BodySummary, Bucket, PartChoice
 from cluster.register.anti_entropy import DropMissingShards, MissingShard
 from tests.support.drives.benches import header
@@ -247,7 +248,7 @@ async def test_unrepairable_objects_that_were_deleted_do_not_silence_later_alarm
         await w.repair_all()
         assert sum(isinstance(event, BeyondRepair) for event in w.local.runtime.events) == 1
         # Another node of the set may be the first to find that the entry is obsolete.
-        copier = Copier(w.local.store.context.registers, 0, HealingSettings())
+        copier = Copier(w.local.store.context.registers, KeySpace.OBJECTS, HealingSettings())
         request = DropMissingShards(data=list(w.repair.count.lost), epoch=copier.epoch)
         await copier.ask_each([(drive, request) for drive in w.drives])
         await w.repair_all()

@@ -70,7 +70,7 @@ async def test_a_register_that_contradicts_the_drives_is_reported_and_not_follow
 async def test_the_purge_rate_grows_with_the_number_of_tombstones(autojump_clock):
     """Twelve pages of tombstones are purged within minutes, although a round begins once a minute."""
     async with healing_world() as (w, _):
-        refs = [RegisterRef(object_row(BUCKET, b"%d" % number), 0) for number in range(12 * 16)]
+        refs = [RegisterRef(object_row(BUCKET, b"%d" % number)) for number in range(12 * 16)]
 
         async def bury(ref):
             await w.registers.commit(ref, OpenUpload(upload=Upload(UPLOAD, BALLOT_ZERO, b"", 0)))

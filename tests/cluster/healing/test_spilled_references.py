@@ -61,9 +61,7 @@ async def delete(w, version_id):
 async def ask_about(w, parts):
     """Runs reference checks for these bodies, as if no drive had found a record that names them."""
     for position, drive in enumerate(w.drives):
-        checks = [
-            first_check(part.data_id, w.ref().row, 0, positions=1 << position) for part in parts
-        ]
+        checks = [first_check(part.data_id, w.ref().row, positions=1 << position) for part in parts]
         await drive.check_references(checks)
     await make_worker(w).check()
     await trio.sleep(2)

@@ -69,7 +69,7 @@ async def test_a_lost_write_on_one_drive_brings_no_purged_key_back(autojump_cloc
         drive.drop_caches()
         assert (await w.held(position)).register.state.live
         span = Span(start=row, stop=None, bucket_epoch=w.ref().bucket_epoch)
-        assert await Scanner(w.registers).scan([0], span, 10) == ([], None)
+        assert await Scanner(w.registers).scan(span, 10) == ([], None)
         assert not (await w.registers.read(w.ref())).state.live
         assert not (await w.registers.confirm(w.ref())).state.live
         await compare_rows(w.copier, drive)

@@ -61,11 +61,11 @@ class Memory:
     async def read(self, name):
         """Returns whether the register had to be asked."""
         self.asked.clear()
-        await self.reads.read_object(RegisterRef(RowKey(name), 0))
+        await self.reads.read_object(RegisterRef(RowKey(name)))
         return bool(self.asked)
 
     async def read_shared(self):
-        return (await self.reads.read_shared(RegisterRef(RowKey(b"bucket"), 0))).ballot.hlc
+        return (await self.reads.read_shared(RegisterRef(RowKey(b"bucket")))).ballot.hlc
 
 
 async def test_a_key_is_cached_at_once_while_there_is_space_and_then_only_if_it_is_hot():

@@ -9,5 +9,5 @@ async def lose_and_rebuild(cached, ref, part, files, lost):
     for position in lost:
         files[position].unlink()
     rebuilder = Rebuilder(cached.local.store.context, BackgroundSwitch(BackgroundSettings()))
-    assert await rebuilder.rebuild(ref.row, ref.set_id, part, lost) == set(lost)
+    assert await rebuilder.rebuild(ref.row, part, lost) == set(lost)
     assert [files[position].read_bytes() for position in lost] == before

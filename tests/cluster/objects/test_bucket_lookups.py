@@ -83,12 +83,12 @@ def test_write_counters_are_ignored_if_other_nodes_have_the_drives(tmp_path):
             )
             system, row = system_row(b"bucket/b"), object_row(bytes(range(16)), b"key")
             writes = WriteCounts(NodeId(1))
-            before = writes.read(layout, SYSTEM, system)
+            before = writes.read(layout, system)
             writes.add(system)
-            assert writes.read(layout, SYSTEM, system) not in {None, before}
-            before = writes.read(layout, 0, row)
+            assert writes.read(layout, system) not in {None, before}
+            before = writes.read(layout, row)
             writes.add(row)
-            assert writes.read(layout, 0, row) not in {None, before}
+            assert writes.read(layout, row) not in {None, before}
             assert writes.read(spread, SYSTEM, system) is writes.read(spread, 0, row) is None
 
     trio.run(main)

@@ -334,14 +334,14 @@ async def test_a_change_of_mode_that_was_not_fenced_is_completed_by_its_repetiti
 ) -> None:
     async with open_faulty(tmp_path) as faulty:
         store, old = faulty.local.store, faulty.bucket
-        fence_set = catalog.fence_set
+        fence_cover = catalog.fence_cover
 
         async def only_once(*args):
-            await fence_set(*args)
+            await fence_cover(*args)
             faulty.set("broken-fences", *range(6))
 
         with monkeypatch.context() as patch:
-            patch.setattr(catalog, "fence_set", only_once)
+            patch.setattr(catalog, "fence_cover", only_once)
             with pytest.raises(UnavailableError):
                 await store.set_versioning(old, Versioning.ENABLED)
         assert (await store.get_bucket("bucket")).versioning is Versioning.ENABLED

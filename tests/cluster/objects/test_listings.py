@@ -19,7 +19,7 @@ def whole(delimiter=b""):
 
 
 async def keys(w, limit=100, *, only_live=True, delimiter=b""):
-    found, _ = await Scanner(w.registers).scan([0], whole(delimiter), limit, only_live=only_live)
+    found, _ = await Scanner(w.registers).scan(whole(delimiter), limit, only_live=only_live)
     return [object_key(item.row) for item in found]
 
 

@@ -18,7 +18,7 @@ from tests.support.topology.layouts import drive_ref, make_layout, with_system_a
 ROW, FIRST = object_row(b"b" * 16, b"key"), PositionRef(0, 0)
 START = replace(with_system_apart(make_layout(3, 2, 4, 2)), feature_level=SUPPORTED_LEVEL)
 PART = Part(
-    number=1, size=1, etag="", attributes=b"", data_id=bytes(16), intro=BALLOT_ZERO, codec="", set_id=0,
+    number=1, size=1, etag="", attributes=b"", data_id=bytes(16), intro=BALLOT_ZERO, codec="", reserved=0,
     k=4, m=2, block=1, staged=0b111111, digest_root=b"",
 )  # fmt: skip
 

@@ -288,7 +288,7 @@ async def test_finishing_a_deletion_that_others_finished_and_restarted_finds_the
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with open_store(tmp_path) as local:
-        store, fence_set = local.store, bucket_deletion.fence_set
+        store, fence_cover = local.store, bucket_deletion.fence_cover
         elsewhere = buckets.Buckets(
             local.registers, local.runtime, store.context.layout
         )  # another node's
@@ -300,16 +300,16 @@ async def test_finishing_a_deletion_that_others_finished_and_restarted_finds_the
 
         async def overtaken(*args: Any) -> Any:
             monkeypatch.undo()
-            fenced = await fence_set(*args)
+            fenced = await fence_cover(*args)
             for _ in range(2):
                 with pytest.raises(NotEmptyError):
                     await elsewhere.delete(bucket)
             return fenced
 
-        monkeypatch.setattr(bucket_deletion, "fence_set", out_of_reach)
+        monkeypatch.setattr(bucket_deletion, "fence_cover", out_of_reach)
         with pytest.raises(QuorumError):
             await store.delete_bucket(bucket)
-        monkeypatch.setattr(bucket_deletion, "fence_set", overtaken)
+        monkeypatch.setattr(bucket_deletion, "fence_cover", overtaken)
         assert (await store.get_bucket("bucket")).bucket_id == bucket.bucket_id
 
 
@@ -317,7 +317,7 @@ async def test_a_bucket_deletion_succeeds_even_if_a_reader_finishes_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with open_store(tmp_path) as local:
-        store, fence_set = local.store, bucket_deletion.fence_set
+        store, fence_cover = local.store, bucket_deletion.fence_cover
         elsewhere = buckets.Buckets(
             local.registers, local.runtime, store.context.layout
         )  # another node's
@@ -329,11 +329,11 @@ async def test_a_bucket_deletion_succeeds_even_if_a_reader_finishes_it(
                 nonlocal calls
                 calls += 1
                 if calls == moment + 1:
-                    monkeypatch.setattr(bucket_deletion, "fence_set", fence_set)
+                    monkeypatch.setattr(bucket_deletion, "fence_cover", fence_cover)
                     assert not await elsewhere.list()
-                return await fence_set(*args)
+                return await fence_cover(*args)
 
-            monkeypatch.setattr(bucket_deletion, "fence_set", overtaken)
+            monkeypatch.setattr(bucket_deletion, "fence_cover", overtaken)
             await store.delete_bucket(bucket)
             assert calls == moment + 1
             with pytest.raises(NotFoundError):
@@ -369,7 +369,7 @@ async def test_a_deletion_that_a_reader_refuses_is_reported_as_refused(
     The first deletion must still be reported as refused.
     """
     async with open_store(tmp_path) as local:
-        store, fence_set = local.store, bucket_deletion.fence_set
+        store, fence_cover = local.store, bucket_deletion.fence_cover
         elsewhere = buckets.Buckets(local.registers, local.runtime, store.context.layout)
         bucket = await store.create_bucket("bucket", "me", b"")
         await store.put(bucket, b"key", put_request(b"data"))
@@ -379,9 +379,9 @@ async def test_a_deletion_that_a_reader_refuses_is_reported_as_refused(
             (found,) = await elsewhere.list()
             await store.delete(found, b"key")
             await elsewhere.delete(found)
-            return await fence_set(*args)
+            return await fence_cover(*args)
 
-        monkeypatch.setattr(bucket_deletion, "fence_set", overtaken)
+        monkeypatch.setattr(bucket_deletion, "fence_cover", overtaken)
         with pytest.raises(NotEmptyError):
             await store.delete_bucket(bucket)
 
@@ -390,13 +390,13 @@ async def test_many_readers_of_a_bucket_under_deletion_finish_it_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with open_store(tmp_path) as local:
-        store, fence_set = local.store, bucket_deletion.fence_set
+        store, fence_cover = local.store, bucket_deletion.fence_cover
         bucket = await store.create_bucket("bucket", "me", b"")
 
         async def out_of_reach(*args: Any) -> Any:
             raise QuorumError(4, 0)
 
-        monkeypatch.setattr(bucket_deletion, "fence_set", out_of_reach)
+        monkeypatch.setattr(bucket_deletion, "fence_cover", out_of_reach)
         with pytest.raises(QuorumError):
             await store.delete_bucket(bucket)
         fences, met, impatient = 0, trio.Event(), trio.CancelScope()
@@ -407,9 +407,9 @@ async def test_many_readers_of_a_bucket_under_deletion_finish_it_once(
             if not met.is_set():
                 met.set()
                 await trio.sleep_forever()
-            return await fence_set(*args)
+            return await fence_cover(*args)
 
-        monkeypatch.setattr(bucket_deletion, "fence_set", counted)
+        monkeypatch.setattr(bucket_deletion, "fence_cover", counted)
 
         async def read() -> None:
             with pytest.raises(NotFoundError):

@@ -39,7 +39,7 @@ from s3.encryption.segments import CUSTOMER, Encryption
 from s3.objects.metadata import ObjectMeta, encode
 from tests.support.topology.layouts import one_set
 
-BUCKET, HOME, OTHER_SET, REPLACED = b"b" * 16, (0, 1, 2), (3, 4, 5), 6
+BUCKET, HOME, OTHERS, REPLACED = b"b" * 16, (0, 1, 2), (3, 4, 5), 6
 
 
 def drive_id(number):
@@ -51,20 +51,16 @@ def at(ms):
 
 
 class Drives:
-    """Two sets of 2+1, whose read quorum is two, and a drive that has lost its position."""
+    """A partition of 2+1, whose read quorum is two, three free drives, and one that has lost its position."""
 
     def __init__(self, root, stack):
         self._root, self._stack = root, stack
         self.batches = [Batch() for _ in range(REPLACED + 1)]
-        sets = tuple(
-            Partition(set_id, tuple(Position(drive_id(number), 1) for number in numbers))
-            for set_id, numbers in enumerate((HOME, OTHER_SET))
-        )
         self.layout = Layout(
             1,
             bytes(16),
             (),
-            sets,
+            one_set((drive_id(number), 1) for number in HOME),
             0,
             2,
             1,
@@ -144,8 +140,8 @@ def test_a_replaced_drive_brings_no_key_back(drives):
 def test_a_drive_that_a_forced_recovery_gave_up_brings_no_key_back(drives):
     first, *others = drives.layout.partitions[0].positions
     lost = replace(first, voting=False, recovery="lost")
-    sets = (Partition(0, (lost, *others)), drives.layout.partitions[1])
-    drives.layout = replace(drives.layout, partitions=sets)
+    partitions = (Partition(0, (lost, *others)),)
+    drives.layout = replace(drives.layout, partitions=partitions)
     drives.write([0], key("undone"), 10, b"value")
     assert drives.read() == {}
 
@@ -153,8 +149,8 @@ def test_a_drive_that_a_forced_recovery_gave_up_brings_no_key_back(drives):
 def test_the_former_drive_of_a_position_counts_until_the_new_one_votes(drives):
     first, *others = drives.layout.partitions[0].positions
     moving = replace(first, voting=False, previous=DriveRef(drive_id(REPLACED), 1))
-    sets = (Partition(0, (moving, *others)), drives.layout.partitions[1])
-    drives.layout = replace(drives.layout, partitions=sets)
+    partitions = (Partition(0, (moving, *others)),)
+    drives.layout = replace(drives.layout, partitions=partitions)
     drives.write((1, REPLACED), key("kept"), 10, b"value")
     assert drives.read(0, 2, REPLACED) == {"data/kept": b"value"}
 
@@ -174,34 +170,37 @@ def test_rows_of_a_bucket_that_a_read_quorum_does_not_know_are_left_out(drives):
 
 def test_without_the_system_set_undeleted_buckets_are_named_by_their_ids(drives):
     system = drives.layout.system_drives
-    objects = one_set((drive_id(number), 1) for number in OTHER_SET)
+    objects = one_set((drive_id(number), 1) for number in OTHERS)
     drives.layout = replace(drives.layout, partitions=objects, system_set=SYSTEM, system=system)
-    drives.write(OTHER_SET, key("key"), 10, b"value")
+    drives.write(OTHERS, key("key"), 10, b"value")
     drives.write([3], key("key", b"x" * 16), 10, b"value")
     drives.batches[4].fences[b"x" * 16] = (2, True)
-    assert drives.read(*OTHER_SET) == {f"_{BUCKET.hex()}/key": b"value"}
+    assert drives.read(*OTHERS) == {f"_{BUCKET.hex()}/key": b"value"}
 
 
-def test_a_set_without_drives_is_reported(drives):
+def test_objects_without_drives_are_reported(drives):
+    system = drives.layout.system_drives
+    objects = one_set((drive_id(number), 1) for number in OTHERS)
+    drives.layout = replace(drives.layout, partitions=objects, system_set=SYSTEM, system=system)
     store = drives.open(*HOME)
     assert list(store.objects()) == []
     assert ["cannot be listed" in gap for gap in store.describe_gaps()] == [True]
 
 
-def test_shards_are_found_in_another_set_and_on_a_replaced_drive(drives):
+def test_shards_are_found_at_their_position_and_on_a_replaced_drive(drives):
     data, data_id = b"left" + b"more", b"d" * 16
     root = digest_root(stripe_digest(data))
-    part = Part(1, len(data), "", b"", data_id, at(10), CODEC, 1, 2, 1, 1 << 16, 0b11, root)
-    drives.write(HOME, key("remote"), 10, parts=(part,), size=len(data))
-    for number, position, block in ((OTHER_SET[0], 0, b"left"), (REPLACED, 1, b"more")):
+    part = Part(1, len(data), "", b"", data_id, at(10), CODEC, 0, 2, 1, 1 << 16, 0b11, root)
+    drives.write(HOME, key("moved"), 10, parts=(part,), size=len(data))
+    for number, position, block in ((HOME[0], 0, b"left"), (REPLACED, 1, b"more")):
         batch = drives.batches[number]
         batch.bodies[99] = block
         batch.shards.append(
             ShardRow(
-                data_id=data_id, position=position, owner=key("remote"), payload_bytes=4, body=99
+                data_id=data_id, position=position, owner=key("moved"), payload_bytes=4, body=99
             )
         )
-    assert drives.read() == {"data/remote": data}
+    assert drives.read() == {"data/moved": data}
 
 
 @pytest.mark.parametrize(
@@ -250,15 +249,14 @@ def test_an_object_with_a_customer_provided_key_is_listed_as_such(drives):
 
 
 def test_rows_of_a_partition_that_has_left_a_drive_are_ignored(drives):
-    stayed, other = drives.layout.partitions
+    (stayed,) = drives.layout.partitions
     moved = tuple(Position(drive_id(number), 1) for number in (1, 2, REPLACED))
     halves = replace(stayed, bits=1), replace(stayed, positions=moved, index=1, bits=1)
-    drives.layout = replace(drives.layout, partitions=(*halves, other))
+    drives.layout = replace(drives.layout, partitions=halves)
     names = [f"key{number}" for number in range(20)]
     for name in names:
         drives.write([0], key(name), 10, b"first")
         drives.write([REPLACED], key(name), 10, b"second")
     assert drives.read() == {
-        f"data/{name}": b"second" if partition_of({0: 1}, 0, key(name)) else b"first"
-        for name in names
+        f"data/{name}": b"second" if partition_of(1, key(name)) else b"first" for name in names
     }

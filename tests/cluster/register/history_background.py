@@ -117,7 +117,7 @@ class BackgroundClient(Client):
         if self.h.mutant == "orphans-of-open-uploads":
             found = replace(found, state=replace(found.state, uploads=()))
         return decide_body(
-            first_check(data_id, ROW, 0), found, record_data(found.state), now_ms=self.clock.tick().hlc,
+            first_check(data_id, ROW), found, record_data(found.state), now_ms=self.clock.tick().hlc,
             limits=self.h.limits,
         )  # fmt: skip
 

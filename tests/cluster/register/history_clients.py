@@ -261,7 +261,7 @@ class Client:
             return None
         self.staged[data_id] = [layout.drives[i] for i in on]
         return Part(
-            number=1, size=1, etag="", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="", set_id=0,
+            number=1, size=1, etag="", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="", reserved=0,
             k=self.h.k, m=0, block=1, staged=sum(1 << i for i in on), digest_root=b"",
         )  # fmt: skip
 

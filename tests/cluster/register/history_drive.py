@@ -78,7 +78,7 @@ class Drive:
     def boot(self):
         if self.mutant == "no-ceiling":
             self.control.ceiling_ms = 0
-        self.acceptor = Weakened(self.control, set_id=0, position=self.position, limits=self.limits)
+        self.acceptor = Weakened(self.control, position=self.position, limits=self.limits)
         self.acceptor.mutant = self.mutant
         self.vote(self.voting)
         self.up = True

@@ -80,7 +80,7 @@ def data_id(ms, tail=b"0"):
 def part(data, **changes):
     base = Part(
         number=1, size=1, etag="p", attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c",
-        set_id=0, k=4, m=2, block=1,
+        reserved=0, k=4, m=2, block=1,
         staged=0b111111, digest_root=b"",
     )  # fmt: skip
     return attrs_replace(base, **changes)
@@ -172,9 +172,7 @@ def test_row_names_are_split_into_their_parts():
 
 
 def acceptor(**control):
-    return Acceptor(
-        Control(**control), set_id=0, position=1, limits=Limits(op_ttl_ms=500, max_put_ms=2000)
-    )
+    return Acceptor(Control(**control), position=1, limits=Limits(op_ttl_ms=500, max_put_ms=2000))
 
 
 def prepare(ballot, **changes):
@@ -200,14 +198,14 @@ def test_a_promise_refuses_older_ballots():
 def test_the_ceiling_keeps_promises_over_a_restart():
     a = acceptor()
     a.prepare(prepare(B2), BOTTOM)
-    again = Acceptor(a.control, set_id=0, position=1)
+    again = Acceptor(a.control, position=1)
     assert isinstance(again.prepare(prepare(B2), BOTTOM), Nack)
     assert isinstance(again.accept(accept(B2), BOTTOM, ()), Nack)
     assert isinstance(again.prepare(prepare(Ballot(3001, 0, 1)), BOTTOM), GivePromise)
 
 
 def test_forgotten_promises_are_covered_by_a_floor():
-    a = Acceptor(Control(), set_id=0, position=0, limits=Limits(promises_kept=1))
+    a = Acceptor(Control(), position=0, limits=Limits(promises_kept=1))
     a.prepare(prepare(B2), BOTTOM)
     a.prepare(prepare(B1, row=object_row(BUCKET, b"other")), BOTTOM)
     assert isinstance(a.accept(accept(B1), BOTTOM, ()), Nack)

@@ -42,7 +42,7 @@ BALLOTS = st.builds(
 )
 PARTS = st.builds(
     Part, number=NUMBERS, size=NUMBERS, etag=TEXT, attributes=BYTES, data_id=IDS, intro=BALLOTS,
-    codec=TEXT, set_id=NUMBERS, k=NUMBERS, m=NUMBERS, block=NUMBERS, staged=NUMBERS, digest_root=IDS,
+    codec=TEXT, reserved=NUMBERS, k=NUMBERS, m=NUMBERS, block=NUMBERS, staged=NUMBERS, digest_root=IDS,
 )  # fmt: skip
 BODIES = st.builds(BodyRef, id=IDS, size=NUMBERS, digest=IDS, count=NUMBERS)
 VERSIONS = st.builds(

@@ -7,7 +7,7 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, DataId, OpId, UploadId
 from cluster.register.age_rule import Limits
 from cluster.register.keys import object_row, part_row
-from cluster.register.records import Applied, KeyState, Part, Register, Upload, Version
+from cluster.register.records import Applied, KeyState, Part, Register, SharedBody, Upload, Version
 from cluster.register.remote_bodies import (
     BodyVerdict,
     ReferenceCheck,
@@ -19,7 +19,7 @@ from cluster.register.remote_bodies import (
 
 BUCKET, UPLOAD = BucketId(b"b" * 16), UploadId(b"u" * 16)
 ROW, PART_ROW = object_row(BUCKET, b"key"), part_row(BUCKET, UPLOAD, 1, b"key")
-HOME, AWAY = 0, 1
+SHARED = SharedBody(object_row(BUCKET, b"shared"), 0)
 LIMITS = Limits(op_ttl_ms=100, max_put_ms=1000)
 AGE = 1100
 BORN = 50_000
@@ -29,9 +29,9 @@ def at(ms):
     return Ballot(BORN + ms, 0, 1)
 
 
-def body(number=1, *, set_id=AWAY, staged=0b111111):
+def body(number=1, *, shared=SHARED, staged=0b111111):
     data_id = DataId(BORN.to_bytes(6, "big") + number.to_bytes(10, "big"))
-    return Part(1, 4, "v", b"", data_id, at(0), "c", set_id, 4, 2, 65536, staged, bytes(16))
+    return Part(1, 4, "v", b"", data_id, at(0), "c", 0, 4, 2, 65536, staged, bytes(16), shared)
 
 
 def state(*parts, uploads=(), removed=(), upload=None):
@@ -45,7 +45,7 @@ def opened(ms=-10, upload=UPLOAD):
 
 
 def check(part=None, *, row=ROW, ms=1, seen=False, dead=False, upload=None):
-    return make_check(row, HOME, part or body(), at(ms), upload, seen=seen, dead=dead)
+    return make_check(row, part or body(), at(ms), upload, seen=seen, dead=dead)
 
 
 def held(value, *, chosen=True, ms=1):
@@ -53,25 +53,20 @@ def held(value, *, chosen=True, ms=1):
 
 
 def changes(before, after, row=ROW, chosen=True):
-    return checks_on_change(row, HOME, held(before, chosen=chosen), after, at(2))
+    return checks_on_change(row, held(before, chosen=chosen), after, at(2))
 
 
-def test_bodies_in_the_home_set_and_unchanged_bodies_cause_no_checks():
-    home, remote = body(1, set_id=HOME, staged=0b11111), body(2)
-    assert changes(KeyState(), state(home)) == []
-    assert changes(state(home), KeyState()) == []
+def test_own_bodies_and_unchanged_bodies_cause_no_checks():
+    own, remote = body(1, shared=None, staged=0b11111), body(2)
+    assert changes(KeyState(), state(own)) == []
+    assert changes(state(own), KeyState()) == []
     assert changes(state(remote), state(remote)) == []
     assert changes(KeyState(), state(remote)) == []
 
 
-def test_a_new_body_without_some_shards_is_checked_at_their_positions():
-    (found,) = changes(KeyState(), state(body(staged=0b101111)))
-    assert found == msgspec.structs.replace(check(ms=2), positions=0b010000)
-
-
 @pytest.mark.parametrize("chosen", [True, False])
 def test_a_body_that_the_new_state_drops_is_checked_at_all_positions(chosen):
-    (found,) = changes(state(body()), state(body(2, set_id=HOME)), chosen=chosen)
+    (found,) = changes(state(body()), state(body(2, shared=None)), chosen=chosen)
     assert found == check(ms=2, seen=chosen)
     assert found.positions == 0b111111
 
@@ -85,13 +80,13 @@ def test_the_check_of_a_part_has_its_upload_and_the_row_of_its_key():
 def test_a_copy_added_to_a_version_later_does_not_belong_to_its_upload():
     """Otherwise it would be garbage before its record names it, because the upload is closed."""
     copy = msgspec.structs.replace(body(2, staged=0), intro=at(2))
-    (found,) = changes(KeyState(), state(copy, upload=UPLOAD))
+    (found,) = changes(state(copy, upload=UPLOAD), KeyState())
     assert found.upload == b""
 
 
 def test_unreferenced_remote_parts_are_found():
-    parts = [body(1), body(2), body(3, set_id=HOME)]
-    assert unreferenced_remote_parts(parts, {parts[1].data_id}, HOME) == [parts[0]]
+    parts = [body(1), body(2), body(3, shared=None)]
+    assert unreferenced_remote_parts(parts, {parts[1].data_id}) == [parts[0]]
 
 
 def test_a_more_informative_check_has_a_higher_rank():

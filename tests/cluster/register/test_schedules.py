@@ -92,7 +92,7 @@ def writer(history, op_hlc):
     data_id = new_data_id(op_hlc, NodeId(1), Random(1))
     assert set(history.ask_all(Stage(data_id)).values()) == {Done()}
     part = Part(
-        number=1, size=1, etag="", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="", set_id=0,
+        number=1, size=1, etag="", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="", reserved=0,
         k=K, m=1, block=1, staged=7, digest_root=b"",
     )  # fmt: skip
     version = Version(

@@ -14,6 +14,7 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import ConfigError
 from cluster.base.ids import UploadId
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.partitions import KeySpace
 from cluster.layout.votes import voters_of
 from cluster.register import proposer
 from cluster.register.acceptor import Acceptor, Control, GivePromise, WriteRow
@@ -40,7 +41,7 @@ class Drive:
     def __init__(self, drive_id):
         self.id, self.held, self.is_dead = drive_id, BOTTOM, False
         limits = Limits(ceiling_lease_ms=0)
-        self.acceptor = Acceptor(Control(epoch=0), set_id=0, position=0, limits=limits)
+        self.acceptor = Acceptor(Control(epoch=0), position=0, limits=limits)
         self.acceptor.holdings = Holdings(drive_id, ())
 
     @property
@@ -58,12 +59,16 @@ class Drive:
             self.acceptor.control.epoch = layout.epoch
 
     def prepare(self, ballot, epoch):
-        message = Prepare(row=ROW, ballot=ballot, epoch=epoch, bucket_epoch=0, set_id=0)
+        message = Prepare(
+            row=ROW, ballot=ballot, epoch=epoch, bucket_epoch=0, key_space=KeySpace.OBJECTS
+        )
         decision = self.acceptor.prepare(message, self.held)
         return decision.reply.register if isinstance(decision, GivePromise) else None
 
     def query(self, epoch):
-        refusal = self.acceptor.check_request(Query(row=ROW, epoch=epoch, bucket_epoch=0, set_id=0))
+        refusal = self.acceptor.check_request(
+            Query(row=ROW, epoch=epoch, bucket_epoch=0, key_space=KeySpace.OBJECTS)
+        )
         return None if refusal else self.acceptor.show(self.held)
 
     def accept(self, message):
@@ -81,7 +86,8 @@ class Drive:
             return False
         self.acceptor.raise_floor(source.acceptor.fenced)
         message = Install(
-            row=ROW, ballot=held.ballot, epoch=self.epoch, version=0, state=held.state, chosen=False, set_id=0
+            row=ROW, ballot=held.ballot, epoch=self.epoch, version=0, state=held.state, chosen=False,
+            key_space=KeySpace.OBJECTS
         )  # fmt: skip
         decision = self.acceptor.install(message, self.held, (), changed=False)
         if isinstance(decision, WriteRow):
@@ -158,7 +164,7 @@ class Partition:
         return Proposal(
             Accept(
                 row=ROW, ballot=ballot, epoch=epoch, bucket_epoch=0, base=found[0].ballot, state=state,
-                bodies={}, set_id=0,
+                bodies={}, key_space=KeySpace.OBJECTS,
             )
         )  # fmt: skip
 

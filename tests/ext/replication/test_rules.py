@@ -132,7 +132,7 @@ NO_KMS = f"<SourceSelectionCriteria><SseKmsEncryptedObjects>{OFF}</SseKmsEncrypt
 def test_the_status_of_a_version(rules, written, meta, expected):
     attributes = change_settings(REPLICATION.set_to(started(parse(*rules))))(b"")
     bucket = Bucket(
-        name="b", bucket_id=bytes(16), epoch=0, placement_sets=(0,), created_ms=0, owner="", attributes=attributes
+        name="b", bucket_id=bytes(16), epoch=0, created_ms=0, owner="", attributes=attributes
     )  # fmt: skip
     version = Version(bytes(16), False, Ballot(written, 0, 0), 0, 0, "", encode(meta), 0)
     assert replication_status(bucket, b"key", version) == expected

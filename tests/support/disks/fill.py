@@ -61,7 +61,7 @@ class Loader:
         (partition,) = node.layout.partitions
         roots = {drive.drive_id: drive.root for drive in node.drives}
         self._roots = [roots[position.drive] for position in partition.positions]
-        self._layout, self._set_id = node.layout, partition.set_id
+        self._layout = node.layout
         self._clock, self._node_id = node.registers.clock, node.plan.node
         self._bucket_id, self._attributes = bucket.bucket_id, encode(ObjectMeta())
         self._rng, self._rowid = random.Random(1), 0
@@ -120,7 +120,7 @@ class Loader:
     def _add_shards(self, batches, row, data_id, body, etag):
         """Adds the shards of a body of one stripe, and returns its part."""
         layout = self._layout
-        code = layout.code_of(self._set_id)
+        code = layout.code
         length, digests = block_bytes(len(body), code.k), stripe_digest(body)
         plain = body.ljust(length * code.k, b"\0")
         blocks = [plain[at : at + length] for at in range(0, len(plain), length)]
@@ -139,7 +139,7 @@ class Loader:
             )
         return Part(
             number=1, size=len(body), etag=etag, attributes=self._attributes, data_id=data_id, intro=BALLOT_ZERO,
-            codec=layout.codec, set_id=self._set_id, k=code.k, m=code.m, block=layout.block,
+            codec=layout.codec, reserved=0, k=code.k, m=code.m, block=layout.block,
             staged=(1 << code.n) - 1, digest_root=digest_root(digests),
         )  # fmt: skip
 

@@ -335,7 +335,7 @@ def uploading(ballot: Ballot, upload: UploadId) -> KeyState:
 def stored(ballot: Ballot, header: ShardHeader, *, staged: int = 1) -> KeyState:
     part = Part(
         number=1, size=4, etag="etag", attributes=b"", data_id=header.data_id, intro=ballot,
-        codec=header.codec, set_id=0, k=header.k, m=header.m, block=BLOCK, staged=staged, digest_root=bytes(16),
+        codec=header.codec, reserved=0, k=header.k, m=header.m, block=BLOCK, staged=staged, digest_root=bytes(16),
     )  # fmt: skip
     return KeyState(versions=(version(ballot, parts=(part,)),))
 

@@ -49,7 +49,7 @@ class PostgresBench:
     async def open(self, kind: PostgresKind | None = None) -> AsyncIterator[PostgresDrive]:
         """Opens the drive as the process that has `kind`, or as a new process."""
         opening = DriveOpening(
-            drive=self.drive_id, set_id=0, position=0, runtime=self.runtime, settings=self.settings
+            drive=self.drive_id, position=0, runtime=self.runtime, settings=self.settings
         )
         async with (kind or PostgresKind()).open_drive(self.url, opening) as drive:
             self.drive = drive

@@ -14,6 +14,7 @@ from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.encoding import encode_layout
 from cluster.layout.levels import SUPPORTED_LEVEL
+from cluster.layout.partitions import KeySpace
 from cluster.metadata.commit import RegisterSettings
 from cluster.metadata.register_client import RegisterClient, RegisterRef
 from cluster.register.keys import object_row
@@ -45,13 +46,15 @@ class World:
             runtime=self.runtime, settings=RegisterSettings(round_seconds=0.5, straggler_seconds=0.1),
         )  # fmt: skip
         nursery.start_soon(self.registers.run)
-        self.copier = Copier(self.registers, 0, HealingSettings(round_seconds=0.5, **settings))
+        self.copier = Copier(
+            self.registers, KeySpace.OBJECTS, HealingSettings(round_seconds=0.5, **settings)
+        )
 
     def make(self, drive_id, position):
         return MemoryDrive(drive_id, self.runtime, self.nursery, position=position, grace_ms=1000)
 
     def ref(self, key=b"key"):
-        return RegisterRef(object_row(BUCKET, key), 0, 1)
+        return RegisterRef(object_row(BUCKET, key), 1)
 
     async def put(self, key=b"key", *, inline=None, parts=(), listed=None):
         """Commits a version with this content."""
@@ -90,7 +93,7 @@ class World:
             await stage.close(bytes(16))
         return Part(
             number=1, size=10, etag="v", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="c",
-            set_id=0, k=K, m=M, block=65536, staged=sum(1 << i for i in drives), digest_root=bytes(16),
+            reserved=0, k=K, m=M, block=65536, staged=sum(1 << i for i in drives), digest_root=bytes(16),
         )  # fmt: skip
 
     async def ask(self, position, request):

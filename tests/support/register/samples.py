@@ -41,7 +41,7 @@ def template(name, *, marker=False, data=None, body=None):
         parts = (
             Part(
                 number=1, size=1, etag=name, attributes=b"", data_id=data, intro=BALLOT_ZERO,
-                codec="c", set_id=0, k=1, m=0,
+                codec="c", reserved=0, k=1, m=0,
                 block=1, staged=1, digest_root=b"",
             ),
         )  # fmt: skip

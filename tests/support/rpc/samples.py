@@ -85,7 +85,7 @@ BALLOT = Ballot(MAX_HLC, MAX_LOGICAL, MAX_PROPOSER)
 LOW = Ballot(5, 0, 7)
 PART = Part(
     number=1, size=9, etag="etag", attributes=b"a", data_id=DataId(b"d" * 16), intro=LOW, codec="c/8",
-    set_id=0, k=4, m=2, block=65536, staged=63, digest_root=b"r" * 16,
+    reserved=0, k=4, m=2, block=65536, staged=63, digest_root=b"r" * 16,
 )  # fmt: skip
 VERSION = Version(
     version_id=None, delete_marker=False, version_ballot=LOW, op_hlc=5, size=9, etag="etag", attributes=b"",

@@ -146,9 +146,8 @@ class FakeObjects:
             raise ExistsError(name)
         ballot = self._tick()
         self.buckets[name] = Bucket(
-            name=name, bucket_id=BucketId(ballot.pack()), epoch=1, placement_sets=(0,),
-            created_ms=ballot.hlc, owner=owner, attributes=attributes,
-            versioning=versioning, quota=quota, creator=creator,
+            name=name, bucket_id=BucketId(ballot.pack()), epoch=1, created_ms=ballot.hlc, owner=owner,
+            attributes=attributes, versioning=versioning, quota=quota, creator=creator,
         )  # fmt: skip
         return self.buckets[name]
 
@@ -535,6 +534,6 @@ class FakeObjects:
 def _part(number: int, summary: BodySummary, size: int) -> Part:
     return Part(
         number=number, size=size, etag=summary.etag, attributes=summary.attributes,
-        data_id=DataId(bytes(16)), intro=BALLOT_ZERO, codec="none/1", set_id=0, k=1, m=0, block=1 << 20,
+        data_id=DataId(bytes(16)), intro=BALLOT_ZERO, codec="none/1", reserved=0, k=1, m=0, block=1 << 20,
         staged=1, digest_root=b"",
     )  # fmt: skip

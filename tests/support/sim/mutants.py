@@ -70,10 +70,10 @@ def _unknown_names(code, known):
 
 
 def _without_fence(usual):
-    async def fence_set(members, fence, watch):
+    async def fence_cover(members, fence, watch):
         return members
 
-    return fence_set
+    return fence_cover
 
 
 def _shows_at_once(usual):
@@ -82,7 +82,7 @@ def _shows_at_once(usual):
 
 MUTANTS = {
     "a bucket is deleted without a fence": lambda: replaced(
-        bucket_deletion, "fence_set", _without_fence
+        bucket_deletion, "fence_cover", _without_fence
     ),
     "what is shown is not durable": lambda: replaced(
         RegisterRows, "reply_when_durable", _shows_at_once

@@ -128,7 +128,7 @@ class Oracle:
         holdings = holdings_of(drive)
         if holdings.layout is not None and holdings.layout.epoch == message.epoch:
             for named in message.rows:
-                partition = holdings.locate(message.set_id, named.row)
+                partition = holdings.locate(named.row)
                 refs = voters_of(holdings.layout, partition).refs
                 self._purges[drive.drive_id, named.row] = partition, {ref.drive for ref in refs}
 
@@ -331,12 +331,12 @@ class Oracle:
     def check_repair_queue(self):
         """Checks that each missing shard of a chosen state has a repair entry or a hint (I17).
 
-        Remote bodies are skipped, because their own set tracks them.
+        References are skipped, because they have no shards.
         """
-        for set_id, drives in enumerate(self.sets()):
+        for drives in self.sets():
             for row, (head, index) in self.newest(drives).items():
                 if head.flags & CHOSEN and not is_part(row):
-                    parts = [p for p in self.parts_of(head, index) if p.set_id == set_id]
+                    parts = [p for p in self.parts_of(head, index) if p.shared is None]
                     self._check_repair_queued(drives, row, head, parts)
 
     def _check_repair_queued(self, drives, row, head, parts):
@@ -359,7 +359,7 @@ class Oracle:
 
     def count_intact_shards(self, part):
         """Returns the number of a body's positions that hold an intact shard."""
-        drives = self.sets()[part.set_id]
+        drives = self.sets()[0]
         return sum(is_intact(drive.disk, part.data_id, p) for p, drive in enumerate(drives))
 
     def unreferenced(self):

@@ -15,12 +15,12 @@ from tests.support.sim.oracle import Oracle, has_lost, holdings_of, is_intact
 def holding_of(drive, head):
     """Returns the drive's holding in the partition of a stored row, or None."""
     holdings = holdings_of(drive)
-    return holdings.find(holdings.set_of(head.flags), head.row)
+    return holdings.find(head.row)
 
 
-def locate(layout, set_id, row):
+def locate(layout, row):
     """Returns the partition of an object's row."""
-    return layout.partition(partition_of(layout.masks, set_id, row))
+    return layout.partition(partition_of(layout.mask, row))
 
 
 class PartitionOracle(Oracle):
@@ -40,9 +40,9 @@ class PartitionOracle(Oracle):
         self._check_rows(drive)
         epoch, voted = self._voted[drive.drive_id]
         for row in voted.keys() & rows:
-            set_id, ballot = voted.pop(row)
+            ballot = voted.pop(row)
             if drive.disk.index.rows[row].flags & CHOSEN:
-                self._lost[drive.drive_id, row] = epoch, set_id, ballot
+                self._lost[drive.drive_id, row] = epoch, ballot
 
     def _check_losses(self, drive):
         """I36: when a drive votes on a lost row again, it has that chosen state or a newer one."""
@@ -50,8 +50,8 @@ class PartitionOracle(Oracle):
         for owner, row in list(self._lost):
             if owner != drive.drive_id or has_lost(index, row):
                 continue
-            epoch, set_id, ballot = self._lost.pop((owner, row))
-            holding, head = holdings_of(drive).find(set_id, row), index.rows.get(row)
+            epoch, ballot = self._lost.pop((owner, row))
+            holding, head = holdings_of(drive).find(row), index.rows.get(row)
             has_left = holding is None or holding.since > epoch
             if has_left or is_part(row) or bucket_of(row) in self._deleted:
                 continue
@@ -82,10 +82,8 @@ class PartitionOracle(Oracle):
         Stricter rules apply to these, because no copy is under way that could explain a missing row or shard.
         """
         layout = self.layout()
-        if len(layout.by_set) > 1:
-            return []
         if bucket_of(row) != SYSTEM_BUCKET:
-            partition = locate(layout, 0, row)
+            partition = locate(layout, row)
         elif layout.system_set != SYSTEM:
             partition = layout.partition(layout.system_set)
         else:
@@ -123,8 +121,8 @@ class PartitionOracle(Oracle):
             if not head.is_corrupt:
                 self._same_state(row, head.ballot, head.state)
         epoch, before = self._voted.get(drive.drive_id, (0, {}))
-        for row, (set_id, ballot) in before.items():
-            holding, head = holdings.find(set_id, row), index.rows.get(row)
+        for row, ballot in before.items():
+            holding, head = holdings.find(row), index.rows.get(row)
             has_left = holding is None or holding.since > epoch
             if has_left or is_part(row) or bucket_of(row) in self._deleted:
                 continue
@@ -138,7 +136,7 @@ class PartitionOracle(Oracle):
                 self._check_purge(row, ballot)
         self._voted[drive.drive_id] = (
             holdings.layout.epoch if holdings.layout else 0,
-            {one.row: (holdings.set_of(one.flags), one.ballot) for one in self._voted_heads(drive)},
+            {one.row: one.ballot for one in self._voted_heads(drive)},
         )
 
     def _check_purge(self, row, ballot):
@@ -162,7 +160,7 @@ class PartitionOracle(Oracle):
     def _partition_of(layout, drive, head):
         if bucket_of(head.row) == SYSTEM_BUCKET:
             return SYSTEM
-        return partition_of(layout.masks, holdings_of(drive).set_of(head.flags), head.row)
+        return partition_of(layout.mask, head.row)
 
     def _check_returns(self):
         """I9, I31: no drive votes with a state that is older than a purged tombstone."""
@@ -204,7 +202,7 @@ class PartitionOracle(Oracle):
         return {(part.k, part.m) for _, part in self._bodies()}
 
     def _positions_of(self, part):
-        partition = locate(self.layout(), part.set_id, self._owners[part.data_id])
+        partition = locate(self.layout(), self._owners[part.data_id])
         return partition.positions[: part.k + part.m]
 
     def _holds(self, ref, part, number):

@@ -98,7 +98,7 @@ class World:
 
     def drives_for(self, row, part):
         """Returns the drives that should have the shards of a body, by position."""
-        return self.oracle.drives_at(locate(self.oracle.layout(), part.set_id, row).positions)
+        return self.oracle.drives_at(locate(self.oracle.layout(), row).positions)
 
     def has_queued_repairs(self, drive):
         """Returns whether the drive lacks a shard that it should hold."""

@@ -10,6 +10,6 @@ ACTIVE, MISSING, FULL = DriveState.ACTIVE, DriveState.MISSING, DriveState.READON
 def status(number, state=ACTIVE, repair=0, *, hints=False):
     position = LAYOUT.partitions[0].positions[number]
     return DriveStatus(
-        drive=position.drive, path="", set_id=0, position=number, state=state, reason="", usage=None,
+        drive=position.drive, path="", position=number, state=state, reason="", usage=None,
         missing_shards=None if state is MISSING else repair, holds_hints=hints,
     )  # fmt: skip

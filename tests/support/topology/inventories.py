@@ -17,7 +17,7 @@ def inventory(layout, *, used=0.5, new_available=TB, without=None, stale=()):
             stored = round(used * TB) if entry.ref in layout.holders else 0
             available = new_available if entry.ref == NEW else TB - stored
             statuses[entry.drive] = DriveStatus(
-                drive=entry.drive, path="", set_id=0, position=0, state=DriveState.ACTIVE, reason="",
+                drive=entry.drive, path="", position=0, state=DriveState.ACTIVE, reason="",
                 usage=DriveUsage(total=TB, free=TB - stored, available=available), missing_shards=0,
             )  # fmt: skip
             old = stale if entry.ref == NEW else ()

@@ -144,7 +144,7 @@ class StoredKey:
         watch = CommitWatch()
         own = context.key_ref(self._bucket, self._key)
         begun = context.layout()
-        ref = healing_ref(own.row, own.set_id)
+        ref = healing_ref(own.row)
         first_id = context.draw_data_id()
         members = context.registers.members_for(ref)
         parts = list[Part]()

@@ -11,7 +11,7 @@ import msgspec
 from cluster.base.ids import RowKey, UploadId
 from cluster.engine.index.group_read import GroupRead
 from cluster.engine.index.rows import HeadRow, IndexReads
-from cluster.layout.partitions import SYSTEM
+from cluster.layout.partitions import KeySpace
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.holdings import Holdings
@@ -35,9 +35,9 @@ class IndexPages:
 
         def work(index: IndexReads) -> RowPage:
             page = _FINDERS[request.kind](request, index)
-            if request.set_id == SYSTEM:
+            if request.key_space == KeySpace.SYSTEM:
                 return page
-            voted = find_voted_rows(holdings, request.set_id, [at.row for at in page.rows])
+            voted = find_voted_rows(holdings, [at.row for at in page.rows])
             return RowPage([at for at in page.rows if at.row in voted], page.next)
 
         def on_read(page: RowPage | None, error: str) -> None:
@@ -129,8 +129,6 @@ _FINDERS: dict[RowKind, Callable[[ListRows, IndexReads], RowPage]] = {
 }
 
 
-def find_voted_rows(holdings: Holdings, set_id: int, rows: Sequence[RowKey]) -> set[RowKey]:
-    """Returns those of the stored rows that belong to a set, and on which the drive votes."""
-    if set_id not in {-1, holdings.first_set}:
-        return set()
-    return {row for row in rows if holdings.votes_on(set_id, row)}
+def find_voted_rows(holdings: Holdings, rows: Sequence[RowKey]) -> set[RowKey]:
+    """Returns those of the stored rows on which the drive votes."""
+    return {row for row in rows if holdings.votes_on(row)}

@@ -148,7 +148,6 @@ class IndexedDrive(ABC):
         settings = self._settings
         self._acceptor = Acceptor(
             storage.control,
-            set_id=opening.set_id,
             position=opening.position,
             limits=settings.limits,
         )
@@ -505,7 +504,6 @@ class IndexedDrive(ABC):
         return DriveStatus(
             drive=self.drive_id,
             path=str(self.root),
-            set_id=self._acceptor.holdings.first_set,
             position=min(self._acceptor.holdings.positions, default=0),
             state=self.state,
             reason=self.reason,

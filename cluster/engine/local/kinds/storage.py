@@ -30,14 +30,13 @@ class DriveOpening:
     """Which drive is to be opened, and how.
 
     Attributes:
-        set_id: With `position`, what the drive was formatted for. Its layout overrides both.
+        position: What the drive was formatted for. Its layout overrides it.
         acknowledged: The last commit that the drive is known to have reported as durable.
         quarantine: Whether the drive answers requests even if it was rolled back, and does no background work.
         errors: The errors of its disk so far, or None to count from zero.
     """
 
     drive: DriveId
-    set_id: int
     position: int
     runtime: Runtime
     settings: DriveSettings

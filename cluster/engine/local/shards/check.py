@@ -76,7 +76,7 @@ def _check(pieces: "_Pieces", cluster: ClusterId, row: ShardRow) -> Iterator[int
     stop = footer_at + blocks * DIGEST_BYTES + TRAILER_BYTES
     if stop != pieces.size:
         raise ShardFormatError(f"it has {pieces.size} bytes, not {stop}")
-    owner, _ = unpack_owner(bytes(pieces.read(owner_at, footer_at)), row.data_id)
+    owner = unpack_owner(bytes(pieces.read(owner_at, footer_at)), row.data_id)
     footer = unpack_footer(bytes(pieces.read(footer_at, stop)), row.data_id)
     if owner != row.owner or footer.payload_bytes != row.payload_bytes:
         raise ShardFormatError("its footer contradicts its row")

@@ -456,7 +456,7 @@ def _read_identity(
     payload_bytes = unpack_footer(read(footer_at, size), header.data_id).payload_bytes
     blocks = -(-payload_bytes // header.block)
     owner_at = SHARD_HEADER_BYTES + payload_bytes + blocks * CRC_BYTES
-    owner, home = unpack_owner(read(owner_at, footer_at), header.data_id)
-    header = replace(header, owner=owner, home=home)
+    owner = unpack_owner(read(owner_at, footer_at), header.data_id)
+    header = replace(header, owner=owner)
     check_header(head, header, cluster)
     return header, payload_bytes

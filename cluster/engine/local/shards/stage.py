@@ -198,7 +198,6 @@ class LocalStage:
                 owner=header.owner,
                 payload_bytes=len(body),
                 digests=digests,
-                home=header.home,
             )
             await self._commit(row, body)
             return
@@ -213,7 +212,6 @@ class LocalStage:
             position=header.position,
             owner=header.owner,
             payload_bytes=self._writer.payload_bytes,
-            home=header.home,
         )
         if not self._awaits_record and not self._writer.has_replaced:
             await self._commit(row, None)

@@ -114,8 +114,8 @@ def find_hinted_drives(index: IndexReads, holdings: Holdings) -> dict[DriveId, i
     hints = dict(index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS))
     layout = holdings.layout
     missed: dict[DriveId, list[RowKey]] = {}
-    for row, flags in index.flags_of(list(hints)).items():
-        holding = holdings.find(holdings.set_of(flags), row)
+    for row in index.flags_of(list(hints)):
+        holding = holdings.find(row)
         positions = layout.partition(holding.partition).positions if layout and holding else ()
         for number, position in enumerate(positions):
             if hints[row] >> number & 1:
@@ -135,17 +135,16 @@ def _find_hints(request: ListHints, holdings: Holdings, index: IndexReads) -> _F
     system_drives = -1 if layout is None else (1 << len(voters_of(layout, SYSTEM).refs)) - 1
 
     def was_missed(row: RowKey) -> bool:
-        set_id = holdings.set_of(flags[row])
         position = request.position
         if row < AFTER_SYSTEM and not hints[row] & system_drives:
             # The hint names only drives that have left the system set, so any drive may drop it.
             return True
         if request.drive and layout is not None:
-            found = holdings.position_of(DriveId(request.drive), set_id, row)
-            if set_id != request.set_id or found is None:
+            found = holdings.position_of(DriveId(request.drive), row)
+            if found is None:
                 return False
             # Any drive may drop a hint that names only positions that a narrower code has dropped.
-            left = hints[row] & (1 << (holdings.count_positions(set_id, row) or 0)) - 1
+            left = hints[row] & (1 << (holdings.count_positions(row) or 0)) - 1
             return not left or bool(left >> found & 1)
         return bool(hints[row] >> position & 1)
 

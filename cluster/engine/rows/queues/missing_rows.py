@@ -15,27 +15,27 @@ MISSING_ROWS_KEPT = 10_000
 
 
 class KnownMissingRows:
-    """A FIFO queue of missing rows, each with its set and its chosen ballot, or None if the row is corrupt."""
+    """A FIFO queue of missing rows, each with its chosen ballot, or None if the row is corrupt."""
 
     def __init__(self) -> None:
-        self._rows: dict[RowKey, tuple[int, Ballot | None]] = {}
+        self._rows: dict[RowKey, Ballot | None] = {}
 
     def __len__(self) -> int:
         return len(self._rows)
 
-    def add(self, row: RowKey, set_id: int, ballot: Ballot | None) -> None:
+    def add(self, row: RowKey, ballot: Ballot | None) -> None:
         """Records that the drive lacks the state chosen at `ballot`, or that the row is corrupt if `ballot` is None."""
         if row in self._rows:
-            _, known = self._rows[row]
+            known = self._rows[row]
             if known is not None and (ballot is None or ballot > known):
-                self._rows[row] = set_id, ballot
+                self._rows[row] = ballot
         elif len(self._rows) < MISSING_ROWS_KEPT:
-            self._rows[row] = set_id, ballot
+            self._rows[row] = ballot
 
     def drop_up_to(self, row: RowKey, ballot: Ballot) -> None:
         """Removes the entry if an intact state at `ballot` satisfies it."""
         if row in self._rows:
-            _, missing = self._rows[row]
+            missing = self._rows[row]
             if missing is None or missing <= ballot:
                 del self._rows[row]
 
@@ -48,17 +48,17 @@ class KnownMissingRows:
 
         They move to the end of the queue, so that a row that no drive can supply does not block the others.
         """
-        asked = (item for item in self._rows.items() if request.covers(item[0], item[1][0]))
+        asked = ((row, ballot) for row, ballot in self._rows.items() if request.covers(row))
         if request.only_corrupt:
             return list(
-                islice((MissingRow(row, None) for row, (_, at) in asked if at is None), limit)
+                islice((MissingRow(row, None) for row, ballot in asked if ballot is None), limit)
             )
         some = list(islice(asked, limit))
-        for row, entry in some:
+        for row, ballot in some:
             del self._rows[row]
-            self._rows[row] = entry
-        return [MissingRow(row, ballot) for row, (_, ballot) in some]
+            self._rows[row] = ballot
+        return [MissingRow(row, ballot) for row, ballot in some]
 
-    def keep_only(self, is_needed: Callable[[int, RowKey], bool]) -> None:
-        """Removes the entries for whose set and row `is_needed` returns False."""
-        self._rows = {row: entry for row, entry in self._rows.items() if is_needed(entry[0], row)}
+    def keep_only(self, is_needed: Callable[[RowKey], bool]) -> None:
+        """Removes the entries for whose row `is_needed` returns False."""
+        self._rows = {row: ballot for row, ballot in self._rows.items() if is_needed(row)}

@@ -37,15 +37,14 @@ class Outbox:
         """Notes that the open batch has a row with changes."""
         self._last_write = self._commits.seq
 
-    def note_chosen(self, key: RowKey, tag: int, chosen: Register) -> None:
+    def note_chosen(self, key: RowKey, chosen: Register) -> None:
         """Passes a state that has become known to be chosen to `on_chosen`, if it concerns the change feed."""
         if self.on_chosen is not None and (chosen.state.changes or is_segment(key)):
-            self.on_chosen(self.partition_of(key, tag), key, chosen)
+            self.on_chosen(self.partition_of(key), key, chosen)
 
-    def partition_of(self, key: RowKey, flags: int) -> PartitionId:
+    def partition_of(self, key: RowKey) -> PartitionId:
         """Returns the partition of a stored row."""
-        holdings = self._acceptor.holdings
-        return holdings.locate(holdings.set_of(flags), key)
+        return self._acceptor.holdings.locate(key)
 
     async def read(self, start: RowKey, limit: int) -> tuple[list[ScanRow], RowKey | None]:
         """Returns a page of the stored rows with changes, and where to continue, if anywhere. Raises DriveError."""

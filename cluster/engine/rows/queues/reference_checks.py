@@ -79,37 +79,33 @@ class ReferenceChecks:
 
     def on_write(self, row: RowKey, held: Register | None, write: WriteRow) -> None:
         """Adds the checks of references that are needed when a new state replaces `held`."""
-        home = write.holding.set_id
         new = write.register
-        for check in checks_on_change(row, home, held or BOTTOM, new.state, new.ballot):
+        for check in checks_on_change(row, held or BOTTOM, new.state, new.ballot):
             self._put(CheckKind.SHARED, check, _CHOICE_MS)
 
     def on_unreferenced(
         self,
         row: RowKey,
-        tag: int,
         parts: Sequence[Part],
         referred: Collection[DataId],
         upload: UploadId | None,
         chosen: Ballot,
     ) -> None:
         """Adds checks for the shared parts of a closed upload that the state chosen at `chosen` does not reference."""
-        home = self._acceptor.holdings.set_of(tag)
-        for part in unreferenced_remote_parts(parts, referred, home):
+        for part in unreferenced_remote_parts(parts, referred):
             # This ballot outranks the checks of earlier states.
-            self._put(CheckKind.SHARED, make_check(row, home, part, chosen, upload), 0)
+            self._put(CheckKind.SHARED, make_check(row, part, chosen, upload), 0)
 
-    def on_dead(self, row: RowKey, flags: int, parts: Sequence[Part]) -> None:
+    def on_dead(self, row: RowKey, parts: Sequence[Part]) -> None:
         """Adds checks for the shared parts of a row that is removed because its bucket was deleted."""
-        home = self._acceptor.holdings.set_of(flags)
-        for part in unreferenced_remote_parts(parts, (), home):
-            check = make_check(row, home, part, BALLOT_ZERO, None, dead=True)
+        for part in unreferenced_remote_parts(parts, ()):
+            check = make_check(row, part, BALLOT_ZERO, None, dead=True)
             self._put(CheckKind.SHARED, check, 0)
 
-    def on_shared_write(self, row: RowKey, set_id: int, held: KeyState, state: KeyState) -> None:
+    def on_shared_write(self, row: RowKey, held: KeyState, state: KeyState) -> None:
         """Adds the first check of a new referrer or shared body, due once the age rule has decided about it."""
         with suppress(msgspec.DecodeError):  # such a referrer keeps its body for ever
-            check = None if held.versions else first_shared_check(row, set_id, state)
+            check = None if held.versions else first_shared_check(row, state)
             if check is not None:
                 self._put(CheckKind.SHARED, check, self._until_first_check(DataId(check.data_id)))
 
@@ -139,16 +135,14 @@ class ReferenceChecks:
         """The hybrid time before which a body must have been begun for the age rule to refuse it now."""
         return max(self._clock.hybrid_ms() - self._first_check_ms, 0)
 
-    def add_unreferenced(
-        self, data_id: DataId, owner: RowKey, set_id: int, upload: UploadId | None
-    ) -> None:
+    def add_unreferenced(self, data_id: DataId, owner: RowKey, upload: UploadId | None) -> None:
         """Adds a check for a body that no row on this drive references. `upload` is given for a known part.
 
         It adds none for a partition in which it does not vote, because it may not have all of its records.
         """
-        place = self._acceptor.holdings.find(set_id, owner)
+        place = self._acceptor.holdings.find(owner)
         if place is not None and place.role is DriveRole.VOTER:
-            check = unreferenced_check(data_id, owner, set_id, place.position, upload)
+            check = unreferenced_check(data_id, owner, place.position, upload)
             self._put(CheckKind.OWN, check, 0)
 
     async def count_unreferenced_bytes(self) -> int:
@@ -167,7 +161,7 @@ class ReferenceChecks:
         if commits.failed:
             raise DriveError(commits.failed)
         for check in checks:
-            place = holdings.roles.get(holdings.locate(check.set_id, RowKey(check.owner)))
+            place = holdings.roles.get(holdings.locate(RowKey(check.owner)))
             is_mine = place is not None and check.positions >> place.position & 1
             if is_mine and is_object(RowKey(check.owner)):
                 self._put(CheckKind.OWN, check, 0)
@@ -214,12 +208,12 @@ class ReferenceChecks:
         data_id = DataId(check.data_id)
         self._unnamed.discard(data_id)
         holdings = self._acceptor.holdings
-        partition = holdings.locate(check.set_id, RowKey(check.owner))
+        partition = holdings.locate(RowKey(check.owner))
         place = holdings.roles.get(partition)
         if place is None and holdings.has_given_up(partition):
             self._replace(CheckKind.OWN, due, None, 0)
             return
-        if verdict is BodyVerdict.OPEN and check.home == check.set_id:
+        if verdict is BodyVerdict.OPEN:
             # If the body is a part, its own row on this drive leads to its repair. So no move need wait for the upload.
             verdict = BodyVerdict.UNNAMED
         if verdict is BodyVerdict.UNNAMED and len(self._unnamed) < _UNNAMED_KEPT:

@@ -76,7 +76,7 @@ class RepairQueue:
             )
 
     def _list(self, request: ListMissingShards, reply: ReplyTo) -> None:
-        """Replies with the entries of a set. Those of positions that have left the drive are dropped on the way."""
+        """Replies with the entries. Those of positions that have left the drive are dropped on the way."""
         holdings = self._acceptor.holdings
         is_first = not any(request.after)
         if self._nothing_missing.is_known:
@@ -91,8 +91,7 @@ class RepairQueue:
                 return
             if holdings is self._acceptor.holdings:
                 self.drop(found.unwanted)
-            repairs = found.wanted if request.set_id in {-1, holdings.first_set} else []
-            reply(MissingShardPage(repairs, found.next))
+            reply(MissingShardPage(found.wanted, found.next))
 
         self._reads.submit_scan(
             partial(read_queue_page, holdings, request.after, request.limit), on_read
@@ -138,7 +137,7 @@ def _read_stored(holdings: Holdings, request: ListShards, index: IndexReads) -> 
     for _ in range(_PAGES_PASSED):
         shards = index.shards_after(after, request.limit)
         for shard in shards:
-            if holdings.locate(holdings.first_set, shard.owner) in wanted:
+            if holdings.locate(shard.owner) in wanted:
                 listed.append(MissingShard(shard.data_id, shard.owner, None))
         if len(shards) < request.limit:
             return MissingShardPage(listed, None)

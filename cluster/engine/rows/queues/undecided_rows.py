@@ -16,20 +16,20 @@ UNDECIDED_SECONDS = 10.0  # a LEARN follows its ACCEPT within milliseconds
 
 
 class UndecidedRows:
-    """A FIFO queue of undecided rows, each with the time when it was queued, its ballot and its set."""
+    """A FIFO queue of undecided rows, each with the time when it was queued and its ballot."""
 
     def __init__(self) -> None:
-        self._rows: dict[RowKey, tuple[float, Ballot, int]] = {}
+        self._rows: dict[RowKey, tuple[float, Ballot]] = {}
         self.left_out = 0  # how often a row did not fit
 
     def __len__(self) -> int:
         return len(self._rows)
 
-    def add(self, row: RowKey, set_id: int, ballot: Ballot, now: float) -> None:
+    def add(self, row: RowKey, ballot: Ballot, now: float) -> None:
         """Queues a row that was accepted at `ballot`, or was found in the index without the chosen flag."""
         self._rows.pop(row, None)
         if len(self._rows) < UNDECIDED_ROWS_KEPT:
-            self._rows[row] = now, ballot, set_id
+            self._rows[row] = now, ballot
         else:
             self.left_out += 1
 
@@ -42,16 +42,16 @@ class UndecidedRows:
 
     def due(self, request: ListMissing, limit: int, now: float) -> list[MissingRow]:
         """Returns rows that have waited for UNDECIDED_SECONDS, and requeues them to wait that long again."""
-        found: list[tuple[RowKey, int, Ballot]] = []
-        for row, (since, ballot, set_id) in self._rows.items():
+        found: list[tuple[RowKey, Ballot]] = []
+        for row, (since, ballot) in self._rows.items():
             if len(found) == limit or now < since + UNDECIDED_SECONDS:
                 break
-            if request.covers(row, set_id):
-                found.append((row, set_id, ballot))
-        for row, set_id, ballot in found:
-            self.add(row, set_id, ballot, now)
-        return [MissingRow(row, ballot, chosen=False) for row, _, ballot in found]
+            if request.covers(row):
+                found.append((row, ballot))
+        for row, ballot in found:
+            self.add(row, ballot, now)
+        return [MissingRow(row, ballot, chosen=False) for row, ballot in found]
 
-    def keep_only(self, is_needed: Callable[[int, RowKey], bool]) -> None:
-        """Removes the entries for whose set and row `is_needed` returns False."""
-        self._rows = {row: entry for row, entry in self._rows.items() if is_needed(entry[2], row)}
+    def keep_only(self, is_needed: Callable[[RowKey], bool]) -> None:
+        """Removes the entries for whose row `is_needed` returns False."""
+        self._rows = {row: entry for row, entry in self._rows.items() if is_needed(row)}

@@ -34,9 +34,9 @@ OTHER = object_row(BUCKET, b"other")
 FAR = 10**9
 
 
-def check(shard, ballot, *, seen=False, set_id=0, positions=0b1):
+def check(shard, ballot, *, seen=False, positions=0b1):
     return ReferenceCheck(
-        shard.data_id, set_id, 0, shard.owner, ballot.pack(), b"", seen, False, positions
+        shard.data_id, 0, 0, shard.owner, ballot.pack(), b"", seen, False, positions
     )
 
 
@@ -62,7 +62,6 @@ async def settle(bench, verdict, again_ms=FAR):
 async def test_a_check_is_durable_and_one_for_another_drive_is_ignored(bench):
     mine = check(header(1), at(bench, 1))
     others = [
-        check(header(2), at(bench, 1), set_id=1),
         check(header(3), at(bench, 1), positions=0b10),
     ]
     async with bench.open() as drive:
@@ -155,7 +154,7 @@ async def test_a_body_that_no_chosen_record_names_is_checked_and_counted(bench, 
 
     async def expect_checks():
         await search(bench, 3)
-        expected = [unreferenced_check(data_id, ROW, 0, 0, None) for data_id in unreferenced_ids]
+        expected = [unreferenced_check(data_id, ROW, 0, None) for data_id in unreferenced_ids]
         assert sorted(await own_checks(bench), key=lambda found: found.data_id) == expected
         assert await checks_of(bench).count_unreferenced_bytes() == 3 * sum(map(len, SMALL))
 
@@ -201,7 +200,7 @@ async def test_a_move_does_not_wait_for_the_upload_of_a_body(bench, is_given_up)
     """The check has outlived its shard, or a writer has sent it to a drive that never had one."""
     body = header(1)
     async with bench.open() as drive:
-        stray = unreferenced_check(body.data_id, body.owner, 0, 0, None)
+        stray = unreferenced_check(body.data_id, body.owner, 0, None)
         if is_given_up:
             stray = replace(stray, ballot=bytes(16), upload=bytes(16), seen=True)
         await drive.check_references([stray])

@@ -9,7 +9,6 @@ import apsw
 import attrs
 import pytest
 import trio
-from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import UploadId
@@ -496,7 +495,7 @@ async def lose_row(drive, shard):
 
 async def test_after_a_crash_torn_files_are_removed_and_complete_ones_regain_their_rows(bench):
     torn, whole, lost, rotten = (header(number) for number in range(1, 5))
-    away = replace(header(6), home=3)
+    away = header(6)
     async with bench.open() as drive:
         left = drive.open_stage(torn, 0)
         await left.write(LARGE)

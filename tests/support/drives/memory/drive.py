@@ -92,7 +92,6 @@ class MemoryDrive:
         runtime: Runtime,
         nursery: trio.Nursery,
         *,
-        set_id: int = 0,
         position: int = 0,
         limits: Limits | None = None,
         grace_ms: int = 900_000,
@@ -103,7 +102,7 @@ class MemoryDrive:
         self.drive_id = drive_id
         self.capacity = capacity  # bytes, of which half are reported as free
         self._runtime, self._nursery = runtime, nursery
-        self._set_id, self._position = set_id, position
+        self._position = position
         self._forgiven: Collection[DataId] = ()
         self._limits, self._grace_ms, self._cache_bytes = limits, grace_ms, cache_bytes
         self._on_write = on_write
@@ -133,9 +132,7 @@ class MemoryDrive:
             self._commits, index.ctl.get(INCARNATIONS, b""), lambda: self.layout.data
         )
         self._reads = reads = GroupRead(partial(self._begin_reads, self._starts), self._soon)
-        self._acceptor = Acceptor(
-            index.control(), set_id=self._set_id, position=self._position, limits=self._limits
-        )
+        self._acceptor = Acceptor(index.control(), position=self._position, limits=self._limits)
         self._registers = Registers(
             self.drive_id,
             self._acceptor,
@@ -382,7 +379,7 @@ class MemoryDrive:
     ) -> None:
         """Stores a shard durably, as a file of a real drive. Raises DriveError."""
         key, writing = (header.data_id, header.position), self.writing
-        awaits_record = header.home is None and not for_repair
+        awaits_record = not for_repair
         if awaits_record:
             await self._sync_file(key)
         self.disk.shards[key] = shard
@@ -497,7 +494,7 @@ class MemoryDrive:
         await self._rows.commit_deferred()
         free = self.capacity // 2
         return DriveStatus(
-            drive=self.drive_id, path="memory", set_id=self._set_id, position=self._position, state=self.state,
+            drive=self.drive_id, path="memory", position=self._position, state=self.state,
             reason=self.reason, usage=DriveUsage(total=self.capacity, free=free, available=free),
             missing_shards=self.disk.index.count_missing_shards(self._forgiven),
             holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
@@ -580,8 +577,7 @@ class _MemoryStage:
         header = self._header
         row = ShardRow(
             data_id=header.data_id, position=header.position, owner=header.owner,
-            payload_bytes=sum(len(payload) for payload, _ in self._blocks), home=header.home,
-        )  # fmt: skip
+            payload_bytes=sum(len(payload) for payload, _ in self._blocks), )  # fmt: skip
         shard = StoredShard(self._blocks, digests, row)
         await self._drive.keep_shard(header, shard, for_repair=self._for_repair)
 

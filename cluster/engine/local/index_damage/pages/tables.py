@@ -38,7 +38,7 @@ _FOLLOW_UPS = {
     "garbage": "REINDEX garbage_due",
     "note": "REINDEX note_due",
     "upload": "INSERT OR IGNORE INTO upload SELECT row FROM head WHERE row >= :start AND row < :stop AND numbers >> 33",
-    # No row of this drive refers to a body whose register is in another set. Only its check finds the shard missing.
+    # If no row of this drive refers to a body, only its check finds the shard missing.
     "shard": (
         f"UPDATE note SET due_ms=0 WHERE kind={CheckKind.OWN:d} "
         "AND data_id >= substr(:start, 1, 16) AND data_id <= :stop"
