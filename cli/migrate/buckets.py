@@ -39,7 +39,9 @@ async def migrate_bucket(run: Migration, name: str) -> None:
         if run.catch_up is None:
             await prepare_bucket(bucket)
             await _migrate_keys(bucket, first, originals)
-            await copy_settings(attrs.evolve(run, deletes=False) if bucket.has_gaps else run, name)
+            # A setting that only the target has may stand in for one that the source could not read.
+            deletes = run.deletes and not bucket.has_gaps
+            await copy_settings(attrs.evolve(run, deletes=deletes), name)
         else:
             await _catch_up(bucket, run.catch_up, first, originals)
     except RemoteError as error:
@@ -75,14 +77,17 @@ async def _catch_up(
 
 
 async def _has_new_versions(
-    bucket: BucketMigration, catch_up: CatchUp, found: ListedKey | None, originals: SourceListing
+    bucket: BucketMigration,
+    catch_up: CatchUp,
+    listed_key: ListedKey | None,
+    originals: SourceListing,
 ) -> bool:
     period_ms = catch_up.period_ms(bucket.run.target.now())
-    while found is not None:
-        was_added = partial(catch_up.was_added, bucket.name, found.key)
-        if plan_catch_up(found.versions, [], period_ms, was_added).new:
+    while listed_key is not None:
+        was_added = partial(catch_up.was_added, bucket.name, listed_key.key)
+        if plan_catch_up(listed_key.versions, [], period_ms, was_added).new:
             return True
-        found = await originals.next()
+        listed_key = await originals.next()
     return False
 
 
@@ -99,7 +104,8 @@ async def _migrate_keys(
         async with jobs:
             await _merge_listings(bucket, first, originals, jobs)
 
-    await run_together(list_keys, *[work] * bucket.run.parallel)
+    workers = [work] * bucket.run.parallel
+    await run_together(list_keys, *workers)
 
 
 async def _merge_listings(
@@ -128,14 +134,14 @@ async def _merge_listings(
             copy = await copies.next()
             continue
         assert original is not None
-        found: Sequence[ListedVersion] = []
+        key_copies: Sequence[ListedVersion] = []
         if copy is not None and copy.key == original.key:
-            found = copy.versions
+            key_copies = copy.versions
             copy = await copies.next()
         elif original.key < highest:  # servers that keep objects as files may list out of order
-            found = await list_key(run.target, bucket.name, original.key)
+            key_copies = await list_key(run.target, bucket.name, original.key)
         highest = max(highest, original.key)
-        await jobs.send((original.key, original.versions, found))
+        await jobs.send((original.key, original.versions, key_copies))
         original = await originals.next()
 
 

@@ -99,7 +99,7 @@ def open_catch_up(
     with suppress(FileNotFoundError):
         content = (home / ADDED_FILE).read_bytes()
     length = len(content) - len(content) % _DIGEST_BYTES  # a full disk may have cut the last entry
-    added = {content[at : at + _DIGEST_BYTES] for at in range(0, length, _DIGEST_BYTES)}
+    added = {content[offset : offset + _DIGEST_BYTES] for offset in range(0, length, _DIGEST_BYTES)}
     if is_dry_run:
         yield CatchUp(volume, may_add=True, added=added)
         return

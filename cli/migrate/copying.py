@@ -8,6 +8,7 @@ Content-MD5.
 
 import base64
 import hashlib
+import math
 import re
 from collections.abc import AsyncIterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
@@ -32,7 +33,7 @@ _MD5_ETAG = re.compile(r"[0-9a-f]{32}(?:-([1-9][0-9]{0,4}))?")
 _RANGE_BYTES = 64 << 20  # of a part, if the original parts are unknown
 _PARTS_AT_ONCE = 4  # of one object
 _ABORT_SECONDS = 10.0
-_CHECKSUM_HEADERS = {one.header.decode(): name for name, one in ALGORITHMS.items()}
+_CHECKSUM_HEADERS = {algorithm.header.decode(): name for name, algorithm in ALGORITHMS.items()}
 
 
 class _ETagMismatchError(Exception):
@@ -121,8 +122,8 @@ class VersionCopy:
         size = self.version.size
         if len(sizes) == 1 or not size:
             return [None]
-        step = max(_RANGE_BYTES, -(-size // MAX_PARTS))
-        stops = list(accumulate(sizes)) or [*range(step, size, step), size]
+        step = max(_RANGE_BYTES, math.ceil(size / MAX_PARTS))
+        stops = list(accumulate(sizes)) if sizes else [*range(step, size, step), size]
         return [range(start, stop) for start, stop in pairwise([0, *stops])]
 
     async def _abort_earlier_uploads(self) -> None:

@@ -112,7 +112,9 @@ async def _reconcile(
     replaced = await _copy_missing(bucket, key, originals, copies, plan.missing)
     for original in plan.overtaken:
         bucket.report(unreadable.get(original, _OVERTAKEN), key, original)
-    for copy in () if keeps_surplus else plan.surplus:
+    if keeps_surplus:
+        return
+    for copy in plan.surplus:
         if copy is not replaced:
             bucket.report(_SURPLUS, key, copy, is_loss=False)
 
@@ -177,23 +179,17 @@ async def _add_new(
     if current is None and catch_up.was_held(bucket.name, key, original):
         bucket.report(_LEFT_OUT, key, original, is_loss=False)
         return
-    is_from_minio = (
-        current is None
-        or current.second <= catch_up.volume.imported_ms // 1000
-        or catch_up.was_added(bucket.name, key, current)
-    )
-    version_id = portable_id(original, is_suspended=False)
+    is_from_client = current is not None and _is_from_client(bucket, catch_up, key, current)
     replaces_null = (
         bucket.is_suspended
         and current is not None
-        and current.version_id == version_id == NULL
+        and current.version_id == NULL
+        and portable_id(original, is_suspended=False) == NULL
         and not original.is_marker
     )
-    if bucket.is_versioned and not (replaces_null and is_from_minio):
-        order = Ballot(original.mtime_ms, 1, position).pack().hex()
-        keeps_id = version_id == NULL or (version_id and bucket.takes_ids)
-        await _copy(bucket, key, original, current, f"{version_id}:{order}" if keeps_id else order)
-    elif current is not None and not is_from_minio:
+    if bucket.is_versioned and (is_from_client or not replaces_null):
+        await _copy(bucket, key, original, current, _ordered_id(bucket, original, position))
+    elif current is not None and is_from_client:
         bucket.report(_CHANGED_IN_BOTH, key, original, is_loss=current.second <= original.second)
         catch_up.note_offered(bucket.name, key, original)
         return
@@ -203,6 +199,22 @@ async def _add_new(
     catch_up.note_added(bucket.name, key, original)
 
 
+def _is_from_client(
+    bucket: BucketMigration, catch_up: CatchUp, key: str, copy: ListedVersion
+) -> bool:
+    """Returns whether a version in the target came neither from the import nor from a catch-up."""
+    is_imported = copy.second <= catch_up.volume.imported_ms // 1000
+    return not is_imported and not catch_up.was_added(bucket.name, key, copy)
+
+
+def _ordered_id(bucket: BucketMigration, original: ListedVersion, position: int) -> str:
+    """Returns the value of IMPORTED_VERSION that inserts a version by its time, with its own id if possible."""
+    order = Ballot(original.mtime_ms, 1, position).pack().hex()
+    version_id = portable_id(original, is_suspended=False)
+    keeps_id = version_id == NULL or (version_id and bucket.takes_ids)
+    return f"{version_id}:{order}" if keeps_id else order
+
+
 async def _compare_locks(
     bucket: BucketMigration, key: str, original: ListedVersion, copy: ListedVersion
 ) -> None:
@@ -210,8 +222,8 @@ async def _compare_locks(
         return
     stored = bucket.run.source.original(bucket.name, key, original)
     wanted = (await stored.attributes(await stored.head(), has_lock=True)).lock
-    found = (await read_attributes(bucket.run.target, bucket.name, key, copy)).lock
-    if wanted.hold > found.hold or wanted.until_ms > found.until_ms:
+    actual = (await read_attributes(bucket.run.target, bucket.name, key, copy)).lock
+    if wanted.hold > actual.hold or wanted.until_ms > actual.until_ms:
         bucket.report(_STRICTER_LOCK, key, original, is_loss=False)
 
 
@@ -245,7 +257,8 @@ async def _copy_missing(
             bucket.report(refusal, key, original)
         else:
             current = original
-            replaced = old_null if replaces else replaced
+            if replaces:
+                replaced = old_null
     return replaced
 
 
@@ -254,7 +267,9 @@ async def _find_unreadable(
 ) -> dict[ListedVersion, str]:
     """Returns the versions that the source refuses to send, each with its refusal."""
     refusals = {}
-    for original in (one for one in originals if not one.is_marker):
+    for original in originals:
+        if original.is_marker:
+            continue
         stored = bucket.run.source.original(bucket.name, key, original)
         try:
             await stored.head()
@@ -275,7 +290,7 @@ async def _copy(
 ) -> None:
     """Adds a version or a delete marker to the target, whose newest version is believed to be `current`."""
     run = bucket.run
-    counts = bucket.run.report.counts
+    counts = run.report.counts
     identity = {IMPORTED_VERSION: kept_id} if kept_id else {}
     if run.is_dry_run:
         counts.copied_bytes += original.size
@@ -295,8 +310,10 @@ async def _copy(
         transfer = VersionCopy(bucket, key, original, content, conditions, identity)
         new_id = await transfer.run() or (NULL if bucket.is_suspended else "")
         await _record(bucket, key, original, new_id)
-    counts.copied_markers += original.is_marker
-    counts.copied_versions += not original.is_marker
+    if original.is_marker:
+        counts.copied_markers += 1
+    else:
+        counts.copied_versions += 1
 
 
 async def _update(
@@ -306,17 +323,19 @@ async def _update(
     run = bucket.run
     stored = run.source.original(bucket.name, key, original)
     wanted = await stored.attributes(await stored.head(), has_lock=bucket.has_lock)
-    found = await read_attributes(bucket.run.target, bucket.name, key, copy)
-    if not wanted.metadata.items() <= found.metadata.items():
+    actual = await read_attributes(run.target, bucket.name, key, copy)
+    if not wanted.metadata.items() <= actual.metadata.items():
         if not bucket.is_versioned:  # it was replaced within the second, by the same data
             await _copy(bucket, key, original, copy)
             return
         bucket.report("The copy has other metadata than its original.", key, original)
-    updates = attribute_updates(bucket.name, key, copy, wanted, found, run.target.now())
-    run.report.counts.updated_versions += bool(updates)
-    for update in () if run.is_dry_run else updates:
-        await run.target.call(update)
-    if wanted.lock.until_ms < found.lock.until_ms:
+    updates = attribute_updates(bucket.name, key, copy, wanted, actual, run.target.now())
+    if updates:
+        run.report.counts.updated_versions += 1
+    if not run.is_dry_run:
+        for update in updates:
+            await run.target.call(update)
+    if wanted.lock.until_ms < actual.lock.until_ms:
         reason = "The copy is retained for longer than its original. A migration never shortens a retention."
         bucket.report(reason, key, original, is_loss=False)
 
@@ -331,9 +350,9 @@ async def _record(bucket: BucketMigration, key: str, original: ListedVersion, ne
     read_copy = RemoteRequest("GET", bucket.name, key, {"versionId": new_id or "null"})
     async with run.transfers:
         wanted = await digest_of(stored.open(), "sha256")
-        found = await digest_of(run.target.open(read_copy), "sha256")
+        actual = await digest_of(run.target.open(read_copy), "sha256")
     run.report.counts.compared_bytes += original.size
-    if wanted != found:
+    if wanted != actual:
         bucket.report("The copy has other data than its original.", key, original)
 
 

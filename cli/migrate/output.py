@@ -38,7 +38,8 @@ async def show_progress(run: Migration, buckets: Sequence[str]) -> None:
 
         async def find_total() -> None:
             with suppress(RemoteError):  # the migration meets the same error, and reports it
-                bar.update(task, total=sum([await count_keys(run.source, one) for one in buckets]))
+                key_counts = [await count_keys(run.source, name) for name in buckets]
+                bar.update(task, total=sum(key_counts))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(find_total)
@@ -56,7 +57,7 @@ def print_report(report: MigrationReport, *, is_dry_run: bool) -> None:
 
 def print_findings(report: MigrationReport, hint: str = "") -> None:
     """Prints each kind of finding. `hint` follows the number of those that are not shown."""
-    for group in sorted(report.groups.values(), key=lambda one: one.is_loss):
+    for group in sorted(report.groups.values(), key=lambda group: group.is_loss):
         label, colour = ("not carried over", "red") if group.is_loss else ("note", "yellow")
         print()
         paragraph(group.reason, label=f"{label} ({group.count}): ", colour=colour)

@@ -5,7 +5,7 @@ import time
 from collections.abc import Sequence
 from contextlib import aclosing
 from pathlib import Path
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 import attrs
 import msgspec
@@ -48,6 +48,13 @@ class MinioImport:
 
     export: IamExport
     state: Path | None
+
+
+class Interruption(NamedTuple):
+    """Why a migration has ended early, and the exit status for that."""
+
+    message: str
+    status: int
 
 
 def open_export(path: Path, state: Path | None) -> MinioImport:
@@ -156,7 +163,8 @@ def run_migration(
 ) -> NoReturn:
     """Migrates these buckets, or all if none is named. Then prints the report, and ends the command."""
     interruption = _run_to_end(run, buckets, minio)
-    if interruption is not None and not interruption[0].endswith(_RESUME):  # it has not begun
+    # Only a migration that has begun can be resumed, and has anything to report.
+    if interruption is not None and not interruption.message.endswith(_RESUME):
         fail(*interruption)
     is_complete = run.report.is_complete and interruption is None
     if as_json:
@@ -173,13 +181,13 @@ def run_migration(
 
 def _run_to_end(
     run: Migration, buckets: Sequence[str], minio: MinioImport | None
-) -> tuple[str, int] | None:
-    """Runs a migration. Returns a message and an exit status if it ends early."""
+) -> Interruption | None:
+    """Runs `migrate_store`, and takes Ctrl-C for an interruption."""
     interruption = None
     try:
         interruption = trio.run(migrate_store, run, buckets, minio)
     except* KeyboardInterrupt:
-        interruption = f"the migration was interrupted. {_RESUME}", exits.FAILED
+        interruption = Interruption(f"the migration was interrupted. {_RESUME}", exits.FAILED)
     return interruption
 
 
@@ -189,8 +197,8 @@ async def migrate_store(
     minio: MinioImport | None,
     *,
     shows_progress: bool = True,
-) -> tuple[str, int] | None:
-    """Migrates these buckets, or all, and fills the report. Returns a message and an exit status if it ends early.
+) -> Interruption | None:
+    """Migrates these buckets, or all, and fills the report. Returns None unless it ends early.
 
     The calls for `minio` block, so a node must not share the thread.
     """
@@ -202,7 +210,7 @@ async def migrate_store(
             names = buckets or await run.source.bucket_names()
             is_from_minio = minio is not None or await run.source.is_minio(names)
         except RemoteError as error:
-            return str(error), exits.CONFIG if error.status else exits.UNREACHABLE
+            return Interruption(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
         run = attrs.evolve(run, is_from_minio=is_from_minio)
         if is_from_minio and run.catch_up is None:
             report_unlike_minio(run)
@@ -210,7 +218,8 @@ async def migrate_store(
             try:
                 import_identities(run, minio.export, minio.state)
             except OSError as error:
-                return f"{describe_silence(minio.state, error)}. {_RESUME}", exits.UNREACHABLE
+                problem = describe_silence(minio.state, error)
+                return Interruption(f"{problem}. {_RESUME}", exits.UNREACHABLE)
         interruption = None
         async with trio.open_nursery() as nursery:
             if shows_progress:
@@ -219,7 +228,8 @@ async def migrate_store(
                 for name in names:
                     await migrate_bucket(run, name)
             except RemoteError as error:
-                interruption = f"{str(error).rstrip('.')}. {_RESUME}", exits.UNREACHABLE
+                problem = str(error).rstrip(".")
+                interruption = Interruption(f"{problem}. {_RESUME}", exits.UNREACHABLE)
             nursery.cancel_scope.cancel()
         # The quotas come last, as a bucket may exceed its own.
         if minio is not None and interruption is None and run.catch_up is None:

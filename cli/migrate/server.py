@@ -77,7 +77,8 @@ class ServerSource(MigrationSource):
 
     async def keeps_slashes(self, bucket: str, /) -> bool:
         """Judges by the setting of a storectl bucket, or else by whether there are such keys."""
-        if choice := (await self._head_bucket(bucket)).get(SLASHES_HEADER):
+        headers = await self._head_bucket(bucket)
+        if choice := headers.get(SLASHES_HEADER):
             return choice == "keep"
         try:
             first = await KeyListing(self._server, bucket, "/", page_size=100).next()
@@ -105,16 +106,16 @@ class ServerSource(MigrationSource):
             if name == "policy":
                 _, body = await with_retries(partial(self._server.call, request))
                 return Element(name, body.decode(errors="replace"))
-            found = await with_retries(partial(self._server.document, request))
+            setting = await with_retries(partial(self._server.document, request))
         except RemoteError as error:
             if error.status in {404, 405, 501}:
                 return None
             raise
         # A server that does not know the sub-resource may list the bucket instead.
-        is_empty = found.name == "ListBucketResult" or not any(
-            child.text.strip() or child.children for child in found.children
+        is_empty = setting.name == "ListBucketResult" or not any(
+            child.text.strip() or child.children for child in setting.children
         )
-        return None if is_empty else found
+        return None if is_empty else setting
 
     async def quota_bytes(self, bucket: str) -> int:
         """Asks MinIO's admin API."""
@@ -155,7 +156,8 @@ class _Original(OriginalVersion):
     _counts_tags: dict[str, bool]
 
     async def head(self) -> Mapping[str, str]:
-        return (await self._server.call(self._read("HEAD")))[0]
+        headers, _ = await self._server.call(self._read("HEAD"))
+        return headers
 
     def open(self, span: range | None = None) -> AbstractAsyncContextManager[RemoteResponse]:
         return self._server.open(self._read("GET", span))

@@ -139,10 +139,10 @@ async def copy_settings(run: Migration, name: str) -> None:
 
 
 async def _copy_versioning(run: Migration, name: str) -> None:
-    found = await run.source.setting(name, "versioning") or Element("")
-    if found.get("Status") == "Suspended" and not run.is_dry_run:
+    versioning = await run.source.setting(name, "versioning") or Element("")
+    if versioning.get("Status") == "Suspended" and not run.is_dry_run:
         await _set_versioning(run, name, "Suspended")
-    if found.all("ExcludedPrefixes") or found.get("ExcludeFolders") == "true":
+    if versioning.all("ExcludedPrefixes") or versioning.get("ExcludeFolders") == "true":
         reason = "Prefixes cannot be excluded from versioning here. Use a lifecycle rule for their old versions."
         _report(run, name, "versioning", reason)
 
@@ -150,34 +150,33 @@ async def _copy_versioning(run: Migration, name: str) -> None:
 async def _check_acl(run: Migration, name: str) -> None:
     acl = await run.source.setting(name, "acl") or Element("")
     grantees = [grant.child("Grantee") for grant in acl.child("AccessControlList").all("Grant")]
-    if len(grantees) > 1 or any(
-        (one.get("URI") or "").endswith(_PUBLIC_GROUPS) for one in grantees
-    ):
+    is_public = any((grantee.get("URI") or "").endswith(_PUBLIC_GROUPS) for grantee in grantees)
+    if len(grantees) > 1 or is_public:
         _report(run, name, "acl", "ACLs are not copied. Grant the same access by a bucket policy.")
 
 
 async def _copy_setting(run: Migration, name: str, setting: str) -> None:
-    found = await run.source.setting(name, setting)
-    if found is None:
+    original = await run.source.setting(name, setting)
+    if original is None:
         if setting in _DELETABLE and await _read_target(run, name, setting) is not None:
             await _remove(run, name, setting)
     elif setting in _NOT_PORTABLE and not (setting == "notification" and run.shares_targets):
         _report(run, name, setting, "This setting names other systems, and is not copied.")
     elif setting == "policy" and run.is_from_minio:
-        await _translate_policy(run, name, found.text)
+        await _translate_policy(run, name, original.text)
     elif setting == "policy":
-        await _write(run, name, setting, found.text.encode())
+        await _write(run, name, setting, original.text.encode())
     elif setting == "lifecycle":
-        await _copy_lifecycle(run, name, found)
+        await _copy_lifecycle(run, name, original)
     else:
-        await _write(run, name, setting, document(found.name, _content_of(found)))
+        await _write(run, name, setting, document(original.name, _content_of(original)))
 
 
 async def _ignore_public_acls(run: Migration, name: str) -> None:
     """Keeps an upload with a public ACL private, as it is on MinIO. The target's other blocks stay."""
-    found = await _read_target(run, name, "publicAccessBlock") or Element("")
-    if found.get("IgnorePublicAcls") != "true":
-        others = [child for child in found.children if child.name != "IgnorePublicAcls"]
+    block = await _read_target(run, name, "publicAccessBlock") or Element("")
+    if block.get("IgnorePublicAcls") != "true":
+        others = [child for child in block.children if child.name != "IgnorePublicAcls"]
         content = _content_of(Element("", children=others)) + element("IgnorePublicAcls", "true")
         body = document("PublicAccessBlockConfiguration", content)
         await _write(run, name, "publicAccessBlock", body)
@@ -205,7 +204,7 @@ async def _remove(run: Migration, name: str, setting: str) -> None:
         await _call(run.target, RemoteRequest("DELETE", name, query={setting: ""}))
 
 
-async def _copy_lifecycle(run: Migration, name: str, found: Element) -> None:
+async def _copy_lifecycle(run: Migration, name: str, original: Element) -> None:
     """Copies all rules that the target accepts. A rule is never copied in part, as it might then expire more."""
 
     async def write(rules: list[Element]) -> None:
@@ -213,14 +212,14 @@ async def _copy_lifecycle(run: Migration, name: str, found: Element) -> None:
         await _write(run, name, "lifecycle", document("LifecycleConfiguration", content))
 
     try:
-        await write(found.all("Rule"))
+        await write(original.all("Rule"))
     except RemoteError as error:
         if error.status not in {400, 501}:
             raise
     else:
         return
     accepted: list[Element] = []
-    for rule in found.all("Rule"):
+    for rule in original.all("Rule"):
         try:
             await write([*accepted, rule])
             accepted.append(rule)
@@ -233,8 +232,10 @@ async def _copy_lifecycle(run: Migration, name: str, found: Element) -> None:
 
 async def _versioning(store: MigrationSource, name: str) -> str:
     """Returns "Enabled", "Suspended", or "" for a bucket that never had versions."""
-    found = await store.setting(name, "versioning")
-    return "" if found is None else found.get("Status") or ""
+    versioning = await store.setting(name, "versioning")
+    if versioning is None:
+        return ""
+    return versioning.get("Status") or ""
 
 
 async def _set_versioning(run: Migration, name: str, status: str) -> None:
@@ -252,20 +253,21 @@ async def _write(run: Migration, name: str, setting: str, body: bytes) -> None:
 
 
 async def _call(server: RemoteS3, request: RemoteRequest) -> bytes:
-    return (await with_retries(partial(server.call, request)))[1]
+    _, body = await with_retries(partial(server.call, request))
+    return body
 
 
 def _content_of(parent: Element) -> str:
     """Formats the children of an element. Only the name of a KMS key is kept."""
-    return "".join(
-        f"<{child.name}>{_content_of(child)}</{child.name}>"
-        if child.children
-        else element(
-            child.name,
-            portable_key_id(child.text) if child.name == "KMSMasterKeyID" else child.text,
-        )
-        for child in parent.children
-    )
+    formatted = []
+    for child in parent.children:
+        if child.children:
+            formatted.append(f"<{child.name}>{_content_of(child)}</{child.name}>")
+        elif child.name == "KMSMasterKeyID":
+            formatted.append(element(child.name, portable_key_id(child.text)))
+        else:
+            formatted.append(element(child.name, child.text))
+    return "".join(formatted)
 
 
 def _report(run: Migration, name: str, subject: str, reason: str, *, is_loss: bool = True) -> None:

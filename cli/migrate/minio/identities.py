@@ -72,6 +72,7 @@ _NESTED = (
     "The members of the groups within these groups get their policies here, but not in MinIO. To prevent that, use "
     "`storectl ldap set --no-nested-groups`."
 )
+_RENAMED_POLICY = "This policy differs from the built-in one, so its name begins with minio-."
 _DENIED = "minio-denied"
 _IN_DISABLED_GROUP = (
     "This user is disabled here, because MinIO refuses all requests of a member of a disabled group. Here, such a "
@@ -133,41 +134,36 @@ class _Conversion:
 
     def add_policies(self) -> None:
         """If there is a directory, each policy serves both its people and users. Its holders' losses are reported."""
-        export = self._export
-        mappings = [export.user_mappings[one] for one in export.user_mappings.keys() & export.users]
-        mappings += [
-            export.group_mappings[one] for one in export.group_mappings.keys() & export.groups
-        ]
-        of_users = {name for mapping in mappings for name in mapping.names}
-        external = (*external_users(export), *external_groups(export)) if self._entries else ()
-        of_people = {name for dn, one in external if as_dn(dn) for name in one.names}
-        held = of_users | of_people
-        is_shared = self._entries is not None
-        for name, original in export.policies.items():
-            subject = f"policy {name}"
-            ours = name
-            translate = partial(
-                self._translate, subject, original, is_held=name in held, is_shared=is_shared
-            )
+        of_users = _policies_of_users(self._export)
+        of_people = _policies_of_people(self._export) if self._entries else set()
+        for name in self._export.policies:
             try:
-                document = translate(for_ldap=is_shared and name not in of_users)
-                if name in of_users and name in of_people:
-                    translate(for_ldap=True)
-                reads_versions = name == "readonly" and name in held  # unlike ours of that name
-                if reads_versions or (name in BUILT_IN and not _is_built_in(name, document)):
-                    ours = migrated_policy_name(name)
-                    if ours in self._export.policies:
-                        raise ConfigError(f"the names {name} and {ours} are both taken")  # noqa: TRY301
-                    self._report(
-                        subject,
-                        "This policy differs from the built-in one, so its name begins with minio-.",
-                        is_loss=False,
-                    )
-                if ours not in BUILT_IN:
-                    self.policies[check_name("policy", ours)] = document
-                self._policy_names[name] = ours
+                self._convert_policy(name, has_users=name in of_users, has_people=name in of_people)
             except ConfigError as error:
-                self._leave_out(subject, error)
+                self._leave_out(f"policy {name}", error)
+
+    def _convert_policy(self, name: str, *, has_users: bool, has_people: bool) -> None:
+        """Adds one of MinIO's policies, given who holds it. Raises ConfigError."""
+        subject = f"policy {name}"
+        is_held = has_users or has_people
+        is_shared = self._entries is not None
+        original = self._export.policies[name]
+        translate = partial(
+            self._translate, subject, original, is_held=is_held, is_shared=is_shared
+        )
+        document = translate(for_ldap=is_shared and not has_users)
+        if has_users and has_people:
+            translate(for_ldap=True)  # only to report what the people lose
+        our_name = name
+        reads_versions = name == "readonly" and is_held  # unlike ours of that name
+        if reads_versions or (name in BUILT_IN and not _is_built_in(name, document)):
+            our_name = migrated_policy_name(name)
+            if our_name in self._export.policies:
+                raise ConfigError(f"the names {name} and {our_name} are both taken")
+            self._report(subject, _RENAMED_POLICY, is_loss=False)
+        if our_name not in BUILT_IN:
+            self.policies[check_name("policy", our_name)] = document
+        self._policy_names[name] = our_name
 
     def add_groups(self) -> None:
         for name, group in self._export.groups.items():
@@ -191,7 +187,9 @@ class _Conversion:
                 policies = self._policies_of(self._export.user_mappings.get(name))
                 key = DeclaredKey(secret=self._secret(name, user.secret_key))
                 is_disabled = user.status not in _ENABLED
-                if not is_disabled and any(self.groups[one].disabled for one in groups):
+                if not is_disabled and any(
+                    self.groups[group_name].disabled for group_name in groups
+                ):
                     is_disabled = True
                     self._report(f"user {name}", _IN_DISABLED_GROUP, is_loss=False)
                 self._add_user(name, policies, groups, is_disabled=is_disabled)
@@ -203,15 +201,15 @@ class _Conversion:
         for name, key in self._export.svcaccts.items():
             subject = f"key {name}"
             expires_ms = minio_expiry_ms(key.expiration)
+            is_of_provider = not _OF_PROVIDER.isdisjoint(key.claims or ())
+            has_parent = key.parent == root or key.parent in self._keys
             if expires_ms is not None and expires_ms <= self._now_ms:
                 self._report(
                     subject, "This service account has expired, and is left out.", is_loss=False
                 )
             elif dn := ldap_parent(key):
                 self._add_ldap_key(name, key, expires_ms, dn)
-            elif _OF_PROVIDER & {*(key.claims or ())} or (
-                key.parent != root and key.parent not in self._keys
-            ):
+            elif is_of_provider or not has_parent:
                 self._report(subject, _NO_PARENT)
             else:
                 try:
@@ -247,9 +245,9 @@ class _Conversion:
         converted = {}
         for dn, theirs in names.items():
             try:
-                existing = [one for one in theirs if one in self._export.policies]
+                existing = [policy for policy in theirs if policy in self._export.policies]
                 _require_all("policy", existing, self._policy_names)
-                ours = [self._policy_names[one] for one in existing]
+                ours = [self._policy_names[policy] for policy in existing]
                 converted[dn] = sorted_names(ours, "policies per user or group", MAX_POLICIES)
             except ConfigError as error:
                 converted[dn] = (self._add_policy(_DENIED, DENY_EVERYTHING),)
@@ -287,15 +285,15 @@ class _Conversion:
         inherits = inherits_policy(key.session_policy)
         if key.session_policy is None and (key.claims or {}).get("sa-policy") == "embedded-policy":
             raise ConfigError("the export lacks its policy")
-        declared = DeclaredKey(
-            secret=self._secret(name, key.secret_key),
-            expires=datetime.fromtimestamp(expires_ms / 1000, UTC) if expires_ms else None,
-            policy=None
-            if inherits
-            else self._translate(
+        secret = self._secret(name, key.secret_key)
+        expires = datetime.fromtimestamp(expires_ms / 1000, UTC) if expires_ms else None
+        policy = None
+        if not inherits:
+            policy = self._translate(
                 f"key {name}", key.session_policy, is_held=True, for_ldap=bool(ldap_parent(key))
-            ),
-            disabled=key.status not in _ENABLED,
+            )
+        declared = DeclaredKey(
+            secret=secret, expires=expires, policy=policy, disabled=key.status not in _ENABLED
         )
         if key.name or key.description:
             reason = (
@@ -320,11 +318,10 @@ class _Conversion:
         if ours != name:
             if ours in self._export.users:
                 raise ConfigError(f"the name {ours}, which it would get, is taken")
-            held = [
-                *policies,
-                *(one for group in groups for one in given(self.groups[group].policies, ())),
-            ]
-            _require_same_name(name, [self.policies.get(one) for one in held])
+            held = list(policies)
+            for group in groups:
+                held += given(self.groups[group].policies, ())
+            _require_same_name(name, [self.policies.get(policy) for policy in held])
             reason = f"This user is named {ours} here. Its access key stays the same."
             self._report(f"user {name}", reason, is_loss=False)
         keys = self._keys[name] = {}
@@ -338,9 +335,8 @@ class _Conversion:
 
     def _policies_of(self, mapping: ExportedMapping | None) -> tuple[str, ...]:
         """Returns our names of the policies. MinIO ignores a name that has no policy. Raises ConfigError."""
-        names = [
-            name for name in (mapping.names if mapping else ()) if name in self._export.policies
-        ]
+        attached = mapping.names if mapping else ()
+        names = [name for name in attached if name in self._export.policies]
         _require_all("policy", names, self._policy_names)
         return sorted_names(
             (self._policy_names[name] for name in names), "policies per user or group", MAX_POLICIES
@@ -368,8 +364,9 @@ class _Conversion:
                 loss if is_held else f"{loss} No user or group has this policy.",
                 is_loss=is_held and not _is_for_diagnostics(original),
             )
-        for difference in (*translated.differences, *translated.idle) if is_held else ():
-            self._report(subject, difference, is_loss=False)
+        if is_held:
+            for difference in (*translated.differences, *translated.idle):
+                self._report(subject, difference, is_loss=False)
         return translated.document
 
     def _secret(self, key_id: str, secret: str) -> SecretSource:
@@ -382,6 +379,21 @@ class _Conversion:
 
     def _report(self, subject: str, reason: str, *, is_loss: bool = True) -> None:
         self.findings.append(Finding(is_loss=is_loss, reason=reason, subject=subject))
+
+
+def _policies_of_users(export: IamExport) -> set[str]:
+    """Returns the names of the policies that MinIO's own users and groups hold."""
+    mappings = [export.user_mappings[user] for user in export.user_mappings.keys() & export.users]
+    mappings += [
+        export.group_mappings[group] for group in export.group_mappings.keys() & export.groups
+    ]
+    return {name for mapping in mappings for name in mapping.names}
+
+
+def _policies_of_people(export: IamExport) -> set[str]:
+    """Returns the names of the policies that the people and groups of an LDAP directory hold."""
+    external = [*external_users(export), *external_groups(export)]
+    return {name for holder, mapping in external if as_dn(holder) for name in mapping.names}
 
 
 def _require_all(kind: str, names: Iterable[str], carried: Iterable[str]) -> None:
@@ -400,10 +412,10 @@ def _is_built_in(name: str, document: JsonObject) -> bool:
     """Returns whether a translated policy says what the built-in one does. MinIO lets operators replace these."""
     statements = document["Statement"]
     is_plain = all(
-        one.keys() - {"Sid"} == {"Effect", "Action", "Resource"}
-        and one["Effect"] == "Allow"
-        and {"*", f"{ARN}*"} & {*one["Resource"]}
-        for one in statements
+        statement.keys() - {"Sid"} == {"Effect", "Action", "Resource"}
+        and statement["Effect"] == "Allow"
+        and {"*", f"{ARN}*"} & {*statement["Resource"]}
+        for statement in statements
     )
     built_in = translate_policy(json.loads(BUILT_IN[name])).document["Statement"]
     return is_plain and _actions_of(statements) == _actions_of(built_in)
@@ -417,5 +429,7 @@ def _is_for_diagnostics(policy: object) -> bool:
     """Such a policy keeps the status and the metrics, and loses only calls that inspect MinIO's own process."""
     match policy:
         case {"Statement": [{"Effect": "Allow", "Action": [*actions], **others}]}:
-            return not others.get("Condition") and all(one in DIAGNOSTIC_ACTIONS for one in actions)
+            return not others.get("Condition") and all(
+                action in DIAGNOSTIC_ACTIONS for action in actions
+            )
     return False

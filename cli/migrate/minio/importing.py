@@ -1,6 +1,6 @@
 """Applies MinIO's identities and quotas to the target, through its admin socket or its admin listener."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from cli.client import send_request
@@ -38,12 +38,9 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
         )
         for finding in imported.findings:
             run.report.add(finding)
-        for one in _only_in_directory(state, imported) if entries else ():
-            run.report.add(Finding(is_loss=False, reason=_NOT_IN_EXPORT, subject=one))
-        for name, user in without_ldap(read_users(state)).items():
-            extra = [f"key {key}" for key in given(user.keys, {}) if key not in imported.secrets]
-            for one in extra if name in given(imported.declaration.users, {}) else [f"user {name}"]:
-                run.report.add(Finding(is_loss=False, reason=_NOT_IN_EXPORT, subject=one))
+        if entries:
+            _report_surplus(run, _only_in_directory(state, imported))
+        _report_surplus(run, _only_in_store(state, imported))
         for step in plan_declaration(
             state, imported.declaration, Path(), environment=imported.secrets
         ):
@@ -56,26 +53,44 @@ def import_identities(run: Migration, export: IamExport, state: Path | None) -> 
         run.report.add(Finding(is_loss=True, reason=reason, subject=subject or "identities"))
 
 
+def _report_surplus(run: Migration, subjects: Iterable[str]) -> None:
+    for subject in subjects:
+        run.report.add(Finding(is_loss=False, reason=_NOT_IN_EXPORT, subject=subject))
+
+
+def _only_in_store(state: Path | None, imported: ImportedIdentities) -> Iterator[str]:
+    """Yields the target's own users and keys that the export lacks."""
+    for name, user in without_ldap(read_users(state)).items():
+        if name not in given(imported.declaration.users, {}):
+            yield f"user {name}"
+            continue
+        for key in given(user.keys, {}):
+            if key not in imported.secrets:
+                yield f"key {key}"
+
+
 def _only_in_directory(state: Path | None, imported: ImportedIdentities) -> Iterator[str]:
     """Yields the LDAP groups, users and keys of the target that the export lacks."""
-    found = read_ldap(state)
+    current = read_ldap(state)
     declared = imported.declaration.ldap
-    if found and declared:
-        yield from (
-            f"group {dn}" for dn in given(found.groups, {}).keys() - given(declared.groups, {})
-        )
-        for dn, user in given(found.users, {}).items():
-            if user is None or dn not in given(declared.users, {}):
-                yield f"user {dn}"
-            else:
-                yield from (f"key {key}" for key in given(user.keys, {}).keys() - imported.secrets)
+    if not (current and declared):
+        return
+    for dn in given(current.groups, {}).keys() - given(declared.groups, {}):
+        yield f"group {dn}"
+    for dn, user in given(current.users, {}).items():
+        if user is None or dn not in given(declared.users, {}):
+            yield f"user {dn}"
+            continue
+        for key in given(user.keys, {}).keys() - imported.secrets:
+            yield f"key {key}"
 
 
 async def import_quotas(run: Migration, names: Sequence[str], state: Path | None) -> None:
     """Copies the quotas of those buckets that have one in MinIO, and reports what fails."""
     for name in names:
         try:
-            if (size := await run.source.quota_bytes(name)) and not run.is_dry_run:
+            size = await run.source.quota_bytes(name)
+            if size and not run.is_dry_run:
                 _set_quota(state, name, size)
         except (RemoteError, AdminError, OSError) as error:
             if not (isinstance(error, RemoteError) and error.status == 404):

@@ -59,9 +59,11 @@ def look_up_entries(state: Path | None, export: IamExport) -> FoundEntries | Non
     groups = {name for name, _ in external_groups(export) if as_dn(name)}
     people = {name for name, _ in external_users(export) if as_dn(name)}
     people |= {key.parent for key in export.svcaccts.values() if ldap_parent(key)}
+    if not groups and not people:
+        return None
     directory = None
     with _unless_missing():  # the node may have disabled the extension
-        directory = send_request(state, GetLdap()) if groups or people else None
+        directory = send_request(state, GetLdap())
     if directory is None:
         return None
     found_groups = set()
@@ -81,9 +83,9 @@ def look_up_entries(state: Path | None, export: IamExport) -> FoundEntries | Non
     )
 
 
-def _unambiguous(names: set[str], found: set[str]) -> frozenset[str]:
+def _unambiguous(names: set[str], resolved: set[str]) -> frozenset[str]:
     """Returns the normalized names of which all spellings were found. Any other one may stand for two entries."""
-    return frozenset(map(as_dn, found)).difference(map(as_dn, names - found))
+    return frozenset(map(as_dn, resolved)).difference(map(as_dn, names - resolved))
 
 
 @contextmanager
