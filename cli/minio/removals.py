@@ -28,7 +28,7 @@ def plan_removals(subjects: Collection[str], state: Path) -> list[PlanStep]:
         _write(state, before.union(subjects))
     # The directory comes last, because it may be refused.
     gone = sorted(before.difference(subjects), reverse=True)
-    return [PlanStep("delete", one, (), partial(_remove, state, one)) for one in gone]
+    return [PlanStep("delete", subject, (), partial(_remove, state, subject)) for subject in gone]
 
 
 def _remove(state: Path, subject: str) -> None:

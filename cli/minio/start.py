@@ -38,9 +38,11 @@ def start_as_minio(line: CommandLine, s3_sockets: Sequence[socket.socket]) -> No
         os.environ.clear()
         os.environ.update(server.environment)
         plain = launch_in(server.volumes, imports=not server.seeds)
-    volumes = [Path(one).absolute() for one in server.volumes]
-    planners: dict[str, Planner] = {one.name: partial(_plan, one) for one in server.provisions}
-    subjects = {one.subject for one in server.provisions if one.subject}
+    volumes = [Path(path).absolute() for path in server.volumes]
+    planners: dict[str, Planner] = {
+        provision.name: partial(_plan, provision) for provision in server.provisions
+    }
+    subjects = {provision.subject for provision in server.provisions if provision.subject}
     planners["MINIO_* (unset)"] = partial(plan_removals, subjects)
     directories = Extension(task=NewDirectories(volumes[0], server.entries).follow)
 
@@ -83,8 +85,14 @@ def _add_import(launch: Launch, server: MinioServer, volumes: Sequence[Path]) ->
     from cli.minio.volume_import.service import MinioVolumeImport  # noqa: PLC0415 - other nodes need not load it
 
     root_user = server.environment.get("STORECTL_ROOT_ACCESS_KEY", "minioadmin")
-    needed = (one for one in server.provisions if one.subject.startswith(("ldap", "target ")))
-    volume_import = MinioVolumeImport(volumes, root_user, [partial(_plan, one) for one in needed])
+    needed = (
+        provision
+        for provision in server.provisions
+        if provision.subject.startswith(("ldap", "target "))
+    )
+    volume_import = MinioVolumeImport(
+        volumes, root_user, [partial(_plan, provision) for provision in needed]
+    )
     extensions = {**launch.extensions, "minio-import": volume_import.extension}
     return attrs.evolve(launch, volume_import=volume_import, extensions=extensions)
 

@@ -25,10 +25,10 @@ _POLL_SECONDS = 0.25
 def may_have_files(volumes: Sequence[Path]) -> bool:
     """Returns False if all disks answer, and none has anything of MinIO's left to import or to remove."""
     names = MINIO_DIRECTORY, DISCARDED_DIRECTORY
-    found = call_for_directories(
+    has_files = call_for_directories(
         lambda volume: any(os.access(volume / name, os.F_OK) for name in names), volumes
     )
-    return any(found.get(volume, True) for volume in volumes)
+    return any(has_files.get(volume, True) for volume in volumes)
 
 
 def are_given_up() -> bool:
@@ -50,7 +50,7 @@ def require_unused(volumes: Sequence[Path], activity: frozenset[int]) -> None:
 def require_stopped(volumes: Sequence[Path], activity: frozenset[int]) -> None:
     """Like `require_unused`, but first gives an idle MinIO up to 17 seconds to show itself, unless it has shut down."""
     last_ns = max(activity, default=0)
-    stops = call_for_directories(lambda one: _mtime_ns(one / _WRITTEN_AT_STOP), volumes)
+    stops = call_for_directories(lambda volume: _mtime_ns(volume / _WRITTEN_AT_STOP), volumes)
     if max(stops.values(), default=0) < last_ns:
         age_seconds = max(0.0, time.time() - last_ns / 1e9)  # noqa: TID251 - it is compared with the time of a file
         for _ in range(int((_QUIET_SECONDS - age_seconds) / _POLL_SECONDS)):

@@ -25,7 +25,8 @@ from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.requesters import BACKGROUND, on_behalf_of
 
 _RETRY_SECONDS = 5.0
-_RETRY_FACTOR, _MAX_RETRY_SECONDS = 10, 600.0  # of the time that a move has taken before it stalled
+_RETRY_FACTOR = 10  # of the time that a move has taken before it stalled
+_MAX_RETRY_SECONDS = 600.0
 _WATCH_SECONDS = 10.0
 _REMOVAL = "`storectl node remove-minio-files DIR...`"
 _UNSWEPT_COPY = (
@@ -39,16 +40,17 @@ class BackgroundImport:
 
     def __init__(self, run: ImportRun) -> None:
         self._run = run
-        self._has_ended = self._is_surveying = False
+        self._has_ended = False
+        self._is_surveying = False
         self._survey: RemovalSurvey | None = None
         self._space: MoveSpace | None = None  # of that survey
-        self._surveyed_activity = self._activity = run.state.activity
+        self._surveyed_activity = run.state.activity
+        self._activity = run.state.activity
         self._left: Sequence[FindingGroup] = ()
         self._is_due = trio.Event()
         self._must_check_copy = run.node.restored_copy is not None and not run.state.is_copied
-        self._copy_warnings: list[
-            str
-        ] = []  # they stay until the next start, as that of the restore does
+        # These warnings stay until the next start, as that of the restore does.
+        self._copy_warnings: list[str] = []
         if self._must_check_copy and run.state.phase is ImportPhase.SWEEPING:
             self._copy_warnings.append(_UNSWEPT_COPY)
             run.emit(
@@ -74,8 +76,10 @@ class BackgroundImport:
         logged = ""
         while not self._has_ended:
             self._activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
-            if run.state.phase is not ImportPhase.RESTING and logged != self._describe_progress():
-                run.emit(events.MinioImportProgress(logged := self._describe_progress()))
+            progress = self._describe_progress()
+            if run.state.phase is not ImportPhase.RESTING and progress != logged:
+                logged = progress
+                run.emit(events.MinioImportProgress(progress))
             await trio.sleep(_WATCH_SECONDS)
 
     def request_survey(self) -> None:
@@ -113,11 +117,11 @@ class BackgroundImport:
         progress = self._describe_progress()
         if self._is_surveying and survey is not None:
             progress = f"{survey.external + survey.equal + survey.missing:,} versions are surveyed"
+        # ENDED is stored before the last files are removed, and is shown only after that.
+        phase = ImportPhase.ENDED if self._has_ended else min(run.state.phase, ImportPhase.CLEARING)
         return MinioImportStatus(
             volumes=[str(path) for path in run.originals.paths],
-            phase=ImportPhase.ENDED
-            if self._has_ended
-            else min(run.state.phase, ImportPhase.CLEARING),
+            phase=phase,
             progress=progress,
             problem=run.problem,
             findings=self._left,
@@ -128,7 +132,7 @@ class BackgroundImport:
     def list_warnings(self) -> list[str]:
         """Returns the lines for the status and the console."""
         run = self._run
-        state = self._run.state
+        state = run.state
         if self._has_ended:
             return []
         is_spare = state.phase is ImportPhase.RESTING and state.is_copied
@@ -158,7 +162,7 @@ class BackgroundImport:
     async def _take_step(self) -> float:
         """Does the work of the present phase, and returns the seconds until the next step."""
         run = self._run
-        originals = self._run.originals
+        originals = run.originals
         await run.publish_stage()
         match run.state.phase:
             case ImportPhase.SWEEPING:
@@ -201,7 +205,8 @@ class BackgroundImport:
 
     async def _take_survey(self) -> None:
         run = self._run
-        self._survey = survey = RemovalSurvey(run.node.core.runtime.wall_ms())
+        survey = RemovalSurvey(run.node.core.runtime.wall_ms())
+        self._survey = survey
         self._surveyed_activity = await trio.to_thread.run_sync(read_activity, run.originals.paths)
         try:
             self._space = await survey_removal(run, survey, self._surveyed_activity)
@@ -211,7 +216,8 @@ class BackgroundImport:
 
     async def _move(self) -> float:
         begun = trio.current_time()
-        self._left = list((await move_data(self._run)).groups.values())
+        report = await move_data(self._run)
+        self._left = list(report.groups.values())
         if not self._left:
             return 0.0
         count = sum(group.count for group in self._left)

@@ -39,18 +39,20 @@ async def find_changes(run: ImportRun) -> VolumeChanges | None:
     volume = await originals.run(lambda: originals.volume)
     if not volume.drives:
         return VolumeChanges(LOST_VOLUME, LOST_VOLUME)
-    whole = swept = await originals.run(
+    # `whole` covers all keys, and `swept` only those that the sweep has passed.
+    whole = await originals.run(
         lambda: fingerprint_volume(volume, MigrationReport(), has_keys=run.record is not None)
     )
+    swept = whole
     newest_ms = 0
     walk = originals.walk_all()
     while run.record is None and (batch := await originals.take(walk)):
-        for found in batch:
-            whole = extend_fingerprint(whole, found)
-            if found.history and state.has_swept(found.bucket, found.key):
+        for volume_key in batch:
+            whole = extend_fingerprint(whole, volume_key)
+            if volume_key.history and state.has_swept(volume_key.bucket, volume_key.key):
                 swept = whole
             else:
-                newest_ms = max([newest_ms, *(version.mtime_ms for version in found.history)])
+                newest_ms = max([newest_ms, *(version.mtime_ms for version in volume_key.history)])
     # Ahead of the sweep, requests have imported keys that the stored fingerprint does not cover.
     is_changed = swept != state.fingerprint or newest_ms > state.checked_ms
     if not is_changed and state.phase is ImportPhase.SWEEPING:
@@ -72,21 +74,21 @@ async def note_replaced_keys(run: ImportRun) -> None:
     walk = originals.walk_all()
     while batch := await originals.take(walk):
         held = [
-            (found.bucket, found.key, version)
-            for found in batch
-            for version in found.history
+            (volume_key.bucket, volume_key.key, version)
+            for volume_key in batch
+            for version in volume_key.history
             if version.mtime_ms > imported.imported_ms
             and (version.version_id or NULL) == NULL
-            and await _has_key(run, found)
+            and await _has_key(run, volume_key)
         ]
         if held:
             await core.runtime.offload(partial(note_held, Path(imported.home), held))
 
 
-async def _has_key(run: ImportRun, found: VolumeKey) -> bool:
+async def _has_key(run: ImportRun, volume_key: VolumeKey) -> bool:
     """Imports the key if the sweep has yet to reach it, as the request of a client would."""
-    bucket = await run.find_bucket(found.bucket)
-    key = found.key.encode()
+    bucket = await run.find_bucket(volume_key.bucket)
+    key = volume_key.key.encode()
     if bucket is None or len(key) > MAX_OBJECT_KEY:
         return False
     try:
@@ -119,18 +121,16 @@ async def count_external(
                 version = entry.version
                 if version is None or version.external is None or version.is_gap:
                     continue
-                if not (only_stranded and await run.data.find(bucket.name, entry.key, version)):
-                    count = count + 1
-                    key = entry.key.decode()
-                    version_id = version_text(version.version_id)
-                    report.add(
-                        Finding(
-                            is_loss=True,
-                            reason=STRANDED,
-                            bucket=bucket.name,
-                            key=key,
-                            version_id=version_id,
-                        )
-                    )
+                if only_stranded and await run.data.find(bucket.name, entry.key, version):
+                    continue
+                count += 1
+                finding = Finding(
+                    is_loss=True,
+                    reason=STRANDED,
+                    bucket=bucket.name,
+                    key=entry.key.decode(),
+                    version_id=version_text(version.version_id),
+                )
+                report.add(finding)
             start = page.resume
     return count

@@ -116,9 +116,8 @@ async def describe_import(
         buckets = frozenset(state.buckets)
         accepted_gaps = state.accepted_gaps
         # Version 1.3 has advanced `checked_ms` whenever the operator accepted changes.
-        was_advanced = state.has_ignored_changes and state.checked_ms * 10**6 > max(
-            state.activity, default=0
-        )
+        last_use_ns = max(state.activity, default=0)
+        was_advanced = state.has_ignored_changes and state.checked_ms * 10**6 > last_use_ns
         imported_ms = min(created_ms, state.checked_ms) if was_advanced else state.checked_ms
     else:  # version 1.2 has made the import, if there was one
         read_record = partial(read_import_record, originals.paths, lineage_of(core.layout))

@@ -49,7 +49,8 @@ class _Gate:
         self, bucket: Bucket, query: PageQuery, list_page: Callable[[], Awaitable[ListedPage]]
     ) -> ListedPage:
         """See PendingKeys."""
-        if (keys := await self._open(bucket)) is None:
+        keys = await self._open(bucket)
+        if keys is None:
             return await list_page()
         listing = bucket.name, query.prefix, query.start
         start = max(query.start, query.prefix)
@@ -65,11 +66,12 @@ class _Gate:
             try:
                 with self._context.waits:
                     await imported.advance()
-            except StaleBucketError:  # as above
+            except StaleBucketError:  # the listing itself finds out that the bucket is gone
                 return await list_page()
             frontier = max(frontier, min([imported.frontier, *imported.prefixes]))
             self._frontiers.put(listing, frontier, len(query.prefix + query.start + frontier))
-            if (complete := imported.cut(await list_page())) is not None:
+            complete = imported.cut(await list_page())
+            if complete is not None:
                 return complete
         raise UnavailableError("the keys are deleted faster than a page of them can be imported")
 

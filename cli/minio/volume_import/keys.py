@@ -39,35 +39,39 @@ class BucketImport:
         ref = self.context.key_ref(self.bucket, key.encode())
         return healing_ref(ref.row)
 
-    async def import_key(self, key: str, found: VolumeKey | None = None) -> KeyState:
-        """Returns the authoritative record of a key. `found` is what a walk has read of it.
+    async def import_key(self, key: str, volume_key: VolumeKey | None = None) -> KeyState:
+        """Returns the authoritative record of a key. `volume_key` is what a walk has read of it.
 
         Only a key that a client has named may use the reserve of a full drive, as a deletion does.
         """
         context = self.context
-        registers = self.context.registers
+        registers = context.registers
         ref = self.locate(key)
         until_ms = context.clock.tick().hlc + registers.op_ttl_ms
         state = (await registers.read(ref)).state
         # A drive that has purged a tombstone has made this read fetch the layout which allowed that.
         if was_written(state) or context.layout().import_stage != "keys":
             return state
-        if found is None:
-            found = await self.originals.find(self.bucket.name, key)
+        if volume_key is None:
+            volume_key = await self.originals.find(self.bucket.name, key)
         else:
             registers.members_for(ref).require_free_space()
-        if not found.history:
+        if not volume_key.history:
             return state
-        versions = make_versions(found.history, context.clock.tick)
+        versions = make_versions(volume_key.history, context.clock.tick)
         done = await registers.commit(ref, ImportVersions(versions=versions, until_ms=until_ms))
-        return done.state if was_written(done.state) else await self.import_key(key, found)
+        return done.state if was_written(done.state) else await self.import_key(key, volume_key)
 
     async def import_batch(self, batch: Sequence[VolumeKey]) -> dict[str, KeyState]:
         """Imports the keys of a walk that have versions, and returns their records."""
         records = {}
 
-        async def import_found(found: VolumeKey) -> None:
-            records[found.key] = await self.import_key(found.key, found)
+        async def import_and_note(volume_key: VolumeKey) -> None:
+            records[volume_key.key] = await self.import_key(volume_key.key, volume_key)
 
-        await run_for_each([found for found in batch if found.history], import_found, _KEYS_AT_ONCE)
+        await run_for_each(
+            [volume_key for volume_key in batch if volume_key.history],
+            import_and_note,
+            _KEYS_AT_ONCE,
+        )
         return records

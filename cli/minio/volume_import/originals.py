@@ -69,9 +69,9 @@ class Originals:
         def collect() -> list[VolumeKey]:
             batch = []
             count = 0
-            while count < versions and (found := next(walk, None)):
-                batch.append(found)
-                count += len(found.history) or 1
+            while count < versions and (volume_key := next(walk, None)):
+                batch.append(volume_key)
+                count += len(volume_key.history) or 1
             return batch
 
         return await self.run(collect)
@@ -98,21 +98,23 @@ class Originals:
 
 def position_behind(batch: Sequence[VolumeKey], before: WalkPosition) -> WalkPosition:
     """Returns where a walk continues after a batch."""
-    last = next((found for found in reversed(batch) if found.history), None)
+    last = next((volume_key for volume_key in reversed(batch) if volume_key.history), None)
     return before if last is None else WalkPosition(last.bucket, last.key + "\0")
 
 
-def _make_importable(found: VolumeKey) -> VolumeKey:
-    for finding in found.findings:
+def _make_importable(volume_key: VolumeKey) -> VolumeKey:
+    for finding in volume_key.findings:
         if may_pass(finding.reason):
-            raise UnavailableError(f"MinIO's {found.bucket}/{found.key}: {finding.reason}")
-    return limit_history(found)
+            raise UnavailableError(
+                f"MinIO's {volume_key.bucket}/{volume_key.key}: {finding.reason}"
+            )
+    return limit_history(volume_key)
 
 
 async def _run_in_thread(work: Callable[[], _T], limiter: trio.CapacityLimiter) -> _T:
     try:
         return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=limiter)
     except GapError as error:
-        raise (UnavailableError if may_pass(str(error)) else NotImportedError)(
-            str(error)
-        ) from error
+        if may_pass(str(error)):
+            raise UnavailableError(str(error)) from error
+        raise NotImportedError(str(error)) from error

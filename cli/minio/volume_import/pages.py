@@ -43,13 +43,14 @@ class PageImport:
         while entries < query.limit and not is_page_due(entries, query.deadline):
             # The batches grow while they consist of deleted keys.
             size = min(max(query.limit, taken) - entries, BATCH_VERSIONS)
-            if not (batch := await self._keys.originals.take(walk, size)):
+            batch = await self._keys.originals.take(walk, size)
+            if not batch:
                 self.frontier = AFTER_KEYS
                 break
             records = await self._keys.import_batch(batch)
-            taken = taken + size
-            for found in batch:
-                entries += await self._pass_key(found.key.encode(), records[found.key])
+            taken += size
+            for volume_key in batch:
+                entries += await self._pass_key(volume_key.key.encode(), records[volume_key.key])
         return entries
 
     def cut(self, page: ListedPage) -> ListedPage | None:
@@ -71,32 +72,36 @@ class PageImport:
         """Moves the frontier past an imported key or its common prefix, and returns its number of entries."""
         query = self._query
         entries = len(record.versions) if query.has_versions else int(record.live is not None)
-        if not (prefix := self._find_common_prefix(key)):
+        prefix = self._find_common_prefix(key)
+        if not prefix:
             self.frontier = key + b"\0"
             # An earlier page may have had all versions of the first key.
             return 0 if query.has_versions and key == query.start else entries
-        within = attrs.evolve(query, prefix=prefix, delimiter=b"", limit=1)
-        is_shown = bool(entries or await PageImport(self._keys, within, key + b"\0").advance())
-        if is_shown:
+        if not entries:  # the key is deleted, so only a later one can make the prefix appear
+            within = attrs.evolve(query, prefix=prefix, delimiter=b"", limit=1)
+            entries = await PageImport(self._keys, within, key + b"\0").advance()
+        if entries:
             self.prefixes.append(prefix)
         self.frontier = successor(prefix) or AFTER_KEYS
-        return is_shown
+        return 1 if entries else 0
 
     def _walk(self, start: bytes) -> Iterator[VolumeKey]:
         """Yields the keys from `start` on, but only the first of each common prefix. Each step blocks."""
         keys = KeyRange(_decode_bound(start), _decode_bound(self._query.prefix), _NAMES_AT_ONCE)
-        for found in self._keys.originals.walk(self._keys.bucket.name, keys):
-            key = os.fsencode(found.key)
-            if found.history and key >= start and key.startswith(self._query.prefix):
-                yield found
+        for volume_key in self._keys.originals.walk(self._keys.bucket.name, keys):
+            key = os.fsencode(volume_key.key)
+            if volume_key.history and key >= start and key.startswith(self._query.prefix):
+                yield volume_key
                 if prefix := self._find_common_prefix(key):
                     start = successor(prefix) or AFTER_KEYS
                     keys.start = max(keys.start, _decode_bound(start))
 
     def _find_common_prefix(self, key: bytes) -> bytes:
         delimiter = self._query.delimiter
-        at = key.find(delimiter, len(self._query.prefix)) if delimiter else -1
-        return b"" if at < 0 else key[: at + len(delimiter)]
+        if not delimiter:
+            return b""
+        offset = key.find(delimiter, len(self._query.prefix))
+        return b"" if offset < 0 else key[: offset + len(delimiter)]
 
 
 def end_of_page(page: Listing | VersionListing) -> bytes:

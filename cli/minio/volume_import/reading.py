@@ -59,7 +59,8 @@ class OriginalData:
 
     async def find(self, bucket: str, key: bytes, version: Version) -> VolumeVersion | None:
         """Returns the original of an external version, if the volume has it. Raises UnavailableError."""
-        for original in reversed((await self._originals.find(bucket, key.decode())).history):
+        volume_key = await self._originals.find(bucket, key.decode())
+        for original in reversed(volume_key.history):
             if isinstance(original, VolumeVersion) and is_original_of(original, version):
                 return original
         return None
@@ -133,7 +134,7 @@ class OriginalReader:
         self._data = data
         self._etag = etag
         self._running = RunningETag(data.part_sizes)
-        self._at = span.start
+        self._offset = span.start
         self._stop = span.stop
         self._size = sum(data.part_sizes)
         self._given: list[memoryview] = []
@@ -149,7 +150,7 @@ class OriginalReader:
         self._pool.withdraw(self)
         if self._loaded is None and not self._unsent:
             self._release()
-            if self._at >= self._stop:
+            if self._offset >= self._stop:
                 return None
             size = min(self._size, MINIO_BLOCK_BYTES)
             await self._pool.reserve(self._requester, size)
@@ -182,7 +183,7 @@ class OriginalReader:
         self._release()
 
     def _release(self) -> None:
-        self._at -= sum(map(len, self._unsent))
+        self._offset -= sum(map(len, self._unsent))
         self._given.clear()
         self._pool.unreserve(self._requester, self._reserved)
         self._unsent = []
@@ -193,7 +194,8 @@ class OriginalReader:
             try:
                 block = await self._originals.read(self._read_block)
                 await self._check_etag()
-                self._at, self._unsent = self._at + len(block), [memoryview(block)]
+                self._offset += len(block)
+                self._unsent = [memoryview(block)]
             except Exception as error:  # noqa: BLE001 - the caller of `next` must get every error
                 self._error = error
         loaded.set()
@@ -206,8 +208,8 @@ class OriginalReader:
             if self._size <= MINIO_BLOCK_BYTES:
                 data = data.verified(self._etag)
             else:  # a block that the pool has reclaimed is read twice
-                is_hashed = (self._at, self._stop) == (self._running.size, self._size)
-        with closing(data.read(range(self._at, self._stop))) as blocks:
+                is_hashed = (self._offset, self._stop) == (self._running.size, self._size)
+        with closing(data.read(range(self._offset, self._stop))) as blocks:
             block = next(blocks)
         if is_hashed:
             self._running.update(block)

@@ -68,7 +68,7 @@ _decoder = msgspec.json.Decoder(ImportRecord)
 
 def lineage_of(layout: Layout) -> list[str]:
     """Returns the ids of a store and of those from which it was forked, its own first."""
-    return [one.hex() for one in (layout.cluster, *layout.ancestors)]
+    return [cluster.hex() for cluster in (layout.cluster, *layout.ancestors)]
 
 
 def read_import_record(volumes: Sequence[Path], clusters: Collection[str]) -> ImportRecord | None:

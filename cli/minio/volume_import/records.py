@@ -23,13 +23,17 @@ from s3.protocol.messages import decode_header
 
 _PLAIN_FILE_ETAG = "0" * 32 + "-1"  # for a file that was put into a bucket by hand
 _USER_PREFIX = "x-amz-meta-"
-_VERSION_BYTES, _PART_BYTES = 150, 120  # in a register, once the data has been moved
+# What a version and a part take in a register, once the data has been moved.
+_VERSION_BYTES = 150
+_PART_BYTES = 120
 
 
-def limit_history(found: VolumeKey) -> VolumeKey:
+def limit_history(volume_key: VolumeKey) -> VolumeKey:
     """Reports and leaves out the oldest versions of a key, as far as they do not fit into one register."""
+    if len(volume_key.history) <= 1:
+        return volume_key
     size = 0
-    for count, original in enumerate(reversed(found.history) if len(found.history) > 1 else ()):
+    for count, original in enumerate(reversed(volume_key.history)):
         size += _VERSION_BYTES
         if isinstance(original, VolumeVersion):
             size += len(_encode_attributes(original.content.attributes))
@@ -37,11 +41,11 @@ def limit_history(found: VolumeKey) -> VolumeKey:
         elif isinstance(original, UnreadableVersion):
             size += len(original.reason) + len(_encode_attributes(original.attributes))
         if size > MAX_RECORD_BYTES:
-            for lost in found.history[:-count]:
-                found.report(GAP_TOO_LARGE, lost.version_id)
-            del found.history[:-count]
+            for lost in volume_key.history[:-count]:
+                volume_key.report(GAP_TOO_LARGE, lost.version_id)
+            del volume_key.history[:-count]
             break
-    return found
+    return volume_key
 
 
 def make_versions(

@@ -58,9 +58,8 @@ class ImportRun:
         self._saved_at = trio.current_time()
         async with self._saving:
             state = replace(self.state, **changes)
-            if (
-                state.phase < self.state.phase
-            ):  # a second command has confirmed the removal too late
+            # A second command may have confirmed the removal too late.
+            if state.phase < self.state.phase:
                 return
             if self.record is None:
                 await import_document(self.node.registers).update(lambda _: state)
@@ -69,6 +68,7 @@ class ImportRun:
                 await trio.to_thread.run_sync(
                     spread_import_record, self.originals.paths, self.record
                 )
+            # Other tasks may have advanced the counts during the write, so `state` may be out of date.
             self.state = replace(self.state, **changes)
         self.measure()
 
@@ -98,7 +98,8 @@ class ImportRun:
         while True:
             await switch.wait_running()
             begun = trio.current_time()
-            if not (batch := await self.originals.take(walk)):
+            batch = await self.originals.take(walk)
+            if not batch:
                 return
             yield batch
             worked = min(trio.current_time() - begun, _MAX_DELAY_SECONDS)
@@ -115,7 +116,7 @@ class ImportRun:
         drives = divide_shared_space(await self.node.core.drive_statuses())
         layout = self.node.layout
         shares = [drive.usage.available for drive in drives if drive.usage is not None]
-        records = (
-            min(shares, default=0) * max(len(shares), layout.k + layout.m) // (layout.k + layout.m)
-        )
+        # Each record is stored on k + m drives, and further drives share that load.
+        width = layout.k + layout.m
+        records = min(shares, default=0) * max(len(shares), width) // width
         return records, records * layout.k

@@ -91,16 +91,16 @@ class MinioVolumeImport:
         await open_import(run, preparation, config.import_ignored_changes)
         run.measure()
         self.connect(node.core)
-        background = self._background = BackgroundImport(run)
+        background = BackgroundImport(run)
+        self._background = background
         node.import_status = ""
         node.describe_import = background.list_warnings
         task_status.started()
         async with trio.open_nursery() as nursery:
             tasks = {"import from MinIO": background.work, "watch of MinIO": background.watch}
             nursery.start_soon(keep_all_running, tasks, service.emit)
-            if (
-                run.state.phase is ImportPhase.SWEEPING
-            ):  # an idle MinIO takes a while to show itself
+            # An idle MinIO takes a while to show itself, so this is checked while clients are already served.
+            if run.state.phase is ImportPhase.SWEEPING:
                 await originals.run(partial(require_stopped, originals.paths, run.state.activity))
 
     async def _connect_process(self, site: S3PortSite, _has_stopped: trio.Event) -> None:

@@ -29,25 +29,26 @@ async def sweep_keys(run: ImportRun) -> None:
     report = MigrationReport()
     first = run.originals.paths[0]
     async for batch in run.walk(run.state.position):
-        for name, keys in groupby(batch, lambda found: found.bucket):
+        for name, keys in groupby(batch, lambda volume_key: volume_key.bucket):
             await _import_keys(run, name, list(keys))
-        if findings := [finding for found in batch for finding in _list_findings(found)]:
+        findings = [finding for volume_key in batch for finding in _list_findings(volume_key)]
+        if findings:
             lines = msgspec.json.Encoder().encode_lines(findings)
             await run.originals.run(partial(append_to_report, first, lines))
         for finding in findings:
             report.add(finding)
         state = run.state
-        versions = [version for found in batch for version in found.versions]
+        versions = [version for volume_key in batch for version in volume_key.versions]
         await run.advance(
             position=position_behind(batch, state.position),
             fingerprint=reduce(extend_fingerprint, batch, state.fingerprint),
-            keys=state.keys + sum(bool(found.history) for found in batch),
+            keys=state.keys + sum(bool(volume_key.history) for volume_key in batch),
             versions=state.versions + len(versions),
             data_bytes=state.data_bytes + sum(version.size for version in versions),
             gaps=state.gaps + sum(finding.is_loss for finding in findings),
         )
     state = run.state
-    (_, room) = await run.measure_space()
+    _, room = await run.measure_space()
     # Nothing rebuilds MinIO's shards after the loss of a drive. The copy must leave the clients some space, though.
     copies = len(run.originals.volume.drives) > 1 and state.data_bytes < room * 3 // 4
     await run.save(
@@ -64,12 +65,12 @@ async def sweep_keys(run: ImportRun) -> None:
     )
 
 
-def _list_findings(found: VolumeKey) -> list[Finding]:
-    for version in found.versions:
+def _list_findings(volume_key: VolumeKey) -> list[Finding]:
+    for version in volume_key.versions:
         if isinstance(version, VolumeVersion):
             for note in describe_dropped(version.content.attributes.headers):
-                found.report(note, version.version_id, is_loss=False)
-    return found.findings
+                volume_key.report(note, version.version_id, is_loss=False)
+    return volume_key.findings
 
 
 async def _import_keys(run: ImportRun, name: str, batch: Sequence[VolumeKey]) -> None:

@@ -65,8 +65,14 @@ class ErasureSet:
 
         MinIO acknowledges a write or a deletion only if a majority has it. Anything else is a leftover.
         """
-        lacking = [one for one in self.drives if one not in holders and one not in self.healing]
+        lacking = [
+            drive for drive in self.drives if drive not in holders and drive not in self.healing
+        ]
         return 2 * len(lacking) < self.size
+
+    def is_half_among(self, drives: Collection[Path]) -> bool:
+        """Returns whether at least half of the set's drives are among these."""
+        return 2 * len(self.drives.keys() & drives) >= self.size
 
 
 @attrs.frozen
@@ -79,7 +85,7 @@ class Volume(abc.ABC):
     @property
     def drives(self) -> list[Path]:
         """The drives that were found."""
-        return [drive for one in self.sets for drive in one.drives]
+        return [drive for erasure_set in self.sets for drive in erasure_set.drives]
 
     def bucket_names(self) -> list[str]:
         """Returns the names of the buckets, including those that are links. Raises ConfigError."""
@@ -89,7 +95,7 @@ class Volume(abc.ABC):
                 raise ConfigError(f"{entry.drives[0]}: {entry.gap}")
             # Half of a set is enough to read objects from.
             is_held = self._may_have(entry.drives) or any(
-                2 * len({*one.drives} & {*entry.drives}) >= one.size for one in self.sets
+                erasure_set.is_half_among(entry.drives) for erasure_set in self.sets
             )
             if is_held and entry.kind is not FileKind.FILE and _BUCKET.fullmatch(entry.path):
                 names.add(entry.path)
@@ -99,14 +105,14 @@ class Volume(abc.ABC):
         """Yields the keys in order. `bucket` can also be a directory of MinIO's own objects."""
         keys = keys or KeyRange()
         if keys.prefix.endswith("/") and keys.start <= keys.prefix:
-            found = self.find(bucket, keys.prefix)
-            if found.history:
-                yield found
+            volume_key = self.find(bucket, keys.prefix)
+            if volume_key.history:
+                yield volume_key
         for entry in walk_drives(self.drives, bucket, keys):
             if entry.kind is not FileKind.UNREADABLE:
-                found = self._interpret(bucket, entry)
-                if found.versions or found.findings:
-                    yield found
+                volume_key = self._interpret(bucket, entry)
+                if volume_key.versions or volume_key.findings:
+                    yield volume_key
             elif self._may_have(entry.drives):
                 yield VolumeKey(bucket, entry.path).report(entry.gap)
 
@@ -123,11 +129,11 @@ class Volume(abc.ABC):
         """Returns the key for which a file or a directory stands."""
 
     def _may_have(self, holders: Collection[Path]) -> bool:
-        return any(one.may_have(holders) for one in self.sets)
+        return any(erasure_set.may_have(holders) for erasure_set in self.sets)
 
 
-def require_no_loss(found: VolumeKey) -> None:
+def require_no_loss(volume_key: VolumeKey) -> None:
     """Raises GapError if a version of the key cannot be read."""
-    for finding in found.findings:
+    for finding in volume_key.findings:
         if finding.is_loss:
             raise GapError(finding.reason)

@@ -67,18 +67,19 @@ class VolumeBucket:
         """Returns one key. It blocks."""
         return self._storable(self.volume.find(self.name, key))
 
-    def _storable(self, found: VolumeKey) -> VolumeKey:
+    def _storable(self, volume_key: VolumeKey) -> VolumeKey:
+        """Leaves out and reports the versions that a bucket without versioning cannot hold."""
         if "versioning" not in self.settings:
-            kept = [one for one in found.versions[-1:] if not one.is_marker]
-            for one in found.versions[: len(found.versions) - len(kept)]:
-                found.report(_NO_VERSIONING, one.version_id)
-            found.versions[:] = kept
-            found.history[:] = [
+            kept = [version for version in volume_key.versions[-1:] if not version.is_marker]
+            for version in volume_key.versions[: len(volume_key.versions) - len(kept)]:
+                volume_key.report(_NO_VERSIONING, version.version_id)
+            volume_key.versions[:] = kept
+            volume_key.history[:] = [
                 msgspec.structs.replace(version, version_id="null")
-                for version in found.history[-1:]
+                for version in volume_key.history[-1:]
                 if not version.is_marker
             ]
-        return found
+        return volume_key
 
 
 def read_volume_bucket(volume: Volume, name: str) -> VolumeBucket:
@@ -90,27 +91,37 @@ def read_volume_bucket(volume: Volume, name: str) -> VolumeBucket:
         parsed = {setting: _parse(setting, text) for setting, text in stored.items() if text}
     except GapError as error:
         return VolumeBucket(volume, name, {"versioning": _VERSIONED}, gap=str(error))
-    settings = {setting: one for setting, one in parsed.items() if one.children or one.text.strip()}
+    settings = {setting: root for setting, root in parsed.items() if _has_content(root)}
     return VolumeBucket(volume, name, settings, quota.size or quota.quota)
 
 
 def _read_documents(volume: Volume, name: str) -> dict[str, bytes | None]:
     stored = volume.read_own(f"buckets/{name}/.metadata.bin")
     if stored is None:
-        return {one.split(".")[0]: volume.read_own(f"buckets/{name}/{one}") for one in _OLD_FILES}
+        return {
+            file.split(".")[0]: volume.read_own(f"buckets/{name}/{file}") for file in _OLD_FILES
+        }
     if not stored.startswith(_HEADER):
         raise GapError(GAP_FORMAT)
     record = _RECORD.decode(stored.removeprefix(_HEADER))
-    return {ours: _FIELD.decode(record[one]) for ours, one in _FIELDS.items() if one in record}
+    return {
+        setting: _FIELD.decode(record[field])
+        for setting, field in _FIELDS.items()
+        if field in record
+    }
 
 
 def _parse(setting: str, text: bytes) -> Element:
     if setting == "policy":
         return Element(setting, text.decode(errors="replace"))
     try:
-        found = parse_xml(text, None)
+        root = parse_xml(text, None)
     except S3Error as error:
         raise GapError(GAP_METADATA) from error
     # MinIO adds a time to the lifecycle rules, and keeps it after they were removed.
-    kept = [one for one in found.children if one.name != "ExpiryUpdatedAt"]
-    return Element(found.name, children=[one for one in kept if one.children or one.text.strip()])
+    kept = [child for child in root.children if child.name != "ExpiryUpdatedAt"]
+    return Element(root.name, children=[child for child in kept if _has_content(child)])
+
+
+def _has_content(element: Element) -> bool:
+    return bool(element.children or element.text.strip())

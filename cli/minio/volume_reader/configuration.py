@@ -37,7 +37,7 @@ def report_stored_restrictions(volume: Volume, report: MigrationReport) -> None:
 
     def value_of(section: str, key: str) -> str:
         settings = (stored.get(section) or {}).get("_") or ()
-        return next((one.value for one in settings if one.key == key), "")
+        return next((setting.value for setting in settings if setting.key == key), "")
 
     for section, key in _OF_ACCESS:
         as_variable = {f"MINIO_{section}_{key}".upper(): value_of(section, key)}

@@ -41,8 +41,8 @@ class PlainData:
             if (file := open_regular(self.drive, self.path)) is None:
                 raise GapError(GAP_DATA)
             with file:
-                for at in span[::_PIECE_BYTES]:
-                    yield _read_exactly(file, min(_PIECE_BYTES, span.stop - at), at)
+                for offset in span[::_PIECE_BYTES]:
+                    yield _read_exactly(file, min(_PIECE_BYTES, span.stop - offset), offset)
 
 
 @attrs.frozen
@@ -69,7 +69,7 @@ class StripedData:
         stop = 0
         for number, size in zip(self.layout.part_numbers, self.part_sizes, strict=True):
             start = stop
-            stop = stop + size
+            stop += size
             if not span or span.stop <= start:
                 return
             if stop <= span.start:
@@ -78,16 +78,17 @@ class StripedData:
             end = min(span.stop - start, size)
             with ExitStack() as files:
                 part = _PartReader(self, number, files)
-                for at in range(first - first % step, end, step):
-                    block = part.block(at // step, min(step, size - at))
-                    yield block[max(first - at, 0) : end - at]
+                for offset in range(first - first % step, end, step):
+                    block = part.block(offset // step, min(step, size - offset))
+                    yield block[max(first - offset, 0) : end - offset]
 
     def verified(self, etag: str, checkpoint: Callable[[], None] = lambda: None) -> "StripedData":
         """Returns a way to read the data that the ETag, or else the checksums, have confirmed. Raises GapError.
 
         `checkpoint` is called for each block, and may raise an exception.
         """
-        if etag in (etags := self.etags(checkpoint)):
+        etags = self.etags(checkpoint)
+        if etag in etags:
             return self
         careful = attrs.evolve(self, hashes_all=True)
         confirmed = careful.etags(checkpoint)
@@ -123,7 +124,8 @@ class _PartReader:
     def block(self, index: int, size: int) -> bytes:
         needed = self._needed
         hashes = self._data.hashes_all
-        known = dict(islice(self._pieces(index, size, hashes=hashes), needed + (not hashes)))
+        count = needed if hashes else needed + 1  # a spare piece takes the place of the checksums
+        known = dict(islice(self._pieces(index, size, hashes=hashes), count))
         if len(known) > needed:
             number, spare = known.popitem()
             if interpolate_shard(known, number) != spare:
@@ -134,7 +136,7 @@ class _PartReader:
 
     def _pieces(self, index: int, size: int, *, hashes: bool) -> Iterator[tuple[int, bytes]]:
         """Yields the number of each shard that can be read, and its piece of a block."""
-        stride = HIGHWAY_BYTES - (-self._data.layout.block_bytes // self._needed)
+        stride = HIGHWAY_BYTES + self._piece_bytes(self._data.layout.block_bytes)
         for shard in [*self._shards]:
             try:
                 yield shard.number, self._piece(shard, index * stride, size, hashes=hashes)
@@ -143,13 +145,17 @@ class _PartReader:
                 self._shards.remove(shard)
                 self._shards.append(shard)
 
-    def _piece(self, shard: HeldShard, at: int, size: int, *, hashes: bool) -> bytes:
+    def _piece(self, shard: HeldShard, offset: int, size: int, *, hashes: bool) -> bytes:
         with as_gap(GAP_DATA):
             file, start = self._files.get(shard) or self._open(shard)
-            piece = _read_exactly(file, -(-size // self._needed), start + at + HIGHWAY_BYTES)
-            if hashes and highway_hash(piece) != _read_exactly(file, HIGHWAY_BYTES, start + at):
+            piece = _read_exactly(file, self._piece_bytes(size), start + offset + HIGHWAY_BYTES)
+            if hashes and highway_hash(piece) != _read_exactly(file, HIGHWAY_BYTES, start + offset):
                 raise GapError(GAP_DATA)
         return piece
+
+    def _piece_bytes(self, block_bytes: int) -> int:
+        """Returns how much of a block each shard holds, which is rounded up."""
+        return (block_bytes + self._needed - 1) // self._needed
 
     def _open(self, shard: HeldShard) -> tuple[BinaryIO, int]:
         # The metadata has a flag for inline data, but some releases lose it when they copy an object onto itself.
@@ -164,8 +170,10 @@ class _PartReader:
         return self._files[shard]
 
 
-def _read_exactly(file: BinaryIO, size: int, at: int) -> bytes:
-    is_short = os.fstat(file.fileno()).st_size < at + size
-    if is_short or len(data := os.pread(file.fileno(), size, at)) < size:
+def _read_exactly(file: BinaryIO, size: int, offset: int) -> bytes:
+    if os.fstat(file.fileno()).st_size < offset + size:
+        raise GapError(GAP_DATA)
+    data = os.pread(file.fileno(), size, offset)
+    if len(data) < size:
         raise GapError(GAP_DATA)
     return data

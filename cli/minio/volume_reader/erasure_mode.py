@@ -51,9 +51,10 @@ class ErasureVolume(Volume):
 
     def read_own(self, path: str) -> bytes | None:
         """Verifies the object, too."""
-        found = self.find(MINIO_DIRECTORY, path)
-        require_no_loss(found)
-        if not found.versions or not isinstance(version := found.versions[-1], VolumeVersion):
+        volume_key = self.find(MINIO_DIRECTORY, path)
+        require_no_loss(volume_key)
+        version = volume_key.versions[-1] if volume_key.versions else None
+        if not isinstance(version, VolumeVersion):
             return None
         if version.size > MAX_METADATA_FILE_BYTES:
             raise gaps.GapError(gaps.GAP_METADATA)
@@ -64,44 +65,48 @@ class ErasureVolume(Volume):
         if entry.kind is FileKind.DIRECTORY:
             return self._load(bucket, entry.path, entry.drives)
         name = entry.path.rpartition("/")[2]
-        found = VolumeKey(bucket, entry.path)
+        volume_key = VolumeKey(bucket, entry.path)
         part = _PART.fullmatch(entry.path)
         is_known = (
             entry.kind is FileKind.EMPTY
             or name.startswith(("xl.meta", "xl.json"))
             or (part and any(_has_metadata(drive, f"{bucket}/{part[1]}") for drive in entry.drives))
         )
-        return found if is_known else found.report(_STRAY, is_loss=False)
+        return volume_key if is_known else volume_key.report(_STRAY, is_loss=False)
 
     def _load(self, bucket: str, path: str, drives: Collection[Path]) -> VolumeKey:
-        found = VolumeKey(bucket, key_of_path(path))
+        volume_key = VolumeKey(bucket, key_of_path(path))
         newest = dict[str, _Candidate]()
         candidates = [
             candidate
-            for one in self.sets
-            if any(drive in one.drives for drive in drives)
-            for candidate in _candidates(one, f"{bucket}/{path}")
+            for erasure_set in self.sets
+            if any(drive in erasure_set.drives for drive in drives)
+            for candidate in _candidates(erasure_set, f"{bucket}/{path}")
         ]
         # Several pools may have a version while it is moved, and a null version may have been replaced.
-        for one in sorted(
-            candidates,
-            key=lambda c: (c.outcome != _LEFTOVER, c.mtime_ns, not isinstance(c.outcome, str)),
-        ):
-            newest.pop(one.version_id, None)
-            newest[one.version_id] = one
+        for candidate in sorted(candidates, key=_precedence):
+            newest.pop(candidate.version_id, None)
+            newest[candidate.version_id] = candidate
         for version_id, mtime_ns, outcome, stored in newest.values():
             if not isinstance(outcome, str):
-                found.add(outcome)
+                volume_key.add(outcome)
                 continue
-            found.unreadable_ns = mtime_ns
+            volume_key.unreadable_ns = mtime_ns
             if outcome == _LEFTOVER:
-                found.report(outcome, version_id, is_loss=False)
+                volume_key.report(outcome, version_id, is_loss=False)
             else:
                 size = sum(stored.layout.part_sizes) if stored and stored.layout else 0
                 metadata = stored.metadata if stored else {}
-                found.add(describe_gap_version(version_id, mtime_ns, outcome, metadata, size))
-        found.history.sort(key=lambda version: not version.version_id)  # it may hide the newest
-        return found
+                volume_key.add(describe_gap_version(version_id, mtime_ns, outcome, metadata, size))
+        # A gap without an id stands for unreadable metadata. It comes last, because it may hide the newest version.
+        volume_key.history.sort(key=lambda version: not version.version_id)
+        return volume_key
+
+
+def _precedence(candidate: _Candidate) -> tuple[bool, int, bool]:
+    """Of the candidates for one version id, the greatest wins: no leftover, then the newest, then a readable one."""
+    is_readable = not isinstance(candidate.outcome, str)
+    return candidate.outcome != _LEFTOVER, candidate.mtime_ns, is_readable
 
 
 def _candidates(within: ErasureSet, path: str) -> Iterator[_Candidate]:
@@ -109,8 +114,9 @@ def _candidates(within: ErasureSet, path: str) -> Iterator[_Candidate]:
     failures: dict[Path, str] = {}
     for drive in within.drives:
         try:
-            for one in _read_versions(drive, path, _KEY_MEMORY_BYTES // within.size):
-                copies.setdefault((one.version_id, one.mtime_ns, one.layout), {})[drive] = one
+            for version in _read_versions(drive, path, _KEY_MEMORY_BYTES // within.size):
+                identity = version.version_id, version.mtime_ns, version.layout
+                copies.setdefault(identity, {})[drive] = version
         except gaps.GapError as error:
             failures[drive] = str(error)
     if failures and within.may_have(failures):
@@ -138,19 +144,35 @@ def _agreed(held: Mapping[Path, XlVersion], within: ErasureSet, path: str) -> Li
         return ListedVersion(version_id=first.version_id, mtime_ms=mtime_ms, is_marker=True)
     if len(held) < first.layout.data_shards:
         return None
-    if len(numbers := first.layout.shard_numbers) != within.size:
+    numbers = first.layout.shard_numbers
+    if len(numbers) != within.size:
         raise gaps.GapError(gaps.GAP_METADATA)
-    shards = [HeldShard(numbers[within.drives[one]], one, held[one].inline_at) for one in held]
-    # Tags and locks change in place, so a drive may have the right data and old metadata.
-    votes: dict[frozenset[tuple[str, bytes]], list[XlVersion]] = {}
-    for one in held.values():
-        shown = (item for item in one.metadata.items() if not item[0].startswith("x-minio-"))
-        votes.setdefault(frozenset(shown), []).append(one)
-    most = max(votes.values(), key=len)
-    if 2 * len(most) < within.size or 2 * len(most) <= len(held):
-        raise gaps.GapError(gaps.GAP_QUORUM)
+    shards = [
+        HeldShard(numbers[within.drives[drive]], drive, version.inline_at)
+        for drive, version in held.items()
+    ]
+    metadata = _majority_metadata(held.values(), within.size)
     data = StripedData(path, first.layout, sorted(shards))
-    return describe_stored(first.version_id, first.mtime_ns, most[0].metadata, data)
+    return describe_stored(first.version_id, first.mtime_ns, metadata, data)
+
+
+def _majority_metadata(copies: Collection[XlVersion], set_size: int) -> Mapping[str, bytes]:
+    """Returns the metadata on which half of the set and most of the copies agree. Raises GapError.
+
+    Tags and locks change in place, so a drive may have the right data and old metadata.
+    """
+    votes: dict[frozenset[tuple[str, bytes]], list[XlVersion]] = {}
+    for copy in copies:
+        visible = frozenset(
+            (name, value)
+            for name, value in copy.metadata.items()
+            if not name.startswith("x-minio-")
+        )
+        votes.setdefault(visible, []).append(copy)
+    agreeing = max(votes.values(), key=len)
+    if 2 * len(agreeing) < set_size or 2 * len(agreeing) <= len(copies):
+        raise gaps.GapError(gaps.GAP_QUORUM)
+    return agreeing[0].metadata
 
 
 def _read_versions(drive: Path, path: str, memory_bytes: int) -> list[XlVersion]:

@@ -39,14 +39,14 @@ class FileVolume(Volume):
 
     def find(self, bucket: str, key: str) -> VolumeKey:
         """Returns at most one version."""
-        found = VolumeKey(bucket, key)
+        volume_key = VolumeKey(bucket, key)
         try:
             with as_gap(), suppress(FileNotFoundError, NotADirectoryError):
                 if version := self._version(f"{bucket}/{key}"):
-                    found.add(version)
+                    volume_key.add(version)
         except GapError as error:
-            found.add(UnreadableVersion(version_id="", mtime_ms=0, reason=str(error)))
-        return found
+            volume_key.add(UnreadableVersion(version_id="", mtime_ms=0, reason=str(error)))
+        return volume_key
 
     def read_own(self, path: str) -> bytes | None:
         """Returns a file as it is."""

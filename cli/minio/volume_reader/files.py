@@ -115,10 +115,12 @@ def walk_drives(drives: Sequence[Path], top: str, keys: KeyRange) -> Iterator[Tr
 
 def _walk(drives: Sequence[Path], top: str, keys: KeyRange, prefix: str) -> Iterator[TreeEntry]:
     def is_passed() -> bool:
+        """Returns whether the range begins behind all keys of this directory. "0" follows the slash."""
         return bool(prefix) and prefix[:-1] + "0" <= keys.start
 
     if is_passed():
         return
+    # A subdirectory waits in this heap until the names that sort before its keys have been yielded.
     waiting: list[tuple[str, Sequence[Path]]] = []
     path = None
     directory = f"{top}/{prefix}".removesuffix("/")
@@ -157,24 +159,26 @@ def scan_drives(
     """
     after: tuple[str, FileKind, str] | None = ("", FileKind.FILE, "")
     while after is not None:
-        found: dict[tuple[str, FileKind, str], list[Path]] = {}
+        holders: dict[tuple[str, FileKind, str], list[Path]] = {}
         failures = {}
         last = None
         for drive in drives:
             try:
                 for name in _names(drive, path):
-                    if after < name and (last is None or name <= last) and is_wanted(name[0]):
-                        found.setdefault(name, []).append(drive)
-                    if len(found) > at_once + at_once // 4:
-                        found = {kept: found[kept] for kept in sorted(found)[:at_once]}
-                        last = next(reversed(found))
+                    is_in_turn = after < name and (last is None or name <= last)
+                    if is_in_turn and is_wanted(name[0]):
+                        holders.setdefault(name, []).append(drive)
+                    if len(holders) > at_once + at_once // 4:
+                        holders = {kept: holders[kept] for kept in sorted(holders)[:at_once]}
+                        last = next(reversed(holders))
             except GapError as error:
                 failures[drive] = str(error)
         if failures:
             yield TreeEntry("", FileKind.UNREADABLE, [*failures], min(failures.values()))
-        for name in sorted(found):
+        for name in sorted(holders):
             _, kind, text = name
-            yield TreeEntry(text, kind, found[name], GAP_SPECIAL if kind is kind.UNREADABLE else "")
+            gap = GAP_SPECIAL if kind is FileKind.UNREADABLE else ""
+            yield TreeEntry(text, kind, holders[name], gap)
         after = last
 
 

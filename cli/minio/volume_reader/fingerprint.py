@@ -24,29 +24,33 @@ def fingerprint_volume(volume: Volume, report: MigrationReport, *, has_keys: boo
         bucket = read_volume_bucket(volume, name)
         if bucket.settings or bucket.quota_bytes:
             digest.update(_encode((name, bucket.settings, bucket.quota_bytes)))
-        for found in bucket.walk() if has_keys else ():
-            digest.update(_encode_key(found))
-            for finding in found.findings:
+        if not has_keys:
+            continue
+        for volume_key in bucket.walk():
+            digest.update(_encode_key(volume_key))
+            for finding in volume_key.findings:
                 report.add(finding)
     return digest.hexdigest()
 
 
-def extend_fingerprint(fingerprint: str, found: VolumeKey) -> str:
+def extend_fingerprint(fingerprint: str, volume_key: VolumeKey) -> str:
     """Returns a fingerprint that also covers the next key. Unlike the state of a hash function, it can be stored."""
-    if not found.history:
+    if not volume_key.history:
         return fingerprint
-    return hashlib.sha256(fingerprint.encode() + _encode_key(found)).hexdigest()
+    return hashlib.sha256(fingerprint.encode() + _encode_key(volume_key)).hexdigest()
 
 
-def _encode_key(found: VolumeKey) -> bytes:
-    items: list[tuple[object, ...]] = []
-    for version in found.versions:
+def _encode_key(volume_key: VolumeKey) -> bytes:
+    rows: list[tuple[object, ...]] = []
+    for version in volume_key.versions:
         # Without an ETag it is a plain file, whose content type is a guess that depends on the system.
         attributes = (
             version.content.attributes
             if isinstance(version, VolumeVersion) and version.etag
             else version.size or None
         )
-        items.append((version.version_id, version.mtime_ms, version.etag, attributes))
-    items += [(gap.version_id, found.unreadable_ns) for gap in found.findings if gap.is_loss]
-    return b"".join(_encode((found.bucket, found.key, *item)) for item in items)
+        rows.append((version.version_id, version.mtime_ms, version.etag, attributes))
+    rows += [
+        (gap.version_id, volume_key.unreadable_ns) for gap in volume_key.findings if gap.is_loss
+    ]
+    return b"".join(_encode((volume_key.bucket, volume_key.key, *row)) for row in rows)

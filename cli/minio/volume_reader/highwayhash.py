@@ -2,6 +2,8 @@
 
 Its key is the same on all volumes, so it detects damage and secures nothing. No library for it has wheels. This one
 hashes only a few megabytes a second, and is used only where the ETag or the parity has raised a doubt (ADR 94).
+
+The state has the names that the paper gives it, and the steps are written inline because calls would dominate the time.
 """
 
 import struct
@@ -30,10 +32,10 @@ def highway_hash(data: bytes) -> bytes:
     def update(packets: Iterable[Sequence[int]]) -> None:
         for packet in packets:
             for lane in 0, 1, 2, 3:
-                v1[lane] = one = (v1[lane] + mul0[lane] + packet[lane]) & _64
-                mul0[lane] ^= (one & _32) * (v0[lane] >> 32)
-                v0[lane] = zero = (v0[lane] + mul1[lane]) & _64
-                mul1[lane] ^= (zero & _32) * (one >> 32)
+                v1[lane] = new_v1 = (v1[lane] + mul0[lane] + packet[lane]) & _64
+                mul0[lane] ^= (new_v1 & _32) * (v0[lane] >> 32)
+                v0[lane] = new_v0 = (v0[lane] + mul1[lane]) & _64
+                mul1[lane] ^= (new_v0 & _32) * (new_v1 >> 32)
             for to, other in (v0, v1), (v1, v0):
                 a, b, c, d = _LANES.unpack(bytes(_ZIPPER(_LANES.pack(*other))))
                 to[:] = (to[0] + a) & _64, (to[1] + b) & _64, (to[2] + c) & _64, (to[3] + d) & _64

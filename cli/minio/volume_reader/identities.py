@@ -42,14 +42,15 @@ def read_identities(volume: Volume, report: MigrationReport) -> IamExport:
     try:
         with as_gap(_NOT_JSON):
             for kind, (directory, suffix) in _PLACES.items():
-                for found in volume.walk(f"{MINIO_DIRECTORY}/config/iam/{directory}"):
-                    path = f"config/iam/{directory}/{found.key}"
-                    require_no_loss(found)
-                    if found.versions and found.key.endswith(suffix):
+                for volume_key in volume.walk(f"{MINIO_DIRECTORY}/config/iam/{directory}"):
+                    path = f"config/iam/{directory}/{volume_key.key}"
+                    require_no_loss(volume_key)
+                    if volume_key.versions and volume_key.key.endswith(suffix):
                         text = volume.read_own(path) or b""
-                        if (total := total + len(text)) > _MAX_BYTES:
+                        total += len(text)
+                        if total > _MAX_BYTES:
                             raise GapError("The files are too large.")  # noqa: TRY301
-                        files[kind][found.key.removesuffix(suffix)] = _exported(kind, text)
+                        files[kind][volume_key.key.removesuffix(suffix)] = _exported(kind, text)
             path = "config/iam"
             return _with_default_policies(msgspec.convert(files, IamExport))
     except GapError as error:

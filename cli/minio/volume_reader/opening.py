@@ -51,6 +51,21 @@ _POOLS = msgspec.msgpack.Decoder(_Pools)
 
 def open_volume(paths: Sequence[Path]) -> Volume:
     """Opens the drives of all pools, in any order. Other paths count as missing drives. Raises ConfigError."""
+    formats, problems = _read_formats(paths)
+    first, *others = formats.values()
+    for other in others:
+        # A deployment in file-system mode has only one drive.
+        if other.id != first.id or "fs" in {other.format, first.format}:
+            raise ConfigError(
+                "the drives belong to several MinIO deployments: name those of only one"
+            )
+    if first.format == "fs":
+        return FileVolume(first.id, [ErasureSet(1, dict.fromkeys(formats, 0))])
+    return _open_erasure_volume(formats, problems)
+
+
+def _read_formats(paths: Sequence[Path]) -> tuple[dict[Path, _Format], list[str]]:
+    """Returns the formats of the usable drives, and why each other is unusable. Raises ConfigError if all are."""
     formats = {}
     problems = []
     for path in paths:
@@ -60,25 +75,32 @@ def open_volume(paths: Sequence[Path]) -> Volume:
             problems.append(f"{path / _FORMAT_FILE}: {error}")
     if not formats:
         raise ConfigError(problems[0])
-    first, *others = formats.values()
-    if any(one.id != first.id or "fs" in {one.format, first.format} for one in others):
-        raise ConfigError("the drives belong to several MinIO deployments: name those of only one")
-    if first.format == "fs":
-        return FileVolume(first.id, [ErasureSet(1, dict.fromkeys(formats, 0))])
-    drives = {one.xl.this: path for path, one in formats.items()}
+    return formats, problems
+
+
+def _open_erasure_volume(formats: Mapping[Path, _Format], problems: Sequence[str]) -> Volume:
+    """Arranges the drives in their sets. Raises ConfigError if a pool, or too much of a set, is missing."""
+    first = next(iter(formats.values()))
+    drives = {drive_format.xl.this: path for path, drive_format in formats.items()}
     if len(drives) < len(formats):
         raise ConfigError("two of the directories are copies of one drive: name only one of them")
-    pools = sorted({one.xl.sets for one in formats.values()})
+    pools = sorted({drive_format.xl.sets for drive_format in formats.values()})
     volume = ErasureVolume(first.id, [_set_of(ids, drives) for pool in pools for ids in pool])
-    for one in volume.sets:
-        if one.may_have(()):
-            found = f"only {len(one.drives) - len(one.healing)} of the {one.size} drives"
-            message = f"{found} of one of MinIO's erasure sets are usable. {_NAME_ALL}"
+    for erasure_set in volume.sets:
+        # The missing drives alone may then have a version, which nobody would notice.
+        if erasure_set.may_have(()):
+            usable = len(erasure_set.drives) - len(erasure_set.healing)
+            message = (
+                f"only {usable} of the {erasure_set.size} drives of one of MinIO's erasure sets are usable. "
+                f"{_NAME_ALL}"
+            )
             raise ConfigError(" ".join([message, *problems[:1]]))
-    if first.format == "xl" and len(pools) < (count := _count_pools(volume)):
-        raise ConfigError(
-            f"the drives are those of {len(pools)} of MinIO's {count} pools. {_NAME_ALL}"
-        )
+    if first.format == "xl":
+        pool_count = _count_pools(volume)
+        if len(pools) < pool_count:
+            raise ConfigError(
+                f"the drives are those of {len(pools)} of MinIO's {pool_count} pools. {_NAME_ALL}"
+            )
     return volume
 
 
@@ -87,17 +109,24 @@ def _read_format(path: Path) -> _Format:
     if text is None:
         raise GapError("This file is missing. Name the directories that `minio server` was given.")
     with as_gap("This file is damaged. Restore it from a backup."):
-        found = _FORMAT.decode(text)
-    is_placed = found.xl.version == "3" and any(found.xl.this in ids for ids in found.xl.sets)
-    if found.version != "1" or found.format not in ({"xl", "xl-single"} if is_placed else {"fs"}):
+        drive_format = _FORMAT.decode(text)
+    is_placed = drive_format.xl.version == "3" and any(
+        drive_format.xl.this in ids for ids in drive_format.xl.sets
+    )
+    supported = {"xl", "xl-single"} if is_placed else {"fs"}
+    if drive_format.version != "1" or drive_format.format not in supported:
         raise GapError(GAP_FORMAT)
-    return found
+    return drive_format
 
 
 def _set_of(ids: Sequence[str], drives: Mapping[str, Path]) -> ErasureSet:
-    found = {drives[one]: position for position, one in enumerate(ids) if one in drives}
+    positions = {
+        drives[drive_id]: position for position, drive_id in enumerate(ids) if drive_id in drives
+    }
     marker = f"{MINIO_DIRECTORY}/buckets/.healing.bin"
-    return ErasureSet(len(ids), found, [one for one in found if os.path.lexists(one / marker)])
+    return ErasureSet(
+        len(ids), positions, [path for path in positions if os.path.lexists(path / marker)]
+    )
 
 
 def _count_pools(volume: Volume) -> int:
@@ -109,4 +138,4 @@ def _count_pools(volume: Volume) -> int:
     except GapError as error:
         problem = "MinIO's list of pools cannot be read, so a part of the store may be missing"
         raise ConfigError(f"{problem}. {THROUGH_MINIO}") from error
-    return sum(not (one.decommission and one.decommission.is_complete) for one in pools)
+    return sum(not (pool.decommission and pool.decommission.is_complete) for pool in pools)

@@ -12,9 +12,15 @@ from Crypto.Util.strxor import strxor
 
 _POLYNOMIAL = 0x11D
 _ORDER = 255
-_POWERS = [
-    *accumulate(range(_ORDER - 1), lambda x, _: (x << 1) ^ (_POLYNOMIAL * (x >> 7)), initial=1)
-]
+
+
+def _double(element: int, _step: int) -> int:
+    """Multiplies an element of the field by 2, which generates all others."""
+    shifted = element << 1
+    return shifted ^ _POLYNOMIAL if shifted > _ORDER else shifted
+
+
+_POWERS = [*accumulate(range(_ORDER - 1), _double, initial=1)]
 _LOGARITHMS = {power: exponent for exponent, power in enumerate(_POWERS)}
 
 
@@ -27,13 +33,20 @@ def interpolate_shard(known: Mapping[int, bytes], wanted: int) -> bytes:
 
 @lru_cache(maxsize=1024)
 def _weights(known: tuple[int, ...], wanted: int) -> list[bytes]:
-    exponents = (
-        sum(_LOGARITHMS[wanted ^ other] - _LOGARITHMS[one ^ other] for other in {*known} - {one})
-        for one in known
-    )
-    return [_products(exponent % _ORDER) for exponent in exponents]
+    """Returns a table for each known shard, which multiplies a byte by the shard's Lagrange coefficient."""
+    tables = []
+    for number in known:
+        exponent = sum(
+            _LOGARITHMS[wanted ^ other] - _LOGARITHMS[number ^ other]
+            for other in known
+            if other != number
+        )
+        tables.append(_products(exponent % _ORDER))
+    return tables
 
 
 @cache
 def _products(exponent: int) -> bytes:
-    return bytes(x and _POWERS[(_LOGARITHMS[x] + exponent) % _ORDER] for x in range(256))
+    """Returns the table for `bytes.translate` that multiplies by 2 to the power of `exponent`."""
+    products = (_POWERS[(_LOGARITHMS[factor] + exponent) % _ORDER] for factor in range(1, 256))
+    return bytes([0, *products])

@@ -75,10 +75,10 @@ class VolumeSource(MigrationSource):
     async def versions(self, bucket: str, key: str) -> list[ListedVersion]:
         """Reads the metadata of the key again."""
         stored = await self._bucket(bucket)
-        found = await _in_thread(lambda: stored.find(key))
-        if losses := [one.reason for one in found.findings if one.is_loss]:
+        volume_key = await _in_thread(lambda: stored.find(key))
+        if losses := [finding.reason for finding in volume_key.findings if finding.is_loss]:
             raise _UnreadableError(losses[0])
-        return found.versions
+        return volume_key.versions
 
     def original(self, _bucket: str, _key: str, version: ListedVersion, /) -> OriginalVersion:
         """Uses what the listing has read."""
@@ -111,18 +111,18 @@ class _Listing:
 
     async def next(self) -> ListedKey | None:
         while len(self._page) or await _in_thread(self._read_page):
-            found = self._page.popleft()
-            for finding in found.findings:
+            volume_key = self._page.popleft()
+            for finding in volume_key.findings:
                 self._report(finding)
-            if found.versions:
-                return ListedKey(found.key, found.versions)
+            if volume_key.versions:
+                return ListedKey(volume_key.key, volume_key.versions)
         return None
 
     def _read_page(self) -> int:
         count = 0
-        while count < _PAGE_VERSIONS and (found := next(self._keys, None)):
-            self._page.append(found)
-            count += len(found.versions) + len(found.findings)
+        while count < _PAGE_VERSIONS and (volume_key := next(self._keys, None)):
+            self._page.append(volume_key)
+            count += len(volume_key.versions) + len(volume_key.findings)
         return count
 
 

@@ -127,14 +127,19 @@ def _checksum(stored: bytes, etag: str) -> dict[str, str]:
     """Returns the header for the checksum that a client has sent, which follows its flags in a varint."""
     if len(stored) < 2:
         return {}
-    flags, at = (stored[0], 1) if stored[0] < 0x80 else (stored[0] & 0x7F | stored[1] << 7, 2)
+    if stored[0] < 0x80:
+        flags = stored[0]
+        checksum = stored[1:]
+    else:
+        flags = (stored[0] & 0x7F) | (stored[1] << 7)
+        checksum = stored[2:]
     _, dash, parts = etag.partition("-")
     is_composite = flags & _OF_PARTS and not flags & _OF_FULL_OBJECT
     if is_composite and not dash:  # MinIO leaves it on a copy that no longer has these parts
         return {}
     suffix = f"-{parts}" if is_composite else ""
     return {
-        f"x-amz-checksum-{name}": base64.b64encode(stored[at : at + size]).decode() + suffix
+        f"x-amz-checksum-{name}": base64.b64encode(checksum[:size]).decode() + suffix
         for flag, (name, size) in _ALGORITHMS.items()
         if flags & flag
     }

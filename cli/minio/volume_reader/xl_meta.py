@@ -128,13 +128,14 @@ def parse_xl_meta(file: BinaryIO, memory_bytes: int) -> list[XlVersion]:
         versions = []
         for _ in range(_number(entries)):
             _string(entries)  # a summary of the entry
-            if len(entry := _string(entries)) > _MAX_ENTRY_BYTES:
+            entry = _string(entries)
+            if len(entry) > _MAX_ENTRY_BYTES:
                 raise GapError(GAP_TOO_LARGE)
             versions.append(_version_of(_ENTRY.decode(entry), inline))
             memory_bytes -= len(entry) + _estimate_overhead(versions[-1])
             if memory_bytes < 0:
                 raise GapError(GAP_TOO_LARGE)
-    return [one for one in versions[::-1] if not _is_deleted(one.metadata)]
+    return [version for version in versions[::-1] if not _is_deleted(version.metadata)]
 
 
 def _estimate_overhead(version: XlVersion) -> int:
@@ -149,28 +150,28 @@ def _is_deleted(metadata: Mapping[str, bytes]) -> bool:
 
 
 def _version_of(entry: _Entry, inline: Mapping[bytes, int]) -> XlVersion:
-    found = entry.stored or entry.marker
-    if found is None:
+    stored = entry.stored or entry.marker
+    if stored is None:
         raise GapError(GAP_FORMAT)
-    version_id = str(uuid.UUID(bytes=found.id)) if any(found.id) else "null"
-    system = {name.lower(): value or b"" for name, value in (found.system or {}).items()}
-    if not isinstance(found, _Object):
-        return XlVersion(version_id, found.mtime_ns, system)
-    if (found.coding, found.hashing) != (1, 1):
+    version_id = str(uuid.UUID(bytes=stored.id)) if any(stored.id) else "null"
+    system = {name.lower(): value or b"" for name, value in (stored.system or {}).items()}
+    if not isinstance(stored, _Object):
+        return XlVersion(version_id, stored.mtime_ns, system)
+    if (stored.coding, stored.hashing) != (1, 1):
         raise GapError(GAP_FORMAT)
-    numbers = found.part_numbers
-    sizes = found.part_sizes
-    _require(len(numbers) == len(sizes) and sum(sizes) == found.size)
+    numbers = stored.part_numbers
+    sizes = stored.part_sizes
+    _require(len(numbers) == len(sizes) and sum(sizes) == stored.size)
     # If a name has two spellings, the one in lower case was set later.
     user = {
-        name.lower(): _string(io.BytesIO(raw)) for name, raw in sorted((found.user or {}).items())
+        name.lower(): _string(io.BytesIO(raw)) for name, raw in sorted((stored.user or {}).items())
     }
-    directory = str(uuid.UUID(bytes=found.directory))
-    shards = tuple(one - 1 for one in found.distribution)
+    directory = str(uuid.UUID(bytes=stored.directory))
+    shards = tuple(number - 1 for number in stored.distribution)
     _require(sorted(shards) == [*range(len(shards))])
-    layout = XlLayout(directory, shards, found.data_shards, found.block_bytes, numbers, sizes)
+    layout = XlLayout(directory, shards, stored.data_shards, stored.block_bytes, numbers, sizes)
     inline_at = inline.get(version_id.encode()) if len(sizes) == 1 else None
-    return XlVersion(version_id, found.mtime_ns, user | system, layout, inline_at)
+    return XlVersion(version_id, stored.mtime_ns, user | system, layout, inline_at)
 
 
 def _inline_offsets(file: BinaryIO, limit: int) -> dict[bytes, int]:
@@ -189,8 +190,10 @@ def _inline_offsets(file: BinaryIO, limit: int) -> dict[bytes, int]:
 def _number(file: BinaryIO) -> int:
     """Reads a natural number of MessagePack, or the length of a string or map. msgspec reads only whole values."""
     [kind] = file.read(1)
-    if kind < 0xC0:
-        return kind if kind < 0x80 else kind & 0x1F
+    if kind < 0x80:  # a small number is its own type byte
+        return kind
+    if kind < 0xC0:  # the type byte includes a short length
+        return kind & 0x1F
     _require(kind in _WIDTHS)
     return int.from_bytes(file.read(_WIDTHS[kind]))
 

@@ -46,7 +46,7 @@ def node_remove_minio_files(
 
     refuse_remote("it removes files on this machine")
     with exit_on_error():
-        volumes = [Path(one).absolute() for text in directories for one in expand_range(text)]
+        volumes = [Path(path).absolute() for text in directories for path in expand_range(text)]
         remove_minio_files(
             volumes, find_state_within(state or volumes[0]), accepted_missing, **options
         )

@@ -82,14 +82,18 @@ def _is_importing(volumes: Sequence[Path], state: Path) -> bool:
 
 def _follow(state: Path, is_done: Callable[[api.MinioImportStatus], bool]) -> api.MinioImportStatus:
     polls = count(1)
-    while not is_done(status := call_node(state, api.GetMinioImport())):
-        if status.problem and not (status.is_surveying and status.phase >= ImportPhase.RESTING):
+    while True:
+        status = call_node(state, api.GetMinioImport())
+        if is_done(status):
+            return status
+        # A survey is taken even while the move is stalled.
+        is_survey_running = status.is_surveying and status.phase >= ImportPhase.RESTING
+        if status.problem and not is_survey_running:
             _print_groups(status.findings)
             raise OSError(f"the import has stalled, and the node keeps trying: {status.problem}")
         if next(polls) % _POLLS_PER_LINE == 0:
             print(status.progress, file=sys.stderr, flush=True)
         time.sleep(_POLL_SECONDS)  # noqa: TID251 - no event loop runs
-    return status
 
 
 def _judge(survey: api.RemovalSurvey, *, accepts_loss: bool) -> None:
@@ -115,9 +119,10 @@ def _judge(survey: api.RemovalSurvey, *, accepts_loss: bool) -> None:
         f"the copy of {plural(survey.unverified, 'version')} cannot be verified": survey.unverified,
         "MinIO's data has changed since the import": survey.is_changed,
     }
-    if any(problems.values()) and not accepts_loss:
+    reasons = [reason for reason, applies in problems.items() if applies]
+    if reasons and not accepts_loss:
         raise ConfigError(
-            f"{', and '.join(filter(problems.get, problems))}, so MinIO's files may hold the only copy of something. "
+            f"{', and '.join(reasons)}, so MinIO's files may hold the only copy of something. "
             "Nothing was removed. Save what you need, and then use --accept-loss"
         )
 

@@ -40,14 +40,18 @@ def pair_versions(history: Sequence[ListedVersion], stored: Sequence[Version]) -
         if not version.foreign_id:
             by_second[version.mtime_ms // 1000].append(version)
     # A gap would fit any copy from its second, so the versions that can be read choose first.
-    for at in sorted(range(len(pairs)), key=lambda at: isinstance(history[at], UnreadableVersion)):
-        original = history[at]
-        candidates = by_second[history[at].second]
-        if pairs[at].stored is None:
-            copy = next((version for version in candidates if _is_copy(original, version)), None)
-            if copy is not None:
-                candidates.remove(copy)
-                pairs[at] = VersionPair(original, copy)
+    positions = sorted(
+        range(len(pairs)), key=lambda position: isinstance(history[position], UnreadableVersion)
+    )
+    for position in positions:
+        original, twin = pairs[position]
+        if twin is not None:
+            continue
+        candidates = by_second[original.second]
+        copy = next((version for version in candidates if _is_copy(original, version)), None)
+        if copy is not None:
+            candidates.remove(copy)
+            pairs[position] = VersionPair(original, copy)
     return pairs
 
 
@@ -62,9 +66,9 @@ def _is_copy(original: ListedVersion, version: Version) -> bool:
         return False
     if version.delete_marker != original.is_marker:
         return False
-    if isinstance(original, VolumeVersion) and (
-        version.size != original.size or (original.keeps_etag and version.etag != original.etag)
-    ):
-        return False
+    if isinstance(original, VolumeVersion):
+        has_other_etag = original.keeps_etag and version.etag != original.etag
+        if has_other_etag or version.size != original.size:
+            return False
     # The metadata of a gap may not even show its time.
     return version.mtime_ms // 1000 == original.second or not original.mtime_ms

@@ -52,14 +52,13 @@ async def copy_data(run: ImportRun) -> None:
         except StorageFullError:
             break
         await run.advance(position=position_behind(batch, run.state.position))
-    await run.save(
-        phase=ImportPhase.RESTING, is_copied=not await count_external(run, MigrationReport())
-    )
+    external = await count_external(run, MigrationReport())
+    await run.save(phase=ImportPhase.RESTING, is_copied=external == 0)
 
 
 async def move_data(run: ImportRun) -> MigrationReport:
     """Enters the phase CLEARING, or else reports what is left. Raises ClusterError, and OSError if a file stays."""
-    # The survey has counted on this space from the start.
+    # The keys that need no copy go first, because the survey has counted on their space from the start.
     mover = _Mover(run)
     async for batch in run.walk():
         await run_for_each(batch, mover.clear_key, KEYS_AT_ONCE)
@@ -75,11 +74,10 @@ async def move_data(run: ImportRun) -> MigrationReport:
         await trio.sleep(_MEASURED_SECONDS)
         mover = _Mover(run)
     # No record may be left behind, whatever the walk has missed.
-    if (
-        not run.state.is_copied
-        and await count_external(run, mover.left) > run.state.accepted_stranded
-    ):
-        return mover.left
+    if not run.state.is_copied:
+        external = await count_external(run, mover.left)
+        if external > run.state.accepted_stranded:
+            return mover.left
     await run.originals.run(partial(unlinking.remove_empty_buckets, run.originals.volume))
     await run.save(phase=ImportPhase.CLEARING, is_copied=True)
     return MigrationReport()
@@ -95,19 +93,19 @@ class _Mover:
     _large: trio.Lock = attrs.field(factory=trio.Lock)  # only one spare copy needs space
     _stranded: list[VolumeKey] = attrs.field(factory=list)  # at most as many as were accepted
 
-    async def copy_key(self, found: VolumeKey) -> None:
-        key = await StoredKey.read(self._run, found)
+    async def copy_key(self, volume_key: VolumeKey) -> None:
+        key = await StoredKey.read(self._run, volume_key)
         for original, stored in key.pairs:
             if stored is not None and stored.external is not None:
                 with suppress(NotImportedError):  # it stays external, and the removal reports it
                     await self._copy(key, original, stored)
 
-    async def clear_key(self, found: VolumeKey) -> None:
+    async def clear_key(self, volume_key: VolumeKey) -> None:
         """Removes the files of a key if none of its versions has to be copied."""
         with suppress(ClusterError):  # the next pass reports it
-            key = await StoredKey.read(self._run, found)
+            key = await StoredKey.read(self._run, volume_key)
             if not any(pair.is_external for pair in key.pairs):
-                await self.move_key(found)
+                await self.move_key(volume_key)
 
     async def move_stranded(self) -> None:
         """Moves the keys that `move_key` has put off, unless more versions are stranded than the operator accepted."""
@@ -116,18 +114,18 @@ class _Mover:
         if not self._stranded:
             return
         count = await count_external(run, report, only_stranded=True)
-        for found in self._stranded:
+        for volume_key in self._stranded:
             if count <= run.state.accepted_stranded:
-                await self.move_key(found, may_be_stranded=True)
+                await self.move_key(volume_key, may_be_stranded=True)
             else:
-                self._leave(found, STRANDED)
+                self._leave(volume_key, STRANDED)
 
-    async def move_key(self, found: VolumeKey, *, may_be_stranded: bool = False) -> None:
+    async def move_key(self, volume_key: VolumeKey, *, may_be_stranded: bool = False) -> None:
         run = self._run
-        if not found.history and isinstance(run.originals.volume, FileVolume):
+        if not volume_key.history and isinstance(run.originals.volume, FileVolume):
             return  # it is a link, or has no valid name
         try:
-            reason = await self._move_versions(found, may_be_stranded=may_be_stranded)
+            reason = await self._move_versions(volume_key, may_be_stranded=may_be_stranded)
         except StorageFullError:
             reason = _NO_SPACE
         except NotImportedError as error:
@@ -135,25 +133,29 @@ class _Mover:
         except ClusterError as error:
             reason = f"This key could not be moved: {error}."
         if reason == STRANDED and len(self._stranded) < run.state.accepted_stranded:
-            self._stranded.append(found)
+            self._stranded.append(volume_key)
         elif reason:
-            self._leave(found, reason)
-        elif await run.originals.read(partial(unlinking.unlink_key, run.originals.volume, found)):
+            self._leave(volume_key, reason)
+        elif await run.originals.read(
+            partial(unlinking.unlink_key, run.originals.volume, volume_key)
+        ):
             self.has_moved = True
             await run.advance(moved_keys=run.state.moved_keys + 1)
 
-    def _leave(self, found: VolumeKey, reason: str) -> None:
-        self.left.add(Finding(is_loss=True, reason=reason, bucket=found.bucket, key=found.key))
+    def _leave(self, volume_key: VolumeKey, reason: str) -> None:
+        self.left.add(
+            Finding(is_loss=True, reason=reason, bucket=volume_key.bucket, key=volume_key.key)
+        )
 
-    async def _move_versions(self, found: VolumeKey, *, may_be_stranded: bool) -> str:
+    async def _move_versions(self, volume_key: VolumeKey, *, may_be_stranded: bool) -> str:
         """Returns why the key's files must stay, or an empty string."""
         originals = self._run.originals
-        key = await StoredKey.read(self._run, found)
+        key = await StoredKey.read(self._run, volume_key)
         if key.is_stranded and not may_be_stranded:
             return STRANDED  # a drive may be missing, which would complete what is left
         if not await key.has_all_versions():
             changed_ms = await originals.read(
-                partial(unlinking.find_change_ms, originals.volume, found)
+                partial(unlinking.find_change_ms, originals.volume, volume_key)
             )
             if changed_ms > self._run.state.surveyed_ms:
                 return _UNSURVEYED
@@ -166,7 +168,7 @@ class _Mover:
             users[directory] -= 1
             if len(key.pairs) > 1 and directory and not users[directory]:
                 await originals.read(
-                    partial(unlinking.unlink_data, originals.volume, found, directory)
+                    partial(unlinking.unlink_data, originals.volume, volume_key, directory)
                 )
         return ""
 
@@ -177,7 +179,8 @@ class _Mover:
             async with self._large:
                 await self._run.node.core.background.switch.wait_running()
                 # A copy that fails in its last part would have taken the space of the clients.
-                if stored.size > (await self._run.measure_space())[1]:
+                _, free = await self._run.measure_space()
+                if stored.size > free:
                     raise StorageFullError(_NO_SPACE)
                 await key.copy(original, stored)
         self.has_moved = True

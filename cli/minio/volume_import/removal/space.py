@@ -222,6 +222,7 @@ def _estimate_row(size: int) -> int:
     local = payload
     if payload > _MOST_LOCAL_BYTES:
         local = _LEAST_LOCAL_BYTES + (payload - _LEAST_LOCAL_BYTES) % _USABLE_BYTES
-        local = local if local <= _MOST_LOCAL_BYTES else _LEAST_LOCAL_BYTES
+        if local > _MOST_LOCAL_BYTES:
+            local = _LEAST_LOCAL_BYTES
     overflow_pages = math.ceil((payload - local) / _USABLE_BYTES)
     return overflow_pages * PAGE_BYTES + math.ceil(PAGE_BYTES / (_USABLE_BYTES // local))

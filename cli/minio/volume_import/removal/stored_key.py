@@ -59,10 +59,10 @@ class StoredKey:
     is_stranded: bool  # an external version has no original that can be read now
 
     @classmethod
-    async def read(cls, run: ImportRun, found: VolumeKey) -> "StoredKey":
+    async def read(cls, run: ImportRun, volume_key: VolumeKey) -> "StoredKey":
         """Looks the key up in the store."""
-        bucket = await run.find_bucket(found.bucket)
-        key = found.key.encode()
+        bucket = await run.find_bucket(volume_key.bucket)
+        key = volume_key.key.encode()
         stored: list[Version] = []
         while bucket is not None and len(key) <= MAX_OBJECT_KEY:
             behind = stored[-1].order if stored else None
@@ -73,7 +73,7 @@ class StoredKey:
             stored += page
             if len(page) < _PAGE_VERSIONS:
                 break
-        pairs = pair_versions(found.history, stored[::-1])
+        pairs = pair_versions(volume_key.history, stored[::-1])
         external = sum(version.external is not None and not version.is_gap for version in stored)
         paired = sum(version is not None and version.external is not None for _, version in pairs)
         return cls(run, bucket, key, pairs, external > paired)
@@ -100,7 +100,9 @@ class StoredKey:
             if isinstance(original, VolumeVersion):
                 with suppress(NotImportedError):
                     wanted = await _digest(self._run.data.read(original))
-                    if await _digest(await (await self._find(copy)).open(0, copy.size)) != wanted:
+                    stored = await self._find(copy)
+                    actual = await _digest(await stored.open(0, copy.size))
+                    if actual != wanted:
                         raise CorruptError("it has other data than its original")
                     return True
             return copy.size == original.size and await self._yields_etag(copy, original.etag)
@@ -109,18 +111,18 @@ class StoredKey:
     async def _find(self, copy: Version) -> Object:
         """Raises NotFoundError or SupersededError if the store no longer has the version."""
         assert self._bucket is not None
-        found = await self._run.node.store.get(
+        stored = await self._run.node.store.get(
             self._bucket, self._key, copy.version_id or NULL_VERSION
         )
-        if found.version.version_ballot != copy.version_ballot:
+        if stored.version.version_ballot != copy.version_ballot:
             raise SupersededError
-        return found
+        return stored
 
     async def _yields_etag(self, copy: Version, etag: str) -> bool:
-        found = await self._find(copy)
-        sizes = [part.size for part in await found.parts()] if copy.upload_id else [copy.size]
+        stored = await self._find(copy)
+        sizes = [part.size for part in await stored.parts()] if copy.upload_id else [copy.size]
         running = RunningETag(sizes)
-        async with aclosing(await found.open(0, copy.size)) as reader:
+        async with aclosing(await stored.open(0, copy.size)) as reader:
             while buffers := await reader.next():
                 for buffer in buffers:
                     await trio.to_thread.run_sync(running.update, buffer)
@@ -160,9 +162,8 @@ class StoredKey:
                     bodies = {body.id: data}
                 else:
                     for size in version.external.part_sizes or [version.size]:
-                        await self._add_part(
-                            ref, _PartSource(ObjectSource(None, reader), size), parts
-                        )
+                        source = _PartSource(ObjectSource(None, reader), size)
+                        await self._add_part(ref, source, parts)
                     context.clock.advance_past(version.version_ballot)
                     local, bodies = _describe_parts(parts, context.clock.tick())
             until_ms = data_id_hlc(first_id) + MAX_PUT_MS
@@ -183,10 +184,14 @@ class StoredKey:
                 done = watch.note(await commit())
         finally:
             for part in parts:
-                (note_commit if watch.may_have_written else give_up_body)(context, ref, part)
+                if watch.may_have_written:
+                    note_commit(context, ref, part)
+                else:
+                    give_up_body(context, ref, part)
         if not done.wrote:
             _, state = await locate_version(context.registers, ref, version.version_id)
-            if (current := find_version(state, version.version_id)) and current.external:
+            current = find_version(state, version.version_id)
+            if current and current.external:
                 raise UnavailableError("the copy took too long to be committed")
 
     async def _add_part(self, ref: RegisterRef, source: "_PartSource", parts: list[Part]) -> None:
@@ -201,7 +206,8 @@ class StoredKey:
         )
         part, _ = await store_shards(context, ref, request, bytearray(), len(parts) + 1)
         parts.append(part)
-        digest = await _digest((await body_source(context, ref, part)).reader)
+        stored = await body_source(context, ref, part)
+        digest = await _digest(stored.reader)
         if (part.size, digest) != (source.size_hint, written.digest()):
             raise CorruptError("a drive has returned other data than was written")
 

@@ -47,18 +47,22 @@ async def survey_removal(
     space = await originals.run(partial(MoveSpace, statuses, layout.k, layout.m, run.space_policy))
     pairs: dict[tuple[str, str], Sequence[VersionPair]] = {}
 
-    async def survey_key(found: VolumeKey) -> None:
-        pairs[found.bucket, found.key] = await _survey_key(run, survey, report, found)
+    async def survey_key(volume_key: VolumeKey) -> None:
+        pairs[volume_key.bucket, volume_key.key] = await _survey_key(
+            run, survey, report, volume_key
+        )
 
     def count_space(batch: Sequence[VolumeKey]) -> None:
-        for found in batch:
-            files = stat_files(originals.volume, found)
-            space.add_key(found.key, pairs.get((found.bucket, found.key), ()), files)
+        for volume_key in batch:
+            files = stat_files(originals.volume, volume_key)
+            space.add_key(volume_key.key, pairs.get((volume_key.bucket, volume_key.key), ()), files)
 
     walk = originals.walk_all()
     while batch := await originals.take(walk):
         await run_for_each(batch, survey_key, _KEYS_AT_ONCE)
-        await originals.run(partial(count_space, [found for found in batch if found.history]))
+        await originals.run(
+            partial(count_space, [volume_key for volume_key in batch if volume_key.history])
+        )
         pairs.clear()
     if not state.is_copied and await count_external(run, MigrationReport()) > survey.external:
         survey.stranded = await count_external(run, report, only_stranded=True)
@@ -83,25 +87,27 @@ def explain_refused_removal(space: MoveSpace) -> str:
 
 
 async def _survey_key(
-    run: ImportRun, survey: RemovalSurvey, report: MigrationReport, found: VolumeKey
+    run: ImportRun, survey: RemovalSurvey, report: MigrationReport, volume_key: VolumeKey
 ) -> Sequence[VersionPair]:
-    key = await StoredKey.read(run, found)
+    key = await StoredKey.read(run, volume_key)
     # The findings about unreadable versions are replaced by those about the ones that the store still lacks.
     reasons = {
-        version.reason for version in found.history if isinstance(version, UnreadableVersion)
+        version.reason for version in volume_key.history if isinstance(version, UnreadableVersion)
     }
-    found.findings = [finding for finding in found.findings if finding.reason not in reasons]
+    volume_key.findings = [
+        finding for finding in volume_key.findings if finding.reason not in reasons
+    ]
     for original, stored in key.pairs:
         if stored is None and isinstance(original, UnreadableVersion):
-            found.report(original.reason, original.version_id)
-    gaps = sum(finding.is_loss for finding in found.findings)
-    survey.gaps = survey.gaps + gaps
-    survey.missing = survey.missing + gaps
+            volume_key.report(original.reason, original.version_id)
+    gaps = sum(finding.is_loss for finding in volume_key.findings)
+    survey.gaps += gaps
+    survey.missing += gaps
     for original, stored in key.pairs:
         if stored is None:
             if not isinstance(original, UnreadableVersion):
                 survey.missing += 1
-                found.report(_GONE, original.version_id, is_loss=False)
+                volume_key.report(_GONE, original.version_id, is_loss=False)
         elif stored.external is not None:
             survey.external += 1
             survey.external_bytes += stored.size
@@ -113,10 +119,10 @@ async def _survey_key(
                 else:
                     survey.unverified += 1
                     survey.missing += 1
-                    found.report(_UNVERIFIED, original.version_id)
+                    volume_key.report(_UNVERIFIED, original.version_id)
             except (CorruptError, UnavailableError) as error:
                 survey.damaged += 1
-                found.report(f"The copy cannot be verified: {error}.", original.version_id)
-    for finding in found.findings:
+                volume_key.report(f"The copy cannot be verified: {error}.", original.version_id)
+    for finding in volume_key.findings:
         report.add(finding)
     return key.pairs

@@ -25,9 +25,9 @@ _PART_FILE = re.compile(r"part\.[0-9]+(\.meta)?")
 _NOT_THERE = errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY
 
 
-def find_change_ms(volume: Volume, found: VolumeKey) -> int:
+def find_change_ms(volume: Volume, volume_key: VolumeKey) -> int:
     """Returns the wall time at which the file of a key was last written, or put into its place. Raises OSError."""
-    *parents, name = _locate(volume, found)
+    *parents, name = _locate(volume, volume_key)
     changed_ns = 0
     for drive in volume.drives:
         with _if_there(), open_below(drive, parents) as parent:
@@ -35,12 +35,12 @@ def find_change_ms(volume: Volume, found: VolumeKey) -> int:
     return changed_ns // 10**6
 
 
-def stat_files(volume: Volume, found: VolumeKey) -> dict[str, list[os.stat_result]]:
+def stat_files(volume: Volume, volume_key: VolumeKey) -> dict[str, list[os.stat_result]]:
     """Returns the status of what `unlink_key` would remove on all drives, by data directory. Raises OSError.
 
     The metadata and the key's own directory are listed under "". Directories that other keys may share are left out.
     """
-    *parents, name = _locate(volume, found)
+    *parents, name = _locate(volume, volume_key)
     files = defaultdict[str, list[os.stat_result]](list)
     for drive in volume.drives:
         with _if_there(), open_below(drive, parents) as parent:
@@ -56,18 +56,18 @@ def stat_files(volume: Volume, found: VolumeKey) -> dict[str, list[os.stat_resul
     return files
 
 
-def unlink_data(volume: Volume, found: VolumeKey, directory: str) -> None:
+def unlink_data(volume: Volume, volume_key: VolumeKey, directory: str) -> None:
     """Removes the parts in one data directory of a key. Raises OSError."""
     for drive in volume.drives:
-        _unlink_parts(drive, [*_locate(volume, found)[:-1], directory])
+        _unlink_parts(drive, [*_locate(volume, volume_key)[:-1], directory])
 
 
-def unlink_key(volume: Volume, found: VolumeKey) -> bool:
+def unlink_key(volume: Volume, volume_key: VolumeKey) -> bool:
     """Removes the files of a key, its metadata last, and the directories that become empty.
 
     Returns whether it had any files. Raises OSError.
     """
-    *parents, name = _locate(volume, found)
+    *parents, name = _locate(volume, volume_key)
     had_files = False
     for drive in volume.drives:
         with _if_there(), open_below(drive, parents) as parent:
@@ -116,9 +116,13 @@ def remove_discarded(paths: Sequence[Path]) -> None:
             shutil.rmtree(path / DISCARDED_DIRECTORY)
 
 
-def _locate(volume: Volume, found: VolumeKey) -> list[str]:
-    path = found.key if isinstance(volume, FileVolume) else f"{path_of_key(found.key)}/xl.meta"
-    return [found.bucket, *path.split("/")]
+def _locate(volume: Volume, volume_key: VolumeKey) -> list[str]:
+    path = (
+        volume_key.key
+        if isinstance(volume, FileVolume)
+        else f"{path_of_key(volume_key.key)}/xl.meta"
+    )
+    return [volume_key.bucket, *path.split("/")]
 
 
 def _list_names(directory: int) -> list[str]:

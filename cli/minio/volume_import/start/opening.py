@@ -33,8 +33,9 @@ async def open_import(run: ImportRun, preparation: Preparation, ignored_changes:
 
 
 async def _load_state(run: ImportRun, activity: frozenset[int]) -> None:
+    """Sets `run.state` from the system document, or from the record file if the store does not depend on MinIO."""
     node = run.node
-    layout = run.node.layout
+    layout = node.layout
     record = await trio.to_thread.run_sync(
         read_import_record, run.originals.paths, lineage_of(layout)
     )
@@ -53,7 +54,8 @@ async def _load_state(run: ImportRun, activity: frozenset[int]) -> None:
         return
     if record is None or not is_complete:  # the store has had clients, but not from these files
         record = ImportRecord(cluster=layout.cluster.hex(), fingerprint="", is_complete=True)
-    run.record, run.state = record, record.as_state(is_copied=not layout.import_stage)
+    run.record = record
+    run.state = record.as_state(is_copied=not layout.import_stage)
     if not activity and run.state.is_copied:
         run.state = replace(run.state, phase=ImportPhase.ENDED)
 
@@ -87,11 +89,9 @@ def _describe_changes(run: ImportRun, consent: str) -> str:
     paths = run.originals.paths
     state = run.state
     what = "has changed since it was imported" if state.fingerprint else "may not be in this store"
-    loss = (
-        ""
-        if state.is_copied
-        else " Versions that MinIO has deleted or replaced cannot be read then."
-    )
+    loss = ""
+    if not state.is_copied:
+        loss = " Versions that MinIO has deleted or replaced cannot be read then."
     addition = "the objects that MinIO has stored since" if state.fingerprint else "what it lacks"
     source = shlex.quote(",".join(map(str, paths)))
     homes = shlex.join(str(path / HIDDEN_HOME) for path in paths)

@@ -65,7 +65,7 @@ class Preparation:
         report = MigrationReport(lines)
         sampled = io.StringIO()
         sample = MigrationReport(sampled)
-        (room, _) = await run.measure_space()
+        room, _ = await run.measure_space()
         checked_ms = max(node.core.runtime.wall_ms(), max(activity, default=0) // 10**6)
         try:
             await originals.run(partial(sample_keys, originals, sample, room))
@@ -88,13 +88,13 @@ class Preparation:
         gaps = _count_gaps(report) + _count_gaps(sample)
         is_refused = gaps > self.accepted_gaps
         first = originals.paths[0]
-        # Otherwise the sweep reports the gaps of the sample.
-        text = lines.getvalue() + (sampled.getvalue() if is_refused else "")
+        text = lines.getvalue()
+        events = list(describe_findings(report))
+        if is_refused:  # otherwise the sweep reports the gaps of the sample
+            text += sampled.getvalue()
+            events += describe_findings(sample)
         await originals.run(partial(append_to_report, first, text.encode(), begins=True))
-        for event in (
-            *describe_findings(report),
-            *(describe_findings(sample) if is_refused else ()),
-        ):
+        for event in events:
             run.emit(event)
         if is_refused:
             raise ConfigError(
@@ -105,7 +105,8 @@ class Preparation:
             )
         # A listing shows whole seconds, by which a later migration tells MinIO's versions from those of our clients.
         next_second_ms = (checked_ms // 1000 + 1) * 1000
-        await trio.sleep(min(max(next_second_ms - node.core.runtime.wall_ms(), 0), 1000) / 1000)
+        wait_ms = max(next_second_ms - node.core.runtime.wall_ms(), 0)
+        await trio.sleep(min(wait_ms, 1000) / 1000)
         await run.save(
             phase=ImportPhase.SWEEPING,
             buckets={bucket.name: bucket.bucket_id for bucket in await node.store.list_buckets()},
@@ -139,7 +140,7 @@ class Preparation:
         minio = MinioImport(read_identities(volume, report), directory)
         interruption = trio.run(partial(migrate_store, migration, (), minio, shows_progress=False))
         if interruption is not None:
-            raise ConfigError(f"the import has stopped: {interruption[0]}")
+            raise ConfigError(f"the import has stopped: {interruption.message}")
 
     @asynccontextmanager
     async def _open_private_socket(self) -> AsyncIterator[Path]:

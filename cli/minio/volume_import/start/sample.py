@@ -41,11 +41,14 @@ def sample_keys(originals: Originals, report: MigrationReport, room: int) -> Non
     deadline = time.monotonic() + _SAMPLE_SECONDS  # noqa: TID251 - no event loop runs in this thread
     while walks and len(sizes) < _SAMPLE_KEYS and time.monotonic() < deadline:  # noqa: TID251
         walk = walks.pop(0)
-        if turn := list(islice(walk, _TURN_KEYS)):
+        turn = list(islice(walk, _TURN_KEYS))
+        if turn:
             walks.append(walk)
         sizes += map(_estimate_record, turn)
-        for finding in (finding for found in turn for finding in found.findings if finding.is_loss):
-            report.add(finding)
+        for volume_key in turn:
+            for finding in volume_key.findings:
+                if finding.is_loss:
+                    report.add(finding)
     needed = sum(sizes)
     if walks and needed * _bound_keys(originals.volume) > room * len(sizes):
         needed = sum(map(_estimate_record, originals.walk_all()))
@@ -57,11 +60,11 @@ def sample_keys(originals: Originals, report: MigrationReport, room: int) -> Non
         )
 
 
-def _estimate_record(found: VolumeKey) -> int:
-    if not found.history:
+def _estimate_record(volume_key: VolumeKey) -> int:
+    if not volume_key.history:
         return 0
-    versions = msgspec.msgpack.encode(make_versions(found.history, lambda: _LONGEST_BALLOT))
-    return int(_GROWTH * (_ROW_BYTES + len(found.key) + len(versions)))
+    versions = msgspec.msgpack.encode(make_versions(volume_key.history, lambda: _LONGEST_BALLOT))
+    return int(_GROWTH * (_ROW_BYTES + len(volume_key.key) + len(versions)))
 
 
 def _bound_keys(volume: Volume) -> int:
@@ -71,7 +74,6 @@ def _bound_keys(volume: Volume) -> int:
     for erasure_set in volume.sets:
         usage = os.statvfs(next(iter(erasure_set.drives)))
         by_size = (usage.f_blocks - usage.f_bfree) * usage.f_frsize // _FILE_BYTES
-        keys += (
-            usage.f_files - usage.f_ffree
-        ) // inodes_per_key or by_size  # Btrfs counts no inodes
+        by_inodes = (usage.f_files - usage.f_ffree) // inodes_per_key
+        keys += by_inodes or by_size  # Btrfs counts no inodes
     return keys
