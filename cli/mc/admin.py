@@ -23,7 +23,7 @@ _name = click.argument("name")
 def _describe_cluster(alias: McClient) -> None:
     """Show the nodes, and count the drives."""
     info = alias.admin("GET info")
-    lines = [f"{one['endpoint']}: {one['state']}" for one in info["servers"]]
+    lines = [f"{server['endpoint']}: {server['state']}" for server in info["servers"]]
     lines.append(
         "{onlineDisks} drives online, {offlineDisks} drives offline".format(**info["backend"])
     )
@@ -217,8 +217,8 @@ def _replace_policies(alias: McClient, policies: str, holder: str) -> None:
 def _list_entities(alias: McClient, **named: Any) -> None:
     """Show who has which policies."""
     query = {kind: name for kind, name in named.items() if name}
-    found = alias.admin("GET idp/builtin/policy-entities", decrypts=True, **query)
-    say(json_line(found), result=found)
+    entities = alias.admin("GET idp/builtin/policy-entities", decrypts=True, **query)
+    say(json_line(entities), result=entities)
 
 
 def _user_fields(name: str, user: Mapping[str, Any]) -> dict[str, object]:
@@ -226,5 +226,5 @@ def _user_fields(name: str, user: Mapping[str, Any]) -> dict[str, object]:
         "accessKey": name,
         "policyName": user.get("policyName", ""),
         "userStatus": user["status"],
-        "memberOf": [{"name": one} for one in user.get("memberOf") or ()],
+        "memberOf": [{"name": group} for group in user.get("memberOf") or ()],
     }

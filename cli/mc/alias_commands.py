@@ -47,9 +47,10 @@ def _set(
 @click.argument("name", required=False)
 def _list(name: str | None) -> None:
     """Show aliases, without their secret keys."""
-    for one, alias in ({name: require_alias(name)} if name else read_aliases()).items():
-        text = f"{one}\n  URL       : {alias.url}\n  AccessKey : {alias.access_key}"
-        say(text, alias=one, URL=alias.url, accessKey=alias.access_key)
+    aliases = {name: require_alias(name)} if name else read_aliases()
+    for alias_name, alias in aliases.items():
+        text = f"{alias_name}\n  URL       : {alias.url}\n  AccessKey : {alias.access_key}"
+        say(text, alias=alias_name, URL=alias.url, accessKey=alias.access_key)
 
 
 @_alias.command("rm")
@@ -57,5 +58,7 @@ def _list(name: str | None) -> None:
 def _remove(name: str) -> None:
     """Remove an alias."""
     require_alias(name)
-    write_aliases({one: alias for one, alias in read_aliases().items() if one != name})
+    write_aliases(
+        {alias_name: alias for alias_name, alias in read_aliases().items() if alias_name != name}
+    )
     say(f"Removed `{name}` successfully.", alias=name)

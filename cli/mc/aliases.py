@@ -38,11 +38,11 @@ _DECODER = msgspec.json.Decoder(_Configuration)
 def find_alias(name: str) -> McAlias | None:
     """Returns an alias, or None. Unless it is defined, `local` is the node of this container. Raises McError."""
     if text := os.environ.get(f"MC_HOST_{name}"):
-        if (found := _HOST.fullmatch(text)) is None:
+        if (match := _HOST.fullmatch(text)) is None:
             raise McError(
                 f"MC_HOST_{name} must have the form http://ACCESS_KEY:SECRET_KEY@HOST:PORT"
             )
-        scheme, *keys, host = found.groups("")
+        scheme, *keys, host = match.groups("")
         return McAlias(scheme + host, *keys)
     return read_aliases().get(name) or (_find_own_node() if name == "local" else None)
 

@@ -68,9 +68,8 @@ def _make(
             Path(text).mkdir(parents=True, exist_ok=True)
         else:
             accept = "BucketAlreadyOwnedByYou" if ignore_existing or target.key else ""
-            if not accept and _is_known(
-                target
-            ):  # S3 lets the owner repeat the request in us-east-1
+            # In us-east-1, S3 lets the owner repeat the request, so it would not fail by itself.
+            if not accept and _is_known(target):
                 raise McError("the bucket exists, and you already own it: give --ignore-existing")
             target.send_to_bucket("PUT", headers=headers, body=body, accept=accept)
             if with_versioning:
@@ -168,9 +167,7 @@ def _get_versioning(target: ServerLocation) -> None:
 @click.option("--size", required=True, help="Such as 500MB or 1GiB.")
 def _set_quota(target: ServerLocation, size: str) -> None:
     """Set the quota of a bucket."""
-    if not (found := re.fullmatch(r"(\d+(?:\.\d+)?) ?(?:([kmgtp])(i?))?b?", size.lower())):
-        raise McError("--size must be a size such as 500MB or 1GiB")
-    count = int(float(found[1]) * (1024 if found[3] else 1000) ** " kmgtp".index(found[2] or " "))
+    count = _parse_size(size)
     quota = {"quota": count, "quotatype": "hard"}
     target.client.admin("PUT set-bucket-quota", quota, bucket=target.bucket)
     say(
@@ -196,7 +193,8 @@ def _add_rule(
 ) -> None:
     """Add a lifecycle rule, unless this command has added the same one before."""
     expiry = element("Days", days) if days else ""
-    expiry += element("ExpiredObjectDeleteMarker", "true") if markers else ""
+    if markers:
+        expiry += element("ExpiredObjectDeleteMarker", "true")
     rule = element("Status", "Enabled") + _wrap("Filter", element("Prefix", prefix or target.key))
     rule += _wrap("Expiration", expiry)
     if noncurrent_days:
@@ -204,7 +202,7 @@ def _add_rule(
     name = hashlib.sha256(rule.encode()).hexdigest()[:20]
     stored = target.send_to_bucket("GET", "lifecycle", accept="NoSuchLifecycleConfiguration")
     rules = stored.xml().findall("Rule") if stored.body else []
-    others = [one for one in rules if one.findtext("ID") != name]
+    others = [other for other in rules if other.findtext("ID") != name]
     _put_rules(target, "lifecycle", others, _wrap("Rule", element("ID", name) + rule))
     say(f"Lifecycle configuration rule added with ID `{name}` to {target.text}.", id=name)
 
@@ -214,7 +212,7 @@ def _add_rule(
 def _list_rules(target: ServerLocation) -> None:
     """List the lifecycle rules, and fail if there are none."""
     for rule in target.send_to_bucket("GET", "lifecycle").xml().iter("Rule"):
-        fields = {one.tag: one.text for one in rule.iter() if one.text}
+        fields = {child.tag: child.text for child in rule.iter() if child.text}
         say("  ".join(f"{name}={text}" for name, text in fields.items()), **fields)
 
 
@@ -229,29 +227,40 @@ def _add_event(
     target: ServerLocation, arn: str, *, ignore_existing: bool, kinds: str, **filters: str
 ) -> None:
     """Send the events of a bucket to a target."""
-    events = {_EVENTS.get(one, one) for one in kinds.split(",")}
+    events = {_EVENTS.get(kind, kind) for kind in kinds.split(",")}
     filters = {name: text for name, text in filters.items() if text}
     rules = list(target.send_to_bucket("GET", "notification").xml())
 
     def overlaps(rule: ET.Element) -> bool:
-        found = {
-            one.findtext("Name", "").lower(): one.findtext("Value")
-            for one in rule.iter("FilterRule")
+        rule_filters = {
+            condition.findtext("Name", "").lower(): condition.findtext("Value")
+            for condition in rule.iter("FilterRule")
         }
-        has_event = any(one.text in events for one in rule.iter("Event"))
-        return rule.findtext("Queue") == arn and found == filters and has_event
+        has_event = any(event.text in events for event in rule.iter("Event"))
+        return rule.findtext("Queue") == arn and rule_filters == filters and has_event
 
     if not any(map(overlaps, rules)):
         key = "".join(
             _wrap("FilterRule", element("Name", name) + element("Value", text))
             for name, text in filters.items()
         )
-        rule = element("Queue", arn) + "".join(element("Event", one) for one in sorted(events))
+        rule = element("Queue", arn) + "".join(element("Event", event) for event in sorted(events))
         rule += _wrap("Filter", _wrap("S3Key", key))
         _put_rules(target, "notification", rules, _wrap("QueueConfiguration", rule))
     elif not ignore_existing:
         raise McError("the bucket has such a rule already: give --ignore-existing")
     say(f"Successfully added {arn}", arn=arn)
+
+
+def _parse_size(text: str) -> int:
+    """Returns the bytes in a size such as 500MB or 1GiB. Raises McError."""
+    match = re.fullmatch(r"(\d+(?:\.\d+)?) ?(?:([kmgtp])(i?))?b?", text.lower())
+    if match is None:
+        raise McError("--size must be a size such as 500MB or 1GiB")
+    number, prefix, binary = match.groups()
+    base = 1024 if binary else 1000
+    exponent = "kmgtp".index(prefix) + 1 if prefix else 0
+    return int(float(number) * base**exponent)
 
 
 def _is_known(target: ServerLocation) -> bool:
@@ -267,8 +276,8 @@ def _is_known(target: ServerLocation) -> bool:
 def _list_first_versions(target: ServerLocation) -> list[tuple[str, str]]:
     page = target.send_to_bucket("GET", query={"versions": "", "encoding-type": "url"}).xml()
     return [
-        (unquote_plus(one.findtext("Key", "")), one.findtext("VersionId", "null"))
-        for one in page.iterfind("*[Key]")
+        (unquote_plus(version.findtext("Key", "")), version.findtext("VersionId", "null"))
+        for version in page.iterfind("*[Key]")
     ]
 
 
@@ -300,7 +309,7 @@ def _say_versioning(target: ServerLocation, status: str) -> None:
 def _put_rules(
     target: ServerLocation, setting: str, kept: Sequence[ET.Element], added: str
 ) -> None:
-    rules = "".join(ET.tostring(one, "unicode") for one in kept) + added
+    rules = "".join(ET.tostring(rule, "unicode") for rule in kept) + added
     target.send_to_bucket("PUT", setting, body=document(f"{setting.title()}Configuration", rules))
 
 

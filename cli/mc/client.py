@@ -62,7 +62,8 @@ class McClient:
                 if error.code == accept:
                     return S3Answer(error.status, {}, b"")
                 may_pass = error.status == 503 or error.code in {"ConnectError", "ConnectTimeout"}
-                if not may_pass or (pause := next(pauses, None)) is None:
+                pause = next(pauses, None)
+                if not may_pass or pause is None:
                     raise McError(str(error), error.code) from error
                 time.sleep(pause)
                 if error.status == 503:
@@ -82,7 +83,7 @@ class McClient:
 
         Returns the JSON of the answer, or None.
         """
-        (method, name) = route.split()
+        method, name = route.split()
         secret = self._remote.secret_key
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         if encrypts:
@@ -90,7 +91,8 @@ class McClient:
                 secret, content, os.urandom(SALT_BYTES), os.urandom(NONCE_BYTES)
             )
         send = functools.partial(self.send, method, "minio", f"admin/v3/{name}", is_admin_call=True)
-        if not (answer := send(query=query, body=content, accept=accept).body):
+        answer = send(query=query, body=content, accept=accept).body
+        if not answer:
             return None
         try:
             return json.loads(decrypt_message(secret, answer) if decrypts else answer)
@@ -113,9 +115,13 @@ class McClient:
 
     def _wait_ready(self) -> None:
         reported = ""
-        while (answer := ask_health(self._remote.url))[0] == 503:
-            if answer[1] != reported:
-                print(f"mc: waiting for the server: {(reported := answer[1])}", file=sys.stderr)
+        while True:
+            status, reason = ask_health(self._remote.url)
+            if status != 503:
+                return
+            if reason != reported:
+                print(f"mc: waiting for the server: {reason}", file=sys.stderr)
+                reported = reason
             time.sleep(_PAUSES_SECONDS[-1])
 
 

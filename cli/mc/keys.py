@@ -40,9 +40,11 @@ def _key_options(command: Callable[..., None]) -> Callable[..., None]:
 def _add(alias: McClient, user: str, access_key: str, **options: Any) -> None:
     """Create an access key, by default a random one of the caller's."""
     new = {"targetUser": user, "accessKey": access_key} | _read_options(**options)
-    made = alias.admin("PUT add-service-account", new, encrypts=True, decrypts=True)["credentials"]
-    text = f"Access Key: {made['accessKey']}\nSecret Key: {made['secretKey']}"
-    say(f"{text}\nExpiration: {_expiry_of(made)}", **made, accountStatus="enabled")
+    credentials = alias.admin("PUT add-service-account", new, encrypts=True, decrypts=True)[
+        "credentials"
+    ]
+    text = f"Access Key: {credentials['accessKey']}\nSecret Key: {credentials['secretKey']}"
+    say(f"{text}\nExpiration: {_expiry_of(credentials)}", **credentials, accountStatus="enabled")
 
 
 @MC_SVCACCT.command("edit")
@@ -52,7 +54,7 @@ def _add(alias: McClient, user: str, access_key: str, **options: Any) -> None:
 def _edit(alias: McClient, key: str, **options: Any) -> None:
     """Change an access key."""
     change = {
-        f"new{name[0].upper()}{name[1:]}": one for name, one in _read_options(**options).items()
+        f"new{name[0].upper()}{name[1:]}": value for name, value in _read_options(**options).items()
     }
     alias.admin("POST update-service-account", change, encrypts=True, accessKey=key)
     say(f"Edited service account `{key}` successfully.", accessKey=key)
@@ -83,14 +85,13 @@ def _remove(alias: McClient, key: str) -> None:
 @_key
 def _describe(alias: McClient, key: str) -> None:
     """Describe an access key."""
-    found = alias.admin("GET info-service-account", decrypts=True, accessKey=key) | {
-        "accessKey": key
-    }
+    description = alias.admin("GET info-service-account", decrypts=True, accessKey=key)
+    description["accessKey"] = key
     text = "AccessKey: {accessKey}\nParentUser: {parentUser}\nStatus: {accountStatus}".format(
-        **found
+        **description
     )
-    policy = "implied" if found["impliedPolicy"] else "embedded"
-    say(f"{text}\nPolicy: {policy}\nExpiration: {_expiry_of(found)}", **found)
+    policy = "implied" if description["impliedPolicy"] else "embedded"
+    say(f"{text}\nPolicy: {policy}\nExpiration: {_expiry_of(description)}", **description)
 
 
 @MC_SVCACCT.command("ls")
@@ -99,8 +100,9 @@ def _describe(alias: McClient, key: str) -> None:
 def _list(alias: McClient, user: str) -> None:
     """List the access keys of a user, by default of the caller."""
     query: dict[str, Any] = {"user": user} if user else {}
-    for one in alias.admin("GET list-service-accounts", decrypts=True, **query)["accounts"] or ():
-        say(f"{one['accessKey']:20} | {_expiry_of(one)}", **one)
+    listing = alias.admin("GET list-service-accounts", decrypts=True, **query)
+    for account in listing["accounts"] or ():
+        say(f"{account['accessKey']:20} | {_expiry_of(account)}", **account)
 
 
 def _read_options(
@@ -117,7 +119,8 @@ def _read_options(
     fields: dict[str, object] = {"secretKey": secret_key}
     try:
         if policy:
-            fields["policy"] = document = json.load(policy)
+            document = json.load(policy)
+            fields["policy"] = document
             # The server would take an empty policy for none, and give the key all rights of its user.
             if not (isinstance(document, dict) and document.get("Statement")):
                 raise McError("the policy has no statement")

@@ -77,8 +77,8 @@ class LocalLocation:
             elif path.is_dir() and not is_recursive:
                 yield _describe_file(path, f"{path.name}/")
             elif path.is_dir() and not path.is_symlink():
-                for one in LocalLocation(f"{path}/").entries(is_recursive=True):
-                    yield one._replace(name=f"{path.name}/{one.name}")
+                for below in LocalLocation(f"{path}/").entries(is_recursive=True):
+                    yield below._replace(name=f"{path.name}/{below.name}")
 
     def read(self, entry: McEntry) -> Iterator[bytes]:
         """Yields the content in pieces."""
@@ -130,7 +130,8 @@ class ServerLocation:
         """Sends a request for the bucket, or for one of its settings."""
         if not self.bucket:
             raise McError("name a bucket, as in ALIAS/BUCKET")
-        parts |= {"query": {setting: ""}} if setting else {}
+        if setting:
+            parts["query"] = {setting: ""}
         return self.client.send(method, self.bucket, **parts)
 
     def join(self, name: str) -> "ServerLocation":
@@ -146,15 +147,18 @@ class ServerLocation:
 
     def stat(self) -> McEntry | None:
         """Describes the object, if there is one."""
-        if not self.key or not (found := self.send("HEAD", accept="HTTP 404").headers):
+        if not self.key:
+            return None
+        headers = self.send("HEAD", accept="HTTP 404").headers
+        if not headers:
             return None
         return McEntry(
             self.key.rpartition("/")[2],
-            parsedate_to_datetime(found["last-modified"]),
-            int(found["content-length"]),
-            found["etag"].strip('"'),
+            parsedate_to_datetime(headers["last-modified"]),
+            int(headers["content-length"]),
+            headers["etag"].strip('"'),
             headers={
-                name: text for name, text in found.items() if name.startswith(_COPIED_HEADERS)
+                name: text for name, text in headers.items() if name.startswith(_COPIED_HEADERS)
             },
         )
 
@@ -163,10 +167,10 @@ class ServerLocation:
         if self.bucket:
             yield from self._list_keys({} if is_recursive else {"delimiter": "/"})
             return
-        for one in self.client.send("GET").xml().iter("Bucket"):
-            name = f"{one.findtext('Name')}/"
+        for bucket in self.client.send("GET").xml().iter("Bucket"):
+            name = f"{bucket.findtext('Name')}/"
             if not is_recursive:
-                yield McEntry(name, datetime.fromisoformat(one.findtext("CreationDate", "")))
+                yield McEntry(name, datetime.fromisoformat(bucket.findtext("CreationDate", "")))
                 continue
             for entry in self.join(name).entries(is_recursive=True):
                 yield entry._replace(name=name + entry.name)
@@ -207,16 +211,16 @@ class ServerLocation:
         start = self.key.rfind("/") + 1
         while True:
             page = self.send_to_bucket("GET", query=query).xml()
-            for one in page.iter("Contents"):
+            for listed in page.iter("Contents"):
                 yield McEntry(
-                    unquote_plus(one.findtext("Key", ""))[start:],
-                    datetime.fromisoformat(one.findtext("LastModified", "")),
-                    int(one.findtext("Size", "")),
-                    one.findtext("ETag", "").strip('"'),
-                    one.findtext("StorageClass", ""),
+                    unquote_plus(listed.findtext("Key", ""))[start:],
+                    datetime.fromisoformat(listed.findtext("LastModified", "")),
+                    int(listed.findtext("Size", "")),
+                    listed.findtext("ETag", "").strip('"'),
+                    listed.findtext("StorageClass", ""),
                 )
-            for one in page.iterfind("CommonPrefixes/Prefix"):
-                yield McEntry(unquote_plus(one.text or "")[start:], datetime.now(UTC))
+            for prefix in page.iterfind("CommonPrefixes/Prefix"):
+                yield McEntry(unquote_plus(prefix.text or "")[start:], datetime.now(UTC))
             if not (token := page.findtext("NextContinuationToken")):
                 return
             query["continuation-token"] = token
@@ -252,5 +256,5 @@ def read_in_pieces(file: BinaryIO) -> Iterator[bytes]:
 
 
 def _describe_file(path: Path, name: str) -> McEntry:
-    found = path.stat()
-    return McEntry(name, datetime.fromtimestamp(found.st_mtime, UTC), found.st_size)
+    status = path.stat()
+    return McEntry(name, datetime.fromtimestamp(status.st_mtime, UTC), status.st_size)

@@ -79,7 +79,7 @@ def run_mc(arguments: Sequence[str]) -> int:
     try:
         options, words = _take_options(arguments)
         if words[:1] in ([], ["--help"], ["-h"], ["--version"], ["-v"]):
-            listed = ", ".join(sorted(name for some in _MODULES.values() for name in some))
+            listed = ", ".join(sorted(name for commands in _MODULES.values() for name in commands))
             print(
                 f"mc version storectl-{__version__}\nThis is not MinIO's client. Commands: {listed}"
             )
@@ -118,8 +118,8 @@ def _take_options(arguments: Sequence[str]) -> tuple[McOptions, list[str]]:
     )
     parser.add_argument("--config-dir", "-C", default=os.environ.get("MC_CONFIG_DIR", ""))
     end = arguments.index("--") if "--" in arguments else len(arguments)
-    found, words = parser.parse_known_args(arguments[:end])
-    return McOptions(found.json, found.insecure, found.config_dir), [*words, *arguments[end:]]
+    parsed, words = parser.parse_known_args(arguments[:end])
+    return McOptions(parsed.json, parsed.insecure, parsed.config_dir), [*words, *arguments[end:]]
 
 
 def _respell(words: list[str]) -> list[str]:
@@ -137,7 +137,7 @@ def _respell(words: list[str]) -> list[str]:
 
 def _find_command(words: Sequence[str]) -> tuple[click.Command, list[str]]:
     """Returns a command and the words that name it. Raises McError."""
-    module = next((one for one, names in _MODULES.items() if words[0] in names), None)
+    module = next((name for name, commands in _MODULES.items() if words[0] in commands), None)
     if module is None:
         raise McError(_describe_missing(words[: 2 if words[0] == "idp" else 1]))
     command = getattr(importlib.import_module(f"cli.mc.{module}"), f"MC_{module.upper()}")
@@ -146,13 +146,14 @@ def _find_command(words: Sequence[str]) -> tuple[click.Command, list[str]]:
         if not isinstance(command, click.Group) or word.startswith("-"):
             break
         names.append(word)
-        if (command := command.commands.get(_SYNONYMS.get(word, word))) is None:
+        command = command.commands.get(_SYNONYMS.get(word, word))
+        if command is None:
             raise McError(_describe_missing(names))
     return command, names
 
 
 def _describe_missing(words: Sequence[str]) -> str:
     instead = next(
-        (_EQUIVALENTS[one] for one in reversed(words) if one in _EQUIVALENTS), _ANY_CLIENT
+        (_EQUIVALENTS[word] for word in reversed(words) if word in _EQUIVALENTS), _ANY_CLIENT
     )
     return f"the mc of storectl's image does not have `mc {' '.join(words)}`. Use {instead}."

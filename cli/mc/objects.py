@@ -33,10 +33,12 @@ def _list(targets: Sequence[str], *, recursive: bool) -> None:
     """List buckets, or the objects that begin with a prefix."""
 
     def show(target: str) -> None:
-        for _, one in _expand(parse_any_location(target), is_recursive=recursive):
-            name = " ".join(filter(None, [one.storage_class, one.name or "/"]))
+        for _, entry in _expand(parse_any_location(target), is_recursive=recursive):
+            name = " ".join(filter(None, [entry.storage_class, entry.name or "/"]))
             say(
-                f"[{one.modified:{_TIME}}]{_size(one.size):>7} {name}", key=one.name, **_fields(one)
+                f"[{entry.modified:{_TIME}}]{_size(entry.size):>7} {name}",
+                key=entry.name,
+                **_fields(entry),
             )
 
     for_each_target(targets, show)
@@ -46,8 +48,8 @@ def _list(targets: Sequence[str], *, recursive: bool) -> None:
 @click.argument("target")
 def _find(target: str) -> None:
     """Print the full names of all objects below a location."""
-    for location, one in _expand(parse_any_location(target), is_recursive=True):
-        say(location.text, key=location.text, **_fields(one))
+    for location, entry in _expand(parse_any_location(target), is_recursive=True):
+        say(location.text, key=location.text, **_fields(entry))
 
 
 @MC_OBJECTS.command("stat")
@@ -57,17 +59,17 @@ def _stat(targets: Sequence[str]) -> None:
 
     def show(target: str) -> None:
         location = parse_server_location(target)
-        if one := location.stat():
-            headers = {name.title(): text for name, text in one.headers.items()}
+        if entry := location.stat():
+            headers = {name.title(): text for name, text in entry.headers.items()}
             rows = {
-                "Name": one.name,
-                "Date": f"{one.modified:{_TIME}}",
-                "Size": _size(one.size, " "),
+                "Name": entry.name,
+                "Date": f"{entry.modified:{_TIME}}",
+                "Size": _size(entry.size, " "),
             }
-            rows |= {"ETag": one.etag, "Type": "file", "Metadata": ""}
+            rows |= {"ETag": entry.etag, "Type": "file", "Metadata": ""}
             rows |= {f"  {name}": text for name, text in headers.items()}
             text = "\n".join(f"{name:10}: {value}" for name, value in rows.items())
-            say(text, name=one.name, metadata=headers, **_fields(one))
+            say(text, name=entry.name, metadata=headers, **_fields(entry))
             return
         if not any(location.join("").entries(is_recursive=False)) and location.key:
             raise McError(_MISSING)
@@ -100,18 +102,18 @@ def _pipe(target: str) -> None:
 @_recursive
 def _copy(sources: Sequence[str], target: str, *, recursive: bool) -> None:
     """Copy files and objects. Of a directory that ends in a slash, only the contents are copied."""
-    to = parse_any_location(target)
-    is_into = recursive or len(sources) > 1 or target.endswith("/") or to.is_directory()
+    destination = parse_any_location(target)
+    is_into = recursive or len(sources) > 1 or target.endswith("/") or destination.is_directory()
 
     def copy(text: str) -> None:
         source = parse_any_location(text)
         whole = os.path.abspath(text) if isinstance(source, LocalLocation) else text  # noqa: PTH100 - keeps links
         name = "" if text.endswith("/") else whole.rpartition("/")[2]
         if recursive and source.is_directory():
-            for one, into in _pair_up(source, to.join(name)):
-                _copy_one(one, into)
+            for original, counterpart in _pair_up(source, destination.join(name)):
+                _copy_one(original, counterpart)
         else:
-            _copy_one(source, to.join(name) if is_into else to)
+            _copy_one(source, destination.join(name) if is_into else destination)
 
     for_each_target(sources, copy)
 
@@ -122,16 +124,16 @@ def _copy(sources: Sequence[str], target: str, *, recursive: bool) -> None:
 @click.option("--overwrite", is_flag=True, help="Also replace what is older or has another size.")
 def _mirror(source: str, target: str, *, overwrite: bool) -> None:
     """Copy the contents of a directory that the target lacks."""
-    for one, into in _pair_up(parse_any_location(source), parse_any_location(target)):
-        new = _require(one)
-        old = into.stat()
+    for original, counterpart in _pair_up(parse_any_location(source), parse_any_location(target)):
+        new = _require(original)
+        old = counterpart.stat()
         is_outdated = old and (
             new.size != old.size or new.modified.replace(microsecond=0) > old.modified
         )
         if old is None or (is_outdated and overwrite):
-            _copy_one(one, into)
+            _copy_one(original, counterpart)
         elif is_outdated:
-            print(f"mc: `{into.text}` is kept: replace it with --overwrite", file=sys.stderr)
+            print(f"mc: `{counterpart.text}` is kept: replace it with --overwrite", file=sys.stderr)
 
 
 @MC_OBJECTS.command("rm")
@@ -146,14 +148,20 @@ def _remove(targets: Sequence[str], *, recursive: bool, force: bool, dangerous: 
         named = parse_server_location(target)
         if recursive and not (force and (named.bucket or dangerous)):
             raise McError("--recursive needs --force, and for all buckets also --dangerous")
-        for one, _ in (
-            _expand(named, is_recursive=True) if recursive else [(named, _require(named))]
-        ):
-            assert isinstance(one, ServerLocation)
-            one.send("DELETE")
-            say(f"Removed `{one.text}`.", key=one.text)
+        if recursive:
+            for location, _ in _expand(named, is_recursive=True):
+                assert isinstance(location, ServerLocation)
+                _remove_object(location)
+        else:
+            _require(named)
+            _remove_object(named)
 
     for_each_target(targets, remove)
+
+
+def _remove_object(location: ServerLocation) -> None:
+    location.send("DELETE")
+    say(f"Removed `{location.text}`.", key=location.text)
 
 
 def _expand(location: McLocation, *, is_recursive: bool) -> Iterator[tuple[McLocation, McEntry]]:
@@ -207,4 +215,5 @@ def _size(count: int, gap: str = "") -> str:
     power = max(count.bit_length() - 1, 0) // 10
     value = round(count / 1024**power, 1)
     unit = ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")[power]
-    return f"{value:.{1 if power and value < 10 else 0}f}{gap}{unit}"
+    decimals = 1 if power and value < 10 else 0
+    return f"{value:.{decimals}f}{gap}{unit}"

@@ -112,7 +112,9 @@ def salvage_command(
 
 
 def _failures(summary: "Summary", target: Path) -> Iterator[dict[str, Any]]:
-    for entry in read_manifest(target) if summary.failed else ():
+    if not summary.failed:
+        return
+    for entry in read_manifest(target):
         if "error" in entry:
             yield {name: entry[name] for name in ("bucket", "key", "version_id", "error")}
 
@@ -148,9 +150,10 @@ def _print_text(summary: "Summary", target: Path) -> None:
 def _find_directories(patterns: tuple[str, ...]) -> list[Path]:
     """Expands the patterns of --drives. Raises ConfigError for a URL."""
     locations = expand_drives(patterns)
-    for url in (location for location in locations if isinstance(location, DriveUrl)):
+    urls = [location for location in locations if isinstance(location, DriveUrl)]
+    if urls:
         raise ConfigError(
-            f"salvage reads only directories, and {url} is not one. Repair or restore it with its own tools, and start "
-            "a node on it; `storectl cluster recover` accepts a drive that was restored from a backup"
+            f"salvage reads only directories, and {urls[0]} is not one. Repair or restore it with its own tools, and "
+            "start a node on it; `storectl cluster recover` accepts a drive that was restored from a backup"
         )
     return only_directories(locations)

@@ -73,7 +73,7 @@ class OutputDirectory:
         """Moves the file to a path, or creates a directory there. Returns False if the path is unsafe or unusable."""
         *directories, last = relative.split("/")
         named = directories if file is None else [*directories, last]
-        if any(one in {"", ".", ".."} or _has_control_character(one) for one in named):
+        if any(part in {"", ".", ".."} or _has_control_character(part) for part in named):
             return False
         path = self._root
         try:

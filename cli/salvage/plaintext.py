@@ -19,15 +19,15 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def read_plaintext(
-    found: OfflineObject, secrets: Mapping[bytes, bytes]
+    offline: OfflineObject, secrets: Mapping[bytes, bytes]
 ) -> Iterator[bytes | memoryview]:
     """Yields the decrypted bytes of an object. `secrets` maps the ids of the key-encryption keys to their secrets.
 
     Raises SealedError if the object's key is missing, and CorruptError, possibly only after the last byte.
     """
-    encryption = decode(found.version.attributes).encryption
+    encryption = decode(offline.version.attributes).encryption
     if not encryption.algorithm:
-        yield from found.read()
+        yield from offline.read()
         return
     if encryption.algorithm == CUSTOMER:
         raise SealedError(
@@ -38,11 +38,11 @@ def read_plaintext(
             "it is encrypted, and its key was not found: pass the cluster's backup to --backup, or a state directory "
             "to --state, and include the drives that hold the cluster's configuration"
         )
-    stored = found.read()
+    stored = offline.read()
     pending = bytearray()
     try:
         key = unwrap(secrets[encryption.key_encryption_key], encryption.wrapped, encryption.bound)
-        parts = found.parts() if found.version.upload_id is not None else None
+        parts = offline.parts() if offline.version.upload_id is not None else None
         for region in find_regions(key, encryption.size, parts):
             for segment in list_segments(region, 0, region.size):
                 while len(pending) < segment.stored and (more := next(stored, None)) is not None:
@@ -53,14 +53,14 @@ def read_plaintext(
         raise CorruptError(str(error)) from error
 
 
-def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dict[str, Any]:
+def describe_object(stored: OfflineObject, secrets: Mapping[bytes, bytes]) -> dict[str, Any]:
     """Returns the manifest entry of a version (docs/formats/salvage.md). See `read_plaintext` for `secrets`."""
-    version = found.version
+    version = stored.version
     entry: dict[str, Any] = {
-        "bucket": found.bucket,
-        "key": found.key.decode(errors="surrogateescape"),
+        "bucket": stored.bucket,
+        "key": stored.key.decode(errors="surrogateescape"),
         "version_id": version_text(version.version_id),
-        "is_latest": found.is_latest,
+        "is_latest": stored.is_latest,
         "last_modified": _format_time(version.mtime_ms),
     }
     if version.delete_marker:
@@ -74,10 +74,12 @@ def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dic
         with suppress(DamagedError):  # read_plaintext reports it
             key = unwrap(secret, encryption.wrapped, encryption.bound)
     meta = decrypt_checksum(meta, DigestCipher([key]))
-    codec = ETagCodec(found.bucket, DigestCipher([secret]))
+    codec = ETagCodec(stored.bucket, DigestCipher([secret]))
     optional = {
         "headers": meta.headers,
-        "metadata": {n: v.decode(errors="surrogateescape") for n, v in meta.user.items()},
+        "metadata": {
+            name: value.decode(errors="surrogateescape") for name, value in meta.user.items()
+        },
         "tags": meta.tags,
         "owner": meta.owner_id,
         "acl": meta.acl,
@@ -87,26 +89,26 @@ def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dic
         "legal_hold": lock.hold,
         "encryption": "SSE-C" if encryption.algorithm == CUSTOMER else encryption.algorithm,
         "encryption_key": encryption.master,
-        "tier_copy": found.copy_name,
+        "tier_copy": stored.copy_name,
     }
     return {
         **entry,
         "size": size_of(version),
-        "etag": codec.for_client(found.key, version.etag),
+        "etag": codec.for_client(stored.key, version.etag),
         "content_type": meta.content_type,
         "storage_class": meta.storage_class or STANDARD,
         **{name: value for name, value in optional.items() if value},
     }
 
 
-def describe_unlisted(found: UnlistedData) -> dict[str, Any]:
+def describe_unlisted(unlisted: UnlistedData) -> dict[str, Any]:
     """Returns the manifest entry of data whose record is lost."""
     return {
-        "bucket": found.bucket,
-        "key": found.key.decode(errors="surrogateescape"),
-        "version_id": found.data_id.hex(),
+        "bucket": unlisted.bucket,
+        "key": unlisted.key.decode(errors="surrogateescape"),
+        "version_id": unlisted.data_id.hex(),
         "is_latest": False,
-        "last_modified": _format_time(data_id_hlc(found.data_id)),
+        "last_modified": _format_time(data_id_hlc(unlisted.data_id)),
         "unlisted": True,
     }
 

@@ -33,7 +33,8 @@ class Summary:
         """Counts a file."""
         self.written += 1
         self.written_bytes += size
-        self.renamed += path.startswith("renamed/")
+        if path.startswith("renamed/"):
+            self.renamed += 1
 
     @property
     def is_complete(self) -> bool:
@@ -48,10 +49,10 @@ class Selection:
     buckets: frozenset[str] = frozenset()  # empty: all
     prefix: bytes = b""
 
-    def includes(self, found: OfflineObject | UnlistedData) -> bool:
+    def includes(self, stored: OfflineObject | UnlistedData) -> bool:
         """Returns whether the object is selected."""
-        in_bucket = not self.buckets or found.bucket in self.buckets
-        return in_bucket and found.key.startswith(self.prefix)
+        in_bucket = not self.buckets or stored.bucket in self.buckets
+        return in_bucket and stored.key.startswith(self.prefix)
 
 
 def salvage(
@@ -68,20 +69,20 @@ def salvage(
     Raises ConfigError, before anything is written, if the drives, the keys or the target cannot be used; and OSError if
     writing fails.
     """
-    with open_offline_drives(drives, index_directories) as found:
-        store = OfflineStore(found, tier_copies)
+    with open_offline_drives(drives, index_directories) as offline:
+        store = OfflineStore(offline, tier_copies)
         if unknown := sorted(name for name in selection.buckets if store.lacks_bucket(name)):
             raise ConfigError(f"these drives hold no bucket named {', '.join(unknown)}")
-        summary = Summary(cluster=found.cluster.hex())
-        keys = _given_keys(found.cluster, backup, state, summary.warnings)
-        evidence = read_key_evidence(store.layout, found.drives)
-        if keys[0] and (mismatch := evidence.describe_mismatch(keys[0])):
+        summary = Summary(cluster=offline.cluster.hex())
+        master_keys, authority_keys = _given_keys(offline.cluster, backup, state, summary.warnings)
+        evidence = read_key_evidence(store.layout, offline.drives)
+        if master_keys and (mismatch := evidence.describe_mismatch(master_keys)):
             source = "the state directory" if backup is None else "the backup"
             summary.warnings.append(f"{source} {mismatch}, so its key decrypts no object")
-        secrets = find_data_secrets(store, found, *keys)
+        secrets = find_data_secrets(store, offline, master_keys, authority_keys)
         with open_output(target, drives) as output:
-            for one in _directories_first(filter(selection.includes, store.objects())):
-                _salvage_object(one, secrets, output, summary)
+            for stored in _directories_first(filter(selection.includes, store.objects())):
+                _salvage_object(stored, secrets, output, summary)
             for data in filter(selection.includes, store.unlisted()):
                 _salvage_unlisted(data, output, summary)
         if summary.unlisted:
@@ -95,18 +96,18 @@ def salvage(
 
 
 def _salvage_object(
-    found: OfflineObject, secrets: Mapping[bytes, bytes], output: OutputDirectory, summary: Summary
+    stored: OfflineObject, secrets: Mapping[bytes, bytes], output: OutputDirectory, summary: Summary
 ) -> None:
-    entry = describe_object(found, secrets)
-    if not found.version.delete_marker:
+    entry = describe_object(stored, secrets)
+    if not stored.version.delete_marker:
         try:
             entry["path"] = output.write(
-                found.bucket,
-                found.key,
+                stored.bucket,
+                stored.key,
                 entry["version_id"],
-                read_plaintext(found, secrets),
-                is_latest=found.is_latest,
-                mtime_ms=found.version.mtime_ms,
+                read_plaintext(stored, secrets),
+                is_latest=stored.is_latest,
+                mtime_ms=stored.version.mtime_ms,
             )
         except (CorruptError, SealedError) as error:
             entry["error"] = str(error)
@@ -116,16 +117,16 @@ def _salvage_object(
     output.record(entry)
 
 
-def _salvage_unlisted(found: UnlistedData, output: OutputDirectory, summary: Summary) -> None:
-    entry = describe_unlisted(found)
+def _salvage_unlisted(unlisted: UnlistedData, output: OutputDirectory, summary: Summary) -> None:
+    entry = describe_unlisted(unlisted)
     try:
         entry["path"] = output.write(
-            found.bucket,
-            found.key,
+            unlisted.bucket,
+            unlisted.key,
             entry["version_id"],
-            found.chunks,
-            is_latest=found.is_alone,
-            mtime_ms=data_id_hlc(found.data_id),
+            unlisted.chunks,
+            is_latest=unlisted.is_alone,
+            mtime_ms=data_id_hlc(unlisted.data_id),
             is_listed=False,
         )
     except CorruptError as error:
@@ -145,13 +146,15 @@ def _directories_first(objects: Iterable[OfflineObject]) -> Iterator[OfflineObje
     than all those in the directory. Each deferred key is a prefix of the next, so there are at most 1,024.
     """
     held: list[OfflineObject] = []
-    for one in objects:
-        while held and not (one.bucket == held[-1].bucket and one.key.startswith(held[-1].key)):
+    for stored in objects:
+        while held and not (
+            stored.bucket == held[-1].bucket and stored.key.startswith(held[-1].key)
+        ):
             yield held.pop()
-        if one.is_latest:
-            held.append(one)
+        if stored.is_latest:
+            held.append(stored)
         else:
-            yield one
+            yield stored
     yield from reversed(held)
 
 
