@@ -93,16 +93,19 @@ async def _change_key(call: MinioCall) -> None:
 
 
 async def _remove_key(call: MinioCall) -> None:
-    await call.run(iam.RemoveAccessKey((await _find_key(call)).access_key))
+    key = await _find_key(call)
+    await call.run(iam.RemoveAccessKey(key.access_key))
 
 
 async def _get_key(call: MinioCall) -> object:
     key = await _find_key(call)
     policy = json.dumps(with_minio_operators(key.policy)) if key.policy else ""
     about = {"policy": policy, "userType": "Service Account", "userProvider": "builtin"}
-    # Unlike in a listing, mc takes 1970 for a real time here.
     described = _describe_key(key, await minio_user_names(call))
-    return described | about | ({} if key.expires_ms else {"expiration": None})
+    described.update(about)
+    if not key.expires_ms:  # unlike in a listing, mc would take 1970 for a real time
+        described["expiration"] = None
+    return described
 
 
 async def _list_keys(call: MinioCall) -> object:
@@ -119,14 +122,18 @@ async def _list_keys_of_users(call: MinioCall) -> object:
     """Lists the service accounts by user. Temporary credentials are not stored, so none is listed."""
     users = [user.user for user in await call.run(iam.ListUsers())]
     if call.parameters("all") != ["true"]:
-        named = [_user_or_caller(call, one) for one in call.parameters("users") or [""]]
+        named = [_user_or_caller(call, user_name) for user_name in call.parameters("users") or [""]]
         users = [user for user in users if user in named]
     names = await minio_user_names(call)
-    found: dict[str, list[object]] = {user: [] for user in users}
+    keys_by_user: dict[str, list[object]] = {user: [] for user in users}
+    shows_keys = call.parameters("listType") not in (["users-only"], ["sts-only"])
     for key in await _service_accounts(call):
-        if key.user in found and call.parameters("listType") not in (["users-only"], ["sts-only"]):
-            found[key.user].append(_describe_key(key, names))
-    return {names[user]: {"serviceAccounts": keys, "stsKeys": None} for user, keys in found.items()}
+        if shows_keys and key.user in keys_by_user:
+            keys_by_user[key.user].append(_describe_key(key, names))
+    return {
+        names[user]: {"serviceAccounts": keys, "stsKeys": None}
+        for user, keys in keys_by_user.items()
+    }
 
 
 async def _service_accounts(call: MinioCall) -> list[iam.AccessKeyInfo]:
@@ -144,8 +151,10 @@ async def _find_key(call: MinioCall) -> iam.AccessKeyInfo:
 def _user_or_caller(call: MinioCall, named: str = "") -> str:
     """Returns our name for a user of MinIO, by default for the caller. It is empty for a session of the root."""
     caller = call.caller.admin
-    name = named or caller.user or (caller.access_key if caller.kind == "key" else "")
-    return name and user_name_for(name)
+    name = named or caller.user
+    if not name and caller.kind == "key":
+        name = caller.access_key
+    return user_name_for(name) if name else ""
 
 
 def _limit(policy: dict[str, Any] | None, user: str) -> str:

@@ -13,6 +13,7 @@ _LIST_UPLOADS = "s3:ListBucketMultipartUploads"
 _GET = "s3:GetObject"
 _PUT = "s3:PutObject"
 _WRITE = ("s3:AbortMultipartUpload", "s3:DeleteObject", "s3:ListMultipartUploadParts", _PUT)
+_EVERYBODY = ("*", {"AWS": "*"}, {"AWS": ["*"]})
 # The actions on objects that each mode allows to everybody.
 ANONYMOUS_MODES: Mapping[str, tuple[str, ...]] = {
     "none": (),
@@ -35,12 +36,12 @@ def with_anonymous_mode(policy: _Json, bucket: str, prefix: str, mode: str) -> _
     """Returns the policy with this mode for a prefix, and everything else as it was. No policy is an empty dict."""
     grants, others = _split(policy)
     whole = _ARN + bucket
-    grants = {one for one in grants if one.resource != f"{whole}/{prefix}*"}
+    grants = {grant for grant in grants if grant.resource != f"{whole}/{prefix}*"}
     grants.discard(_Grant(whole, _LIST, prefix))
-    if not any(one.action == _PUT for one in grants if one.resource != whole):
+    if not any(grant.action == _PUT for grant in grants if grant.resource != whole):
         grants.discard(_Grant(whole, _LIST_UPLOADS))
-    if not prefix and all(one.resource == whole for one in grants):
-        grants = {one for one in grants if one.prefix}
+    if not prefix and all(grant.resource == whole for grant in grants):
+        grants = {grant for grant in grants if grant.prefix}
     if grants == {_Grant(whole, _LOCATE)}:
         grants.clear()
     statements = [*others, *_join(grants | _grants_of(bucket, prefix, mode))]
@@ -49,9 +50,9 @@ def with_anonymous_mode(policy: _Json, bucket: str, prefix: str, mode: str) -> _
 
 def find_anonymous_mode(policy: _Json, bucket: str, prefix: str) -> str:
     """Returns the mode of a prefix or of the whole bucket, or "custom" if the policy has only other rules."""
-    grants = _split(policy)[0]
+    grants, _ = _split(policy)
     for mode in ("public", "download", "upload"):
-        if any(_grants_of(bucket, one, mode) <= grants for one in (prefix, "")):
+        if any(_grants_of(bucket, scope, mode) <= grants for scope in (prefix, "")):
             return mode
     return "custom" if policy else "private"
 
@@ -71,34 +72,41 @@ def _split(policy: _Json) -> tuple[set[_Grant], list[_Json]]:
     """Returns the statements that can be expressed as grants in that form, and the others as they are."""
     grants = set()
     others = []
-    for one in _listed(policy.get("Statement", [])):
-        condition = one.get("Condition") or {}
+    for statement in _listed(policy.get("Statement", [])):
+        condition = statement.get("Condition") or {}
         prefixes = condition.get("StringEquals", {}).get("s3:prefix", "")
         is_listing = condition == {"StringEquals": {"s3:prefix": prefixes}} and all(
             text and isinstance(text, str) for text in _listed(prefixes)
         )
-        is_public = one["Effect"] == "Allow" and one.get("Principal") in (
-            "*",
-            {"AWS": "*"},
-            {"AWS": ["*"]},
-        )
-        if is_public and {"Action", "Resource"} <= one.keys() and (is_listing or not condition):
-            parts = map(_listed, (one["Resource"], one["Action"], prefixes))
-            grants |= {_Grant(*each) for each in itertools.product(*parts)}
+        is_public = statement["Effect"] == "Allow" and statement.get("Principal") in _EVERYBODY
+        if (
+            is_public
+            and {"Action", "Resource"} <= statement.keys()
+            and (is_listing or not condition)
+        ):
+            parts = map(_listed, (statement["Resource"], statement["Action"], prefixes))
+            grants |= {_Grant(*fields) for fields in itertools.product(*parts)}
         else:
-            others.append(one)
+            others.append(statement)
     return grants, others
 
 
 def _join(grants: set[_Grant]) -> list[_Json]:
     actions = defaultdict(list)
-    for one in sorted(grants):
-        actions[one.resource, one.prefix].append(one.action)
-    return [
-        {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": listed, "Resource": [resource]}
-        | ({"Condition": {"StringEquals": {"s3:prefix": [prefix]}}} if prefix else {})
-        for (resource, prefix), listed in actions.items()
-    ]
+    for grant in sorted(grants):
+        actions[grant.resource, grant.prefix].append(grant.action)
+    statements = []
+    for (resource, prefix), listed in actions.items():
+        statement: _Json = {
+            "Effect": "Allow",
+            "Principal": {"AWS": ["*"]},
+            "Action": listed,
+            "Resource": [resource],
+        }
+        if prefix:
+            statement["Condition"] = {"StringEquals": {"s3:prefix": [prefix]}}
+        statements.append(statement)
+    return statements
 
 
 def _listed(value: Any) -> list[Any]:

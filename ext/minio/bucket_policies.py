@@ -129,27 +129,34 @@ def translate_bucket_policy(
         given = msgspec.json.decode(text, type=_Policy).statement
     except msgspec.MsgspecError as error:
         raise PolicyError(str(error)) from error
-    if all(one.is_plain for one in given) and "${" not in text and not _problem_of(text, bucket):
-        actions = {action for one in given for action in as_sorted_list(one.action)}
-        differs = has_versions and actions & ACTIONS_OF_VERSIONS.keys()
-        return TranslatedBucketPolicy(
-            text, notes=(_NO_VERSIONS, _UNCHANGED) if differs else (_UNCHANGED,)
-        )
+    is_plain = all(statement.is_plain for statement in given) and "${" not in text
+    if is_plain and not _problem_of(text, bucket):
+        if has_versions and _actions_of(given) & ACTIONS_OF_VERSIONS.keys():
+            return TranslatedBucketPolicy(text, notes=(_NO_VERSIONS, _UNCHANGED))
+        return TranslatedBucketPolicy(text, notes=(_UNCHANGED,))
+    return _rewrite(given, bucket)
+
+
+def _rewrite(given: list[_Statement], bucket: str) -> TranslatedBucketPolicy:
+    """Returns a policy that decides only unsigned requests."""
     losses: list[str] = []
     idle: list[str] = []
-    applied = [one for one in given if one.is_for_everybody]
-    statements = [kept for one in applied if (kept := _translate(one, bucket, losses, idle))]
+    applied = [statement for statement in given if statement.is_for_everybody]
+    translations = [_translate(statement, bucket, losses, idle) for statement in applied]
+    statements = [statement for statement in translations if statement]
     statements.append(_for_unsigned({"Effect": "Deny", "Action": _ONLY_HERE, **_all_of(bucket)}))
-    denied = {
-        name for one in applied if one.effect == "Deny" for name in as_sorted_list(one.action)
-    }
-    applies = {
-        _REWRITTEN: True,
-        _NAMES_USERS: applied != given,
-        _DENIES_VERSIONS: denied & _NEVER_ASKED,
-    }
-    notes = (*(note for note in applies if applies[note]), *dict.fromkeys(idle))
-    return TranslatedBucketPolicy(_document(statements), tuple(dict.fromkeys(losses)), notes)
+    notes = [_REWRITTEN]
+    if applied != given:
+        notes.append(_NAMES_USERS)
+    denials = [statement for statement in applied if statement.effect == "Deny"]
+    if _actions_of(denials) & _NEVER_ASKED:
+        notes.append(_DENIES_VERSIONS)
+    notes += dict.fromkeys(idle)
+    return TranslatedBucketPolicy(_document(statements), tuple(dict.fromkeys(losses)), tuple(notes))
+
+
+def _actions_of(statements: list[_Statement]) -> set[str]:
+    return {action for statement in statements for action in as_sorted_list(statement.action)}
 
 
 def _translate(

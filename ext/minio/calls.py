@@ -93,7 +93,9 @@ class MinioCall:
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise AdminError(400, f"the request is invalid: {error}") from error
         if isinstance(decoded, MinioBody):
-            known = _DESCRIPTIVE.union(one.encode_name for one in msgspec.structs.fields(decoded))
+            known = _DESCRIPTIVE.union(
+                field.encode_name for field in msgspec.structs.fields(decoded)
+            )
             for name in sorted(fields.keys() - known):
                 if fields[name]:
                     raise AdminError(400, f"the field {name[:64]!r} is not supported: leave it out")

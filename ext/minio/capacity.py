@@ -37,25 +37,27 @@ async def _get_info(call: MinioCall) -> object:
         "backend": {
             "backendType": "Erasure",
             "onlineDisks": online,
-            "offlineDisks": sum(one.drives for one in status.sets) - online,
+            "offlineDisks": sum(erasure_set.drives for erasure_set in status.sets) - online,
             "standardSCParity": int(status.code.partition("+")[2]),
             "totalSets": [len(status.sets)],
-            "totalDrivesPerSet": [max((one.drives for one in status.sets), default=0)],
+            "totalDrivesPerSet": [
+                max((erasure_set.drives for erasure_set in status.sets), default=0)
+            ],
         },
     }
     with suppress(AdminError):
         usage = await call.run(buckets.ListBucketUsage())
         info |= {
             "buckets": {"count": len(usage)},
-            "objects": {"count": sum(one.objects for one in usage)},
-            "versions": {"count": sum(one.versions for one in usage)},
-            "deletemarkers": {"count": sum(one.delete_markers for one in usage)},
-            "usage": {"size": sum(one.bytes for one in usage)},
+            "objects": {"count": sum(bucket.objects for bucket in usage)},
+            "versions": {"count": sum(bucket.versions for bucket in usage)},
+            "deletemarkers": {"count": sum(bucket.delete_markers for bucket in usage)},
+            "usage": {"size": sum(bucket.bytes for bucket in usage)},
         }
         info["sqsARN"] = [
-            minio_arn(call.region, one.name, one.settings.kind)
-            for one in await call.run(ListTargets())
-            if one.settings.kind in MINIO_TARGET_KINDS
+            minio_arn(call.region, target.name, target.settings.kind)
+            for target in await call.run(ListTargets())
+            if target.settings.kind in MINIO_TARGET_KINDS
         ]
     return info
 
@@ -65,11 +67,11 @@ def _describe_node(node: NodeInfo, status: ClusterStatus) -> object:
         "state": "online" if node.is_up else "offline",
         "endpoint": node.name,
         "version": f"storectl {node.version}",
-        "network": {one.name: "online" if one.is_up else "offline" for one in status.nodes},
+        "network": {peer.name: "online" if peer.is_up else "offline" for peer in status.nodes},
         "drives": [
-            _describe_drive(one)
-            for one in status.drives
-            if one.node == node.node and one.set is not None
+            _describe_drive(drive)
+            for drive in status.drives
+            if drive.node == node.node and drive.set is not None
         ],
         "poolNumber": 1,
         "poolNumbers": [1],

@@ -31,9 +31,13 @@ def with_minio_operators(document: str) -> _Json:
     """Decodes a valid policy for a client of MinIO, so that it keeps its meaning if the client writes it back."""
     decoded: _Json = json.loads(document)
     statements = decoded["Statement"]
-    for one in statements if isinstance(statements, list) else [statements]:
-        if "Condition" in one:
-            one["Condition"] = {_swap(name): value for name, value in one["Condition"].items()}
+    if not isinstance(statements, list):
+        statements = [statements]
+    for statement in statements:
+        if "Condition" in statement:
+            statement["Condition"] = {
+                _swap(name): value for name, value in statement["Condition"].items()
+            }
     return decoded
 
 

@@ -27,7 +27,7 @@ class MinioCors:
     def __call__(self, head: RequestHead) -> list[tuple[bytes, bytes]]:
         """See DefaultCors."""
         origin = head.headers.raw(b"origin") or b""
-        if not any(one.matches(origin.decode("latin-1").lower()) for one in self._patterns):
+        if not any(pattern.matches(origin.decode("latin-1").lower()) for pattern in self._patterns):
             return []
         headers = [
             (b"Access-Control-Allow-Origin", origin),

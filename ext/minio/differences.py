@@ -79,14 +79,14 @@ _LISTS_VERSIONS = (
 
 def describe_differences(there: Covers, here: Covers, *, is_allow: bool) -> Iterator[str]:
     """Yields a sentence for each difference between a statement on MinIO and its translation."""
-    for one in _REQUESTS:
-        if there(one.there) == here(one.here):
+    for request in _REQUESTS:
+        if there(request.there) == here(request.here):
             continue
-        is_wider = here(one.here) == is_allow
-        if not (is_wider and one.is_added):
+        is_wider = here(request.here) == is_allow
+        if not (is_wider and request.is_added):
             yield (
-                f"This policy can allow {'more' if is_wider else 'less'} here: {one.description} "
-                f"{'also ' if one.is_added else ''}needs {one.here}, while MinIO checked only {one.there}."
+                f"This policy can allow {'more' if is_wider else 'less'} here: {request.description} "
+                f"{'also ' if request.is_added else ''}needs {request.here}, while MinIO checked only {request.there}."
             )
     if is_allow and here("s3:DeleteObjectVersion") and not there("s3:DeleteObject"):
         yield _DELETES_VERSIONS

@@ -13,7 +13,9 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
 SALT_BYTES = 32
 NONCE_BYTES = 8
-_ARGON2_AES, _ARGON2_CHACHA, _PBKDF2_AES = 0, 1, 2  # the last is that of FIPS builds
+_ARGON2_AES = 0
+_ARGON2_CHACHA = 1
+_PBKDF2_AES = 2  # used by FIPS builds
 _HEADER_BYTES = SALT_BYTES + 1 + NONCE_BYTES
 _FRAGMENT_BYTES = 16 * 1024
 _TAG_BYTES = 16

@@ -58,7 +58,7 @@ def _format_message(facts: EventFacts) -> dict[str, Any]:
 
 def _metadata_of(meta: ObjectMeta) -> dict[str, str]:
     user = {
-        "X-Amz-Meta-" + _WORD_START.sub(lambda c: c[0].upper(), name): decode_header(value)
+        "X-Amz-Meta-" + _WORD_START.sub(lambda match: match[0].upper(), name): decode_header(value)
         for name, value in meta.user.items()
     }
     return {"content-type": meta.content_type} | meta.headers | user

@@ -1,7 +1,7 @@
 """Handles `mc admin policy`."""
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -25,6 +25,54 @@ class _Association(MinioBody, frozen=True):
     policies: list[Name]
     user: str = ""
     group: str = ""
+
+
+class _Entities:
+    """Describes who holds which policies, in MinIO's form. `minio_names` has MinIO's name for each user."""
+
+    def __init__(
+        self,
+        users: Sequence[iam.UserInfo],
+        all_groups: Sequence[groups.GroupInfo],
+        minio_names: Mapping[str, str],
+    ) -> None:
+        self._users = users
+        self._groups = {group.group: group for group in all_groups if group.policies}
+        self._minio_names = minio_names
+
+    def map_users(self, names: Sequence[str]) -> list[object]:
+        """Returns the policies of these users, and those of their groups."""
+        return [
+            {
+                "user": self._minio_names[user.user],
+                "policies": user.policies or None,
+                "memberOfMappings": self.map_groups(user.groups),
+            }
+            for user in self._users
+            if self._minio_names[user.user] in names
+        ]
+
+    def map_groups(self, names: Iterable[str]) -> list[object]:
+        """Returns the policies of those of these groups that have any."""
+        return [
+            {"group": name, "policies": self._groups[name].policies}
+            for name in names
+            if name in self._groups
+        ]
+
+    def map_policies(self, policies: Iterable[str]) -> list[object]:
+        """Returns the holders of those of these policies that have any."""
+        mappings: list[object] = []
+        for policy in sorted(policies):
+            users = [
+                self._minio_names[user.user] for user in self._users if policy in user.policies
+            ]
+            holding = [name for name, group in self._groups.items() if policy in group.policies]
+            if users or holding:
+                mappings.append(
+                    {"policy": policy, "users": users or None, "groups": holding or None}
+                )
+        return mappings
 
 
 def accept_policy(document: object, *, for_ldap: bool, is_shared: bool = False) -> str:
@@ -61,9 +109,9 @@ async def _set_policy(call: MinioCall) -> None:
 
 
 async def _refuse_stale_copy(call: MinioCall, name: str, document: object) -> None:
-    """A migration by version 1.1 gave people a copy of a policy that users had, too. No change would reach that."""
+    """Refuses to change a policy of which the people of the directory hold a copy, which no change would reach."""
     copy = f"{name}-ldap"
-    if not {name, copy} <= {one.policy for one in await call.run(iam.ListPolicies())}:
+    if not {name, copy} <= {listed.policy for listed in await call.run(iam.ListPolicies())}:
         return
     text = (await call.run(iam.GetPolicy(copy))).document
     stored = json.loads(text)
@@ -82,14 +130,14 @@ async def _remove_policy(call: MinioCall) -> None:
 
 async def _read_policy(call: MinioCall, name: str, *, to_attach: bool = False) -> object:
     try:
-        found = await call.run(iam.GetPolicy(name), if_missing=_NO_SUCH_POLICY)
+        policy = await call.run(iam.GetPolicy(name), if_missing=_NO_SUCH_POLICY)
     except MinioError as error:
         if name != _DIAGNOSTICS or error.code != _NO_SUCH_POLICY:
             raise
         if to_attach:
             await call.run(iam.SetPolicy(name, _DIAGNOSTICS_DOCUMENT))
         return json.loads(_DIAGNOSTICS_DOCUMENT)
-    return with_minio_operators(found.document)
+    return with_minio_operators(policy.document)
 
 
 async def _get_policy(call: MinioCall) -> object:
@@ -99,7 +147,7 @@ async def _get_policy(call: MinioCall) -> object:
 
 
 async def _list_policies(call: MinioCall) -> object:
-    names = {_DIAGNOSTICS, *(one.policy for one in await call.run(iam.ListPolicies()))}
+    names = {_DIAGNOSTICS, *(listed.policy for listed in await call.run(iam.ListPolicies()))}
     return {name: await _read_policy(call, name) for name in sorted(names)}
 
 
@@ -112,14 +160,17 @@ async def _associate(call: MinioCall, *, attaches: bool) -> object:
         raise MinioError(
             400, "XMinioAdminPolicyChangeAlreadyApplied", "the change is already in effect"
         )
-    await _change_policies(call, change, changed if attaches else (), () if attaches else changed)
-    return {"policiesAttached" if attaches else "policiesDetached": changed}
+    if attaches:
+        await _change_policies(call, change, attached=changed, detached=())
+        return {"policiesAttached": changed}
+    await _change_policies(call, change, attached=(), detached=changed)
+    return {"policiesDetached": changed}
 
 
 async def _replace_policies(call: MinioCall) -> None:
     """Handles `mc admin policy set`, which older versions of mc have."""
     name = call.parameter("userOrGroup")
-    named = {one.strip() for text in call.parameters("policyName") for one in text.split(",")}
+    named = {policy.strip() for text in call.parameters("policyName") for policy in text.split(",")}
     is_group = call.parameter("isGroup").lower() == "true"
     holder = _Association([], group=name) if is_group else _Association([], user=name)
     held = await _held_policies(call, holder)
@@ -142,10 +193,11 @@ def _resolve_names(names: Iterable[str], held: set[str]) -> set[str]:
 async def _held_policies(call: MinioCall, holder: _Association) -> set[str]:
     if bool(holder.user) == bool(holder.group):
         raise AdminError(400, "name either a user or a group")
-    found = (
-        await find_user(call, holder.user) if holder.user else await find_group(call, holder.group)
-    )
-    return set(found.policies)
+    if holder.user:
+        user = await find_user(call, holder.user)
+        return set(user.policies)
+    group = await find_group(call, holder.group)
+    return set(group.policies)
 
 
 async def _change_policies(
@@ -168,35 +220,17 @@ async def _list_entities(call: MinioCall) -> object:
     users = await call.run(iam.ListUsers())
     all_groups = await call.run(groups.ListGroups())
     names = await minio_user_names(call)
-    of_users, of_groups, policies = (call.parameters(name) for name in ("user", "group", "policy"))
+    of_users = call.parameters("user")
+    of_groups = call.parameters("group")
+    policies = call.parameters("policy")
     if not (of_users or of_groups or policies):
-        policies = [one.policy for one in await call.run(iam.ListPolicies())]
-    held = {
-        one.group: {"group": one.group, "policies": one.policies}
-        for one in all_groups
-        if one.policies
-    }
-    holders = [
-        {
-            "policy": name,
-            "users": [names[one.user] for one in users if name in one.policies] or None,
-            "groups": [one.group for one in all_groups if name in one.policies] or None,
-        }
-        for name in sorted(policies)
-    ]
+        policies = [listed.policy for listed in await call.run(iam.ListPolicies())]
+    entities = _Entities(users, all_groups, names)
     return {
         "timestamp": call.received,
-        "userMappings": [
-            {
-                "user": names[one.user],
-                "policies": one.policies or None,
-                "memberOfMappings": [held[name] for name in one.groups if name in held],
-            }
-            for one in users
-            if names[one.user] in of_users
-        ],
-        "groupMappings": [held[name] for name in of_groups if name in held],
-        "policyMappings": [one for one in holders if one["users"] or one["groups"]],
+        "userMappings": entities.map_users(of_users),
+        "groupMappings": entities.map_groups(of_groups),
+        "policyMappings": entities.map_policies(policies),
     }
 
 

@@ -39,8 +39,8 @@ _OBJECT_HEADERS = (b"x-amz-", b"amz-sdk-", b"content-md5")
 _SIGNATURE_HEADERS = frozenset({b"x-amz-content-sha256", b"x-amz-date", b"x-amz-security-token"})
 _MAX_WAITING = 16  # requests that wait for a key derivation
 _OPERATIONS = {
-    one.route: one
-    for one in (
+    operation.route: operation
+    for operation in (
         *MINIO_USER_OPERATIONS,
         *MINIO_POLICY_OPERATIONS,
         *MINIO_KEY_OPERATIONS,
@@ -117,17 +117,14 @@ class MinioAdminServer:
             trace.reason = error.reason
         except (AdminError, ClusterError) as error:
             status = error.status if isinstance(error, AdminError) else admin_status_of(error)
-            code = (
-                error.code
-                if isinstance(error, MinioError)
-                else _CODES.get(status, "XMinioAdminError")
-            )
+            if isinstance(error, MinioError):
+                code = error.code
+            else:
+                code = _CODES.get(status, "XMinioAdminError")
+            message = str(error)
             # The details of an outage name nodes, so only those who are authenticated get them.
-            message = (
-                "the store is unavailable: try again"
-                if status == 503 and not trace.identity
-                else str(error)
-            )
+            if status == 503 and not trace.identity:
+                message = "the store is unavailable: try again"
             trace.reason = str(error)
         trace.code = code
         return _json_response(
@@ -142,7 +139,8 @@ class MinioAdminServer:
         trace.route = replace(NOWHERE, operation=f"Minio:{operation.route.split()[1]}")
         _refuse_object_request(head)
         await _authorize(site, head, operation, received, trace)
-        if (content := await read_short_body(body, MAX_REQUEST_BYTES)) is None:
+        content = await read_short_body(body, MAX_REQUEST_BYTES)
+        if content is None:
             raise AdminError(400, f"the request has more than {MAX_REQUEST_BYTES} bytes")
         # The client may have held its body back until after a revocation.
         caller = await _authorize(site, head, operation, received, trace)
@@ -228,8 +226,9 @@ async def _authorize(
     trace.identity = credential.identity
     caller = describe_caller(head, credential, signed.payload, site.now())
     if refusal := caller.refusal_of(operation.needs):
-        advice = ". A user manages its own access keys in the console"
-        raise AdminError(403, refusal + (advice if operation in MINIO_KEY_OPERATIONS else ""))
+        if operation in MINIO_KEY_OPERATIONS:
+            refusal += ". A user manages its own access keys in the console"
+        raise AdminError(403, refusal)
     return caller
 
 

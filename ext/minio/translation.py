@@ -64,9 +64,8 @@ _PREFIX = "s3:prefix"
 _PERSON = "ldap:user"  # a condition key that exactly the people of the directory have
 _LDAP_ATTRIBUTE = re.compile(r"\$\{(ldap:(?!user\}|username\})[^}]*)", re.IGNORECASE)
 _ALL_OBJECTS = re.compile(re.escape(ARN) + r"[^/]+/\*+")
-_BUCKET_WITH_SLASH = re.compile(
-    f'("{re.escape(ARN)}[a-z0-9.-]+)/"'
-)  # MinIO takes it for the bucket
+# MinIO takes the resource BUCKET/ for the bucket.
+_BUCKET_WITH_SLASH = re.compile(f'("{re.escape(ARN)}[a-z0-9.-]+)/"')
 _DENY_ALL: _Json = {"Effect": "Deny", "Action": ["*"], "Resource": ["*"]}
 DENY_EVERYTHING: _Json = {"Version": _VERSION, "Statement": [_DENY_ALL]}
 # A policy needs a statement, and this one matches no request.
@@ -114,14 +113,9 @@ def translate_policy(
     translated = _translate(original, for_ldap=for_ldap)
     if not is_shared:
         return translated
-    forms = {
-        for_ldap: translated.document["Statement"],
-        not for_ldap: _translate(original, for_ldap=not for_ldap).document["Statement"],
-    }
-    statements = [one for one in forms[False] if one in forms[True]]
-    for is_person in (False, True):
-        own = (one for one in forms[is_person] if one not in (_NO_EFFECT, *forms[not is_person]))
-        statements += [_only_for(one, is_person=is_person) for one in own]
+    other = _translate(original, for_ldap=not for_ldap)
+    for_users, for_people = (other, translated) if for_ldap else (translated, other)
+    statements = _merge_forms(for_users.document["Statement"], for_people.document["Statement"])
     return attrs.evolve(translated, document={"Version": _VERSION, "Statement": statements})
 
 
@@ -129,8 +123,21 @@ def is_shared_policy(document: _Json) -> bool:
     """Returns whether a valid policy tells users from people of the directory, as translate_policy does."""
     statements = document["Statement"]
     return isinstance(statements, list) and any(
-        _PERSON in one.get("Condition", {}).get("Null", ()) for one in statements
+        _PERSON in statement.get("Condition", {}).get("Null", ()) for statement in statements
     )
+
+
+def _merge_forms(for_users: list[_Json], for_people: list[_Json]) -> list[_Json]:
+    """Returns the statements that both forms have, and then each other one, limited to its kind of caller."""
+    shared = [statement for statement in for_users if statement in for_people]
+    merged = list(shared)
+    for statements, is_person in (for_users, False), (for_people, True):
+        merged += [
+            _only_for(statement, is_person=is_person)
+            for statement in statements
+            if statement != _NO_EFFECT and statement not in shared
+        ]
+    return merged
 
 
 def _only_for(statement: _Json, *, is_person: bool) -> _Json:
@@ -147,13 +154,35 @@ def _resolve_kind(statement: MinioStatement, *, is_person: bool) -> bool:
     given = condition["Null"].pop(_PERSON)
     if not condition["Null"]:
         del condition["Null"]
-    values = [str(one).lower() for one in (given if isinstance(given, list) else [given])]
+    listed = given if isinstance(given, list) else [given]
+    values = [str(value).lower() for value in listed]
     if values not in (["true"], ["false"]):
         raise PolicyError(f"Null needs true or false for {_PERSON}")
     return (values == ["false"]) == is_person
 
 
 def _translate(original: object, *, for_ldap: bool) -> TranslatedPolicy:
+    losses: list[str] = []
+    statements: list[_Json] = []
+    differences: list[str] = []
+    idle: list[str] = []
+    for statement in _read_statements(original, for_ldap=for_ldap):
+        if not _resolve_kind(statement, is_person=for_ldap):
+            continue
+        parts = list(_translate_statement(statement, losses, idle, for_ldap=for_ldap))
+        if parts:
+            statements += parts
+            differences += _differences(statement, parts)
+    return TranslatedPolicy(
+        document={"Version": _VERSION, "Statement": statements or [_NO_EFFECT]},
+        losses=tuple(dict.fromkeys(losses)),
+        differences=tuple(dict.fromkeys(differences)),
+        idle=tuple(dict.fromkeys(idle)),
+    )
+
+
+def _read_statements(original: object, *, for_ldap: bool) -> list[MinioStatement]:
+    """Returns the statements of a policy, with our names for the caller's keys. Raises PolicyError."""
     renamed = _KEYS_OF_PEOPLE if for_ldap else _KEYS_OF_USERS
     try:
         text = _CALLER_KEY.sub(
@@ -167,26 +196,22 @@ def _translate(original: object, *, for_ldap: bool) -> TranslatedPolicy:
         given = msgspec.convert(decoded, _Policy).statement or []
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise PolicyError(str(error)) from error
-    losses: list[str] = []
-    statements: list[_Json] = []
-    differences: list[str] = []
-    idle: list[str] = []
-    for statement in given if isinstance(given, list) else [given]:
-        if not _resolve_kind(statement, is_person=for_ldap):
+    return given if isinstance(given, list) else [given]
+
+
+def _translate_statement(
+    statement: MinioStatement, losses: list[str], idle: list[str], *, for_ldap: bool
+) -> Iterator[_Json]:
+    """Yields the valid statements that take its place, and appends a sentence for each part that is left out."""
+    for part in _split(statement, losses):
+        active = without_idle_elements(part, idle)
+        if not active:
             continue
-        parts = [
-            kept
-            for part in _split(statement, losses)
-            if (active := without_idle_elements(part, idle))
-            and (active := _without_idle_prefix(active, idle, statement))
-            and (kept := _make_valid(active, losses, for_ldap=for_ldap))
-        ]
-        statements += parts
-        differences += _differences(statement, parts) if parts else ()
-    document = {"Version": _VERSION, "Statement": statements or [_NO_EFFECT]}
-    return TranslatedPolicy(
-        document, *(tuple(dict.fromkeys(one)) for one in (losses, differences, idle))
-    )
+        active = _without_idle_prefix(active, idle, statement)
+        if not active:
+            continue
+        if valid := _make_valid(active, losses, for_ldap=for_ldap):
+            yield valid
 
 
 def without_idle_elements(statement: _Json, notes: list[str]) -> _Json | None:
@@ -197,12 +222,13 @@ def without_idle_elements(statement: _Json, notes: list[str]) -> _Json | None:
     except PolicyError:
         return statement
     defects = () if parsed.allow else find_defects(parsed, KnownActions(()))
-    idle = {one.element: one.reason for one in defects if one.element}
+    idle = {defect.element: defect.reason for defect in defects if defect.element}
     notes += [f"A part of a Deny has no effect ({reason})." for reason in idle.values()]
-    if any(one.removeprefix(ARN) == "*" for one in idle.keys() & statement.get("NotResource", ())):
+    idle_exemptions = idle.keys() & statement.get("NotResource", ())
+    if any(resource.removeprefix(ARN) == "*" for resource in idle_exemptions):
         return None
     kept = {
-        name: [one for one in statement[name] if one not in idle]
+        name: [element for element in statement[name] if element not in idle]
         for name in ("Action", "Resource")
         if name in statement
     }
@@ -214,7 +240,7 @@ def _without_idle_prefix(
 ) -> _Json | None:
     """Resolves the restrictions by s3:prefix in a statement on objects, which have no effect on MinIO, either."""
     resources = statement.get("Resource", ["*"])
-    if "Condition" not in statement or not all("/" in one for one in resources):
+    if "Condition" not in statement or not all("/" in resource for resource in resources):
         return statement
     named = as_sorted_list(original.action or original.not_action)
     lists = _matches(named, "s3:ListBucket") == bool(original.action)
@@ -233,7 +259,8 @@ def _without_idle_prefix(
                 )
             if not is_allow:
                 return None
-        if rest := {key: one for key, one in comparisons.items() if not is_idle or key != _PREFIX}:
+        rest = {key: values for key, values in comparisons.items() if not is_idle or key != _PREFIX}
+        if rest:
             kept[operator] = rest
     return statement | {"Condition": kept}
 
@@ -252,22 +279,30 @@ def _split(statement: MinioStatement, losses: list[str]) -> Iterator[_Json]:
         raise PolicyError('Effect must be "Allow" or "Deny"')
     if bool(statement.action) == bool(statement.not_action):
         raise PolicyError("a statement needs either Action or NotAction")
-    head = ({"Sid": statement.sid} if statement.sid else {}) | {"Effect": statement.effect}
+    head: _Json = {"Sid": statement.sid} if statement.sid else {}
+    head["Effect"] = statement.effect
     tail = {"Condition": translate_condition(statement.condition)} if statement.condition else {}
+    if statement.action:
+        admin_actions = _admin_actions(statement, losses)
+        if admin_actions:
+            yield head | {"Action": admin_actions, "Resource": ["*"]} | tail
+    actions = _s3_actions(statement)
+    if actions or statement.not_action:
+        for fields in _with_buckets(statement, actions):
+            yield head | fields | tail
+
+
+def _s3_actions(statement: MinioStatement) -> list[str]:
+    """Returns the S3 actions that a statement must name here, in its Action or its NotAction."""
     named = as_sorted_list(statement.action or statement.not_action)
-    admin = [action for action in named if action.startswith(ADMIN_SERVICE)]
-    if statement.action and (ours := _admin_actions(admin, statement.effect, losses)):
-        yield head | {"Action": ours, "Resource": ["*"]} | tail
     actions = with_implied_actions(
-        [one for one in named if not one.startswith((ADMIN_SERVICE, *_OTHER_SERVICES))],
+        [action for action in named if not action.startswith((ADMIN_SERVICE, *_OTHER_SERVICES))],
         are_exempt=statement.effect == "Deny" and bool(statement.not_action),
     )
     withholds = (statement.effect == "Deny") == bool(statement.action)
     if withholds and _matches(actions, "s3:PutBucketPolicy"):
-        actions += [one for one in _OPENING if not _matches(actions, one)]
-    if actions or statement.not_action:
-        for fields in _with_buckets(statement, actions):
-            yield head | fields | tail
+        actions += [action for action in _OPENING if not _matches(actions, action)]
+    return actions
 
 
 def _differences(statement: MinioStatement, parts: list[_Json]) -> Iterator[str]:
@@ -277,23 +312,27 @@ def _differences(statement: MinioStatement, parts: list[_Json]) -> Iterator[str]
 
     def here(action: str) -> bool:
         return any(
-            _matches(one.get("Action") or one["NotAction"], action) == ("Action" in one)
-            for one in parts
+            _matches(part.get("Action") or part["NotAction"], action) == ("Action" in part)
+            for part in parts
         )
 
     is_allow = statement.effect == "Allow"
     yield from describe_differences(there, here, is_allow=is_allow)
     if statement.not_resource or not _are_whole_buckets(as_sorted_list(statement.resource)):
         yield from describe_scope(there, here)
-    if any(
-        not action.startswith(ADMIN_SERVICE) for one in parts for action in one.get("Action", "*")
-    ):
-        for given, permits in (
-            (statement.resource, is_allow),
-            (statement.not_resource, not is_allow),
-        ):
-            for pattern in filter(_is_loose, sorted(_buckets_of(given) - {*as_sorted_list(given)})):
-                yield describe_pattern(pattern.removeprefix(ARN), permits=permits)
+    actions = (action for part in parts for action in part.get("Action", ["*"]))
+    if all(action.startswith(ADMIN_SERVICE) for action in actions):
+        return
+    yield from _describe_loose_patterns(statement.resource, permits=is_allow)
+    yield from _describe_loose_patterns(statement.not_resource, permits=not is_allow)
+
+
+def _describe_loose_patterns(resources: list[str] | str | None, *, permits: bool) -> Iterator[str]:
+    """Yields a sentence for each pattern of buckets that BUCKET/* implies, and that matches other objects, too."""
+    implied = _buckets_of(resources) - {*as_sorted_list(resources)}
+    for pattern in sorted(implied):
+        if _is_loose(pattern):
+            yield describe_pattern(pattern.removeprefix(ARN), permits=permits)
 
 
 def with_implied_actions(actions: list[str], *, are_exempt: bool) -> list[str]:
@@ -318,12 +357,12 @@ def _with_buckets(statement: MinioStatement, actions: list[str]) -> Iterator[_Js
     is_negated = bool(statement.not_action and actions)
     is_allow = statement.effect == "Allow"
     fields = {"NotAction" if is_negated else "Action": actions or ["s3:*"]}
-    listing = [one for one in _LISTING if _matches(actions or ["s3:*"], one) != is_negated]
+    listing = [action for action in _LISTING if _matches(actions or ["s3:*"], action) != is_negated]
     for name, given in (("Resource", statement.resource), ("NotResource", statement.not_resource)):
         if resources := as_sorted_list(given):
             buckets = _buckets_of(resources)
             permits = is_allow == (name == "Resource")
-            loose = {one for one in buckets if permits and _is_loose(one)}
+            loose = {bucket for bucket in buckets if permits and _is_loose(bucket)}
             fields[name] = sorted({*resources, *(buckets - loose)})
             if is_allow and listing and loose - {*resources} and not statement.not_resource:
                 yield {"Action": listing, "Resource": sorted(loose)}
@@ -333,7 +372,9 @@ def _with_buckets(statement: MinioStatement, actions: list[str]) -> Iterator[_Js
 def _buckets_of(resources: list[str] | str | None) -> set[str]:
     """Returns BUCKET for each resource of the form BUCKET/*."""
     return {
-        one.rpartition("/")[0] for one in as_sorted_list(resources) if _ALL_OBJECTS.fullmatch(one)
+        resource.rpartition("/")[0]
+        for resource in as_sorted_list(resources)
+        if _ALL_OBJECTS.fullmatch(resource)
     }
 
 
@@ -341,8 +382,10 @@ def _are_whole_buckets(resources: list[str]) -> bool:
     """Returns whether resources cover all objects of the buckets that they are about."""
     buckets = _buckets_of(resources)
     return all(
-        one in buckets or _ALL_OBJECTS.fullmatch(one) or (one.endswith("*") and "/" not in one)
-        for one in resources
+        resource in buckets
+        or _ALL_OBJECTS.fullmatch(resource)
+        or (resource.endswith("*") and "/" not in resource)
+        for resource in resources
     )
 
 
@@ -351,12 +394,16 @@ def _is_loose(buckets: str) -> bool:
     return bool({"*", "?"} & {*buckets.rstrip("*")})
 
 
-def _admin_actions(actions: list[str], effect: str, losses: list[str]) -> list[str]:
-    if effect == "Deny" and actions:
+def _admin_actions(statement: MinioStatement, losses: list[str]) -> list[str]:
+    """Returns our admin actions for those in the Action of a statement."""
+    named = as_sorted_list(statement.action)
+    actions = [action for action in named if action.startswith(ADMIN_SERVICE)]
+    if statement.effect == "Deny" and actions:
         if "admin:*" not in actions:
             losses.append("A Deny of some of MinIO's admin actions becomes a Deny of admin:*.")
         return ["admin:*"]
-    if "admin:*" not in actions and (unknown := sorted({*actions} - _ADMIN_ACTIONS.keys())):
+    unknown = sorted({*actions} - _ADMIN_ACTIONS.keys())
+    if unknown and "admin:*" not in actions:
         losses.append(f"These admin actions of MinIO have no equivalent: {', '.join(unknown)}.")
     return sorted({_ADMIN_ACTIONS[action] for action in actions if action in _ADMIN_ACTIONS})
 
@@ -370,10 +417,9 @@ def _make_valid(statement: _Json, losses: list[str], *, for_ldap: bool) -> _Json
         losses.append(f"An Allow cannot be kept ({problem}).")
         return None
     wider = {name: value for name, value in statement.items() if name != "Condition"}
-    for candidate in (
-        wider,
-        {name: wider[name] for name in wider if "Resource" not in name} | {"Resource": ["*"]},
-    ):
+    widest = {name: value for name, value in wider.items() if "Resource" not in name}
+    widest["Resource"] = ["*"]
+    for candidate in wider, widest:
         if not _problem_of(candidate, for_ldap=for_ldap):
             losses.append(f"A Deny loses the part that restricts it ({problem}).")
             return candidate
@@ -391,9 +437,9 @@ def _problem_of(statement: _Json, *, for_ldap: bool) -> str:
         return str(error).removeprefix("statement 1: ")
     if uses_ldap_keys([parsed]) and not for_ldap:
         return "a condition on ldap: has a value only for people of the directory here"
-    if any(one.key == "aws:principaltype" for one in parsed.conditions):
+    if any(condition.key == "aws:principaltype" for condition in parsed.conditions):
         return "aws:principaltype has other values for service accounts and sessions here"
-    return next((one.reason for one in find_defects(parsed, KnownActions(()))), "")
+    return next((defect.reason for defect in find_defects(parsed, KnownActions(()))), "")
 
 
 def _matches(patterns: list[str], action: str) -> bool:

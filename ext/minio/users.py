@@ -31,9 +31,9 @@ class _MemberChange(MinioBody, frozen=True):
 
 async def minio_user_names(call: MinioCall) -> MinioUserNames:
     """Returns the names to show. A caller who may not list access keys sees our own. Raises AdminError."""
-    keys = (
-        [] if call.caller.refusal_of(iam.ListAccessKeys) else await call.run(iam.ListAccessKeys())
-    )
+    if call.caller.refusal_of(iam.ListAccessKeys):
+        return MinioUserNames(())
+    keys = await call.run(iam.ListAccessKeys())
     return MinioUserNames((key.user, key.access_key) for key in keys if is_main_key(key))
 
 
@@ -44,8 +44,8 @@ def is_main_key(key: iam.AccessKeyInfo) -> bool:
 
 async def find_user(call: MinioCall, name: str) -> iam.UserInfo:
     """Returns the user who has this name in MinIO. Raises AdminError."""
-    if found := await call.run(iam.ListUsers(user_name_for(name))):
-        return found[0]
+    if users := await call.run(iam.ListUsers(user_name_for(name))):
+        return users[0]
     raise MinioError(404, NO_SUCH_USER, f"there is no user {name}")
 
 

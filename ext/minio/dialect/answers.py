@@ -30,7 +30,7 @@ _DEFAULT_CHECKSUM = rb"<ChecksumCRC64NVME>.*</ChecksumType>"
 
 
 def _find_built_in(name: str) -> S3Operation[Any]:
-    return next(one for one in S3_OPERATIONS if one.name == name)
+    return next(operation for operation in S3_OPERATIONS if operation.name == name)
 
 
 def with_handler(name: str, run: Callable[..., Awaitable[Response]]) -> S3Operation[Any]:
@@ -43,7 +43,8 @@ def with_dialect_handler(name: str, run: Callable[..., Awaitable[Response]]) -> 
     built_in = _find_built_in(name)
 
     def choose(context: Context, *arguments: Any) -> Awaitable[Response]:
-        return (built_in.run if context.dialect is None else run)(context, *arguments)
+        handler = built_in.run if context.dialect is None else run
+        return handler(context, *arguments)
 
     return attrs.evolve(built_in, run=choose)
 
@@ -65,7 +66,8 @@ async def _create_bucket(context: Context, request: S3Request, parsed: CreateBuc
 
 async def _head_bucket(context: Context, request: S3Request) -> Response:
     response = await head_bucket(context, request)
-    if (slashes := LEADING_SLASHES.of(await find_bucket(request))) is not None:
+    slashes = LEADING_SLASHES.of(await find_bucket(request))
+    if slashes is not None:
         response.headers.append((SLASHES_HEADER.encode(), b"keep" if slashes.are_kept else b"drop"))
     return response
 
@@ -81,11 +83,9 @@ async def _complete_upload(
 
 async def _copy_object(context: Context, request: S3Request, parsed: CopyObject) -> Response:
     response = await copy_object(context, request, parsed)
-    return (
-        response
-        if named_algorithm(request.headers)
-        else _without(_DEFAULT_CHECKSUM, request, response)
-    )
+    if named_algorithm(request.headers):
+        return response
+    return _without(_DEFAULT_CHECKSUM, request, response)
 
 
 async def _get_attributes(context: Context, request: S3Request, parsed: GetAttributes) -> Response:

@@ -63,10 +63,9 @@ async def _put_policy(context: Context, request: S3Request) -> Response:
         return await delete_bucket_policy(context, request)
     # Tools read a policy, add to it, and write it back. That must not lift a Deny from signed requests.
     former = settings_of(await find_bucket(request)).policy
-    kept = _denials_of_signed(former, request.bucket) & _denials_of_signed(
-        _encode(document), request.bucket
-    )
-    stored = document if kept else _for_unsigned(document, request.bucket)
+    former_denials = _denials_of_signed(former, request.bucket)
+    new_denials = _denials_of_signed(_encode(document), request.bucket)
+    stored = document if former_denials & new_denials else _for_unsigned(document, request.bucket)
     return await write_bucket_policy(
         context, request, text if stored == json.loads(text) else _encode(stored)
     )
@@ -75,44 +74,50 @@ async def _put_policy(context: Context, request: S3Request) -> Response:
 async def _get_policy(context: Context, request: S3Request) -> Response:
     response = await get_bucket_policy(context, request)
     text = settings_of(await find_bucket(request)).policy
-    if (
-        _SIGNER in text
-        and not is_from_storectl(request)
-        and (stored := _normalize(text, request.bucket))
-    ):
-        given = [
-            _without_condition(one)
-            for one in stored["Statement"]
-            if one.get("Sid") != _FOR_VERSIONS
-        ]
-        original = stored | {"Statement": given}
-        if original != stored and _for_unsigned(original, request.bucket) == stored:
-            response.body = _encode(original).encode()
+    if _SIGNER not in text or is_from_storectl(request):
+        return response
+    stored = _normalize(text, request.bucket)
+    if not stored:
+        return response
+    given = [
+        _without_condition(statement)
+        for statement in stored["Statement"]
+        if statement.get("Sid") != _FOR_VERSIONS
+    ]
+    original = stored | {"Statement": given}
+    # The translation is undone only if writing the result back would restore the stored policy.
+    if original != stored and _for_unsigned(original, request.bucket) == stored:
+        response.body = _encode(original).encode()
     return response
 
 
 def _normalize(text: str, bucket: str) -> _Json | None:
     """Returns a policy with the names of fields and the resources that AWS demands, or None if it is malformed."""
     try:
-        document = json.loads(
-            text,
-            object_pairs_hook=lambda pairs: refuse_duplicates(
-                [(_FIELDS.get(n.lower(), n), v) for n, v in pairs]
-            ),
-        )
+        document = json.loads(text, object_pairs_hook=_respell_fields)
     except (ValueError, RecursionError):
         return None
     match document:
-        case {"Statement": list(statements)} if all(isinstance(one, dict) for one in statements):
-            return {**document, "Statement": [_within_bucket(one, bucket) for one in statements]}
+        case {"Statement": list(statements)} if all(
+            isinstance(statement, dict) for statement in statements
+        ):
+            return {
+                **document,
+                "Statement": [_within_bucket(statement, bucket) for statement in statements],
+            }
     return None
+
+
+def _respell_fields(pairs: list[tuple[str, Any]]) -> _Json:
+    """MinIO ignores the case of field names, whereas AWS does not."""
+    return refuse_duplicates([(_FIELDS.get(name.lower(), name), value) for name, value in pairs])
 
 
 def _within_bucket(statement: _Json, bucket: str) -> _Json:
     given = statement.get("Resource")
     own = ARN + bucket
     resources = given if isinstance(given, list) else [given]
-    others = [one for one in resources if one not in (f"{ARN}*", f"{own}*")]
+    others = [resource for resource in resources if resource not in (f"{ARN}*", f"{own}*")]
     if len(others) == len(resources):
         return statement
     return statement | {"Resource": [*others, own, f"{own}/*"]}
@@ -125,9 +130,9 @@ def _denials_of_signed(text: str, bucket: str) -> set[frozenset[str]]:
     except PolicyError:
         return set()
     return {
-        frozenset(pattern.text for pattern in (*one.actions, *one.resources))
-        for one in statements
-        if not (one.allow or _tests_caller(one))
+        frozenset(pattern.text for pattern in (*statement.actions, *statement.resources))
+        for statement in statements
+        if not (statement.allow or _tests_caller(statement))
     }
 
 
@@ -149,13 +154,13 @@ def _for_unsigned(document: _Json, bucket: str) -> _Json:
     except PolicyError:
         return document
     statements = list(document["Statement"])
-    for one in document["Statement"]:
-        named = as_sorted_list(one.get("Action"))
-        if (
-            one["Effect"] == "Deny"
-            and (actions := with_implied_actions(named, are_exempt=False)) != named
-        ):
-            statements.append(one | {"Sid": _FOR_VERSIONS, "Action": actions})
+    for statement in document["Statement"]:
+        named = as_sorted_list(statement.get("Action"))
+        if statement["Effect"] != "Deny":
+            continue
+        actions = with_implied_actions(named, are_exempt=False)
+        if actions != named:
+            statements.append(statement | {"Sid": _FOR_VERSIONS, "Action": actions})
     return document | {"Statement": list(map(_with_condition, statements))}
 
 
@@ -166,11 +171,14 @@ def _is_for_minio(statements: Sequence[Statement]) -> bool:
     """
     if any(map(_tests_caller, statements)):
         return False
-    denials = [one for one in statements if not one.allow]
-    return 0 < len(denials) < len(statements) or any(
-        not one.conditions and (one.names("s3:GetObject") or one.names("s3:ListBucket"))
-        for one in denials
-    )
+    denials = [statement for statement in statements if not statement.allow]
+    also_allows = 0 < len(denials) < len(statements)
+    return also_allows or any(map(_closes_bucket, denials))
+
+
+def _closes_bucket(denial: Statement) -> bool:
+    denies_reads = denial.names("s3:GetObject") or denial.names("s3:ListBucket")
+    return denies_reads and not denial.conditions
 
 
 def _with_condition(statement: _Json) -> _Json:
@@ -183,7 +191,8 @@ def _with_condition(statement: _Json) -> _Json:
 def _without_condition(statement: _Json) -> _Json:
     result = dict(statement)
     condition = dict(result.pop("Condition", {}))
-    if others := {key: value for key, value in condition.pop("Null", {}).items() if key != _SIGNER}:
+    others = {key: value for key, value in condition.pop("Null", {}).items() if key != _SIGNER}
+    if others:
         condition["Null"] = others
     return result | {"Condition": condition} if condition else result
 

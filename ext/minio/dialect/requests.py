@@ -94,4 +94,6 @@ async def _choose_key(objects: Objects, bucket: Bucket, head: RequestHead, route
 
 
 async def _meant_key(objects: Objects, bucket: Bucket, key: bytes, *, is_read: bool) -> bytes:
-    return key if await keeps_slashes(objects, bucket, is_read=is_read) else key.lstrip(b"/") or key
+    if await keeps_slashes(objects, bucket, is_read=is_read):
+        return key
+    return key.lstrip(b"/") or key

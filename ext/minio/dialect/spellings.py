@@ -63,14 +63,13 @@ def respell_request(head: RequestHead, route: Route) -> tuple[RequestHead, Route
     if _lacks_length(head):
         items.append((b"content-length", b"0"))
     if _is_form_without_type(head, route):
-        items = [item for item in items if item[0] != _TYPE]
+        items = [(name, value) for name, value in items if name != _TYPE]
         items.append((_TYPE, content_type_of((route.key or b"").decode()).encode()))
     converted = ((name, _PARAMETERS.get(name, str)(text)) for name, text in route.query.pairs)
     pairs = [(name, text) for name, text in converted if text is not None]
     query = urlencode(pairs, errors="surrogateescape").encode()
-    return replace(head, headers=Headers(items), query=query), replace(
-        route, query=QueryString(pairs)
-    )
+    head = replace(head, headers=Headers(items), query=query)
+    return head, replace(route, query=QueryString(pairs))
 
 
 def _asks_nothing(name: bytes, value: str, operation: str) -> bool:

@@ -21,7 +21,8 @@ def open_port_early(line: CommandLine, environment: Mapping[str, str]) -> list[s
     """
     with suppress(ConfigError, OSError, ValueError, OverflowError):
         variables = Variables(environment)
-        if not any("://" in one for one in line.volumes or [variables.take("MINIO_VOLUMES")]):
+        volumes = line.volumes or [variables.take("MINIO_VOLUMES")]
+        if not any("://" in volume for volume in volumes):
             host, port = find_s3_address(line, variables).rsplit(":", 1)
             return bind_listeners(socket.getaddrinfo(*passive_query(host.strip("[]"))), int(port))
     return []

@@ -33,8 +33,8 @@ def read_certs_dir(directory: Path, *, is_named: bool) -> Certificates:
         key = directory / _KEY
         has_certificate = certificate.exists()
         has_key = key.exists()
-        files = [one for one in sorted(directory.glob(f"{_AUTHORITIES}/*")) if one.is_file()]
-        authorities = b"\n".join(one.read_bytes() for one in files)
+        files = [path for path in sorted(directory.glob(f"{_AUTHORITIES}/*")) if path.is_file()]
+        authorities = b"\n".join(path.read_bytes() for path in files)
         # Kubernetes keeps a mounted secret in hidden directories.
         others = sorted(directory.glob(f"[!.]*/{_CERTIFICATE}"))
     except OSError as error:
@@ -44,9 +44,9 @@ def read_certs_dir(directory: Path, *, is_named: bool) -> Certificates:
     if has_certificate != has_key:
         raise ConfigError(f"{directory} must have both {_CERTIFICATE} and {_KEY}, or neither")
     unused = [
-        MinioSettingUnused(str(one.parent), f"only {certificate} is served: give it all names")
-        for one in others
-        if one.parent.name != _AUTHORITIES
+        MinioSettingUnused(str(path.parent), f"only {certificate} is served: give it all names")
+        for path in others
+        if path.parent.name != _AUTHORITIES
     ]
     if is_named and not has_certificate:
         unused.append(

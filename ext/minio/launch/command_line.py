@@ -55,31 +55,31 @@ def parse_command_line(arguments: Sequence[str]) -> CommandLine:
     for name in ("--json", "--quiet", "--anonymous", "--compat", "--no-compat"):
         parser.add_argument(name, action="store_true")
     # Programs in Go also take long options with one hyphen.
-    found = parser.parse_intermixed_args(
-        [re.sub(r"^-(?=[a-z]{2})", "--", one) for one in arguments]
+    parsed = parser.parse_intermixed_args(
+        [re.sub(r"^-(?=[a-z]{2})", "--", argument) for argument in arguments]
     )
-    command, *volumes = found.words or [""]
+    command, *volumes = parsed.words or [""]
     if command == "gateway":
         raise UsageError(
             "there is no gateway mode: run `server DIR`, and copy the data with `storectl migrate`"
         )
     if command != "server":
         raise UsageError("of MinIO's commands, there is only `server`")
-    if found.anonymous:
+    if parsed.anonymous:
         raise UsageError(
             "the server's log never holds secrets, but it cannot hide the names of buckets and keys: remove --anonymous"
         )
     return CommandLine(
         volumes=volumes,
-        address=found.address,
-        console_address=found.console_address,
-        certs_dir=found.certs_dir or (found.config_dir and f"{found.config_dir}/certs"),
-        config=found.config,
-        json=found.json,
-        quiet=found.quiet,
+        address=parsed.address,
+        console_address=parsed.console_address,
+        certs_dir=parsed.certs_dir or (parsed.config_dir and f"{parsed.config_dir}/certs"),
+        config=parsed.config,
+        json=parsed.json,
+        quiet=parsed.quiet,
         unused={
             f"--{name}": advice
             for name, advice in _HAS_NO_EFFECT.items()
-            if getattr(found, name.replace("-", "_"))
+            if getattr(parsed, name.replace("-", "_"))
         },
     )

@@ -45,20 +45,19 @@ class Provision:
 def provide_buckets(variables: Variables, directories: Sequence[str]) -> Provision | None:
     """Reads `NAME[:MODE],...`. A bucket that exists is left alone, so that a restart never opens it again."""
     modes = dict.fromkeys(directories, "")
-    for item in filter(None, re.split(r"[,;\s]+", variables.take(_BUCKETS))):
-        name, _, mode = item.partition(":")
+    for declared in filter(None, re.split(r"[,;\s]+", variables.take(_BUCKETS))):
+        name, _, mode = declared.partition(":")
         try:
             check_bucket_name(name)
         except S3Error as error:
             raise ConfigError(f"{_BUCKETS}: {name}: {error.message}") from error
         if mode and mode not in ANONYMOUS_MODES:
             raise ConfigError(
-                f"{_BUCKETS}: {item}: the mode must be none, download, upload or public"
+                f"{_BUCKETS}: {declared}: the mode must be none, download, upload or public"
             )
         modes[name] = mode
-    missing: set[str] = (
-        set()
-    )  # kept between attempts, because one may create a bucket and then fail
+    # This is kept between attempts, because one may create a bucket and then fail.
+    missing: set[str] = set()
 
     def declare(list_buckets: Callable[[], Collection[str]]) -> _Json:
         missing.update(modes.keys() - list_buckets())
@@ -87,13 +86,14 @@ def provide_webhooks(variables: Variables) -> list[Provision]:
 
 
 def _provide_webhook(variable: str, name: str, url: str, token: str) -> Provision:
-    if found := re.fullmatch(r"(\w+://)([^/?]*)@(.*)", url):  # a target's URL holds no credentials
-        user, _, password = found[2].partition(":")
+    if match := re.fullmatch(r"(\w+://)([^/?]*)@(.*)", url):  # a target's URL holds no credentials
+        user, _, password = match[2].partition(":")
         basic = base64.b64encode(f"{unquote(user)}:{unquote(password)}".encode()).decode()
-        url = found[1] + found[3]
+        url = match[1] + match[3]
         token = token or f"Basic {basic}"
     target: _Json = {"settings": {"kind": "webhook", "url": url}}
-    target |= {"token": {"env": "token"}} if token else {}
+    if token:
+        target["token"] = {"env": "token"}
     return Provision(
         variable, lambda _: {"targets": {name: target}}, {"token": token}, f"target {name}"
     )
@@ -135,7 +135,8 @@ def _provide_provider(variables: Variables, suffix: str) -> Provision:
 
     def declare(_: object) -> _Json:
         provider: _Json = {"settings": settings | {"issuer": _fetch_issuer(url)}}
-        provider |= {"client_secret": {"env": "secret"}} if secret else {}
+        if secret:
+            provider["client_secret"] = {"env": "secret"}
         return {"oidc_providers": {name: provider}}
 
     return Provision(
@@ -155,4 +156,4 @@ def _fetch_issuer(url: str) -> str:
 
 
 def _split(text: str) -> list[str]:
-    return [item for item in re.split(r"[,\s]+", text) if item]
+    return [word for word in re.split(r"[,\s]+", text) if word]

@@ -36,7 +36,7 @@ _ROOT_ADVICE = (
 
 def find_restrictions(environment: Mapping[str, str]) -> dict[str, str]:
     """Returns what to do instead of each variable whose restriction would not be in force."""
-    found = {
+    restrictions = {
         name: advice
         for name, value in environment.items()
         for pattern, advice in _RESTRICTIONS.items()
@@ -45,14 +45,14 @@ def find_restrictions(environment: Mapping[str, str]) -> dict[str, str]:
         and re.fullmatch(f"MINIO_{pattern}(_.+)?", name)
     }
     if (environment.get(_ROOT_ACCESS) or "on").lower() not in ON_VALUES:
-        found[_ROOT_ACCESS] = _ROOT_ADVICE
-    return found
+        restrictions[_ROOT_ACCESS] = _ROOT_ADVICE
+    return restrictions
 
 
 def refuse_restrictions(environment: Mapping[str, str]) -> None:
     """Raises ConfigError with the name of each restriction that would not be in force, and what to do instead."""
-    if found := find_restrictions(environment):
-        each = "".join(f". {name}: {advice}" for name, advice in sorted(found.items()))
+    if restrictions := find_restrictions(environment):
+        details = "".join(f". {name}: {advice}" for name, advice in sorted(restrictions.items()))
         raise ConfigError(
-            f"storectl does not enforce these restrictions, and starts only if you unset them{each}"
+            f"storectl does not enforce these restrictions, and starts only if you unset them{details}"
         )

@@ -88,14 +88,18 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
     entries = list_volume(Path(placement.volumes[0]))
     directories, not_served = find_bucket_directories(Path(placement.volumes[0]))
     buckets = provide_buckets(variables, directories)
-    provisions = [*filter(None, [buckets]), *provide_webhooks(variables), *providers.values()]
-    provisions += filter(None, [provide_ldap(variables)])
+    provisions = [buckets] if buckets else []
+    provisions += [*provide_webhooks(variables), *providers.values()]
+    if ldap := provide_ldap(variables):
+        provisions.append(ldap)
     is_ldap_off = not variables.is_on("MINIO_IDENTITY_LDAP_ENABLE", default=True)
     if is_ldap_off and "ldap" not in config.disabled_extensions:
         # A directory that has users stays connected, so that they do not lose their access keys.
         settings.setdefault("extension_settings", {})["ldap"] = {"sign_in": False}
 
-    events: list[object] = [MinioSettingUnused(*one) for one in line.unused.items()]
+    events: list[object] = [
+        MinioSettingUnused(*unused_option) for unused_option in line.unused.items()
+    ]
     events += [*certificates.unused, *variables.unused(), *not_served]
     if read_root_key_pair(translated, allow_well_known=True) is None:
         events.append(MinioRootMissing())
@@ -135,7 +139,9 @@ def _translate_settings(line: CommandLine, variables: Variables, config: Config)
     if not console:
         console_port = config.admin_listen.rpartition(":")[2] or str(_CONSOLE_PORT)
         console_host = config.admin_listen.rpartition(":")[0] or host
-        console = f"{console_host}:{0 if console_port == port else console_port}"
+        if console_port == port:
+            console_port = "0"  # the system then chooses a free one
+        console = f"{console_host}:{console_port}"
     settings: dict[str, Any] = {
         "listen": listen,
         "admin_listen": console,
@@ -148,7 +154,11 @@ def _translate_settings(line: CommandLine, variables: Variables, config: Config)
         settings["region"] = region
     if domains := variables.take("MINIO_DOMAIN").lower().replace(",", " ").split():
         # For MinIO, the host minio.DOMAIN is the server itself, and not a bucket.
-        settings["domains"] = (*config.domains, *(f"minio.{one}" for one in domains), *domains)
+        settings["domains"] = (
+            *config.domains,
+            *(f"minio.{domain}" for domain in domains),
+            *domains,
+        )
     if url := variables.take("MINIO_SERVER_URL"):
         settings["public_url"] = url
     if kind := variables.take("MINIO_PROMETHEUS_AUTH_TYPE"):
@@ -174,16 +184,8 @@ def _translate_console(
         )
     provider = providers[0] if len(providers) == 1 else ""
     if provider:
-        names = [f"MINIO_IDENTITY_OPENID_REDIRECT_URI{suffix}" for suffix in (f"_{provider}", "")]
-        is_dynamic = any(variables.is_on(name.replace("_URI", "_URI_DYNAMIC", 1)) for name in names)
-        fixed = (
-            ""
-            if is_dynamic
-            else variables.take(*names) or (url and url.rstrip("/") + CALLBACK_PATH)
-        )
-        settings["extension_settings"] = {
-            "oidc": {"redirect_uris": {provider: fixed or CALLBACK_PATH}}
-        }
+        redirect_uri = _find_redirect_uri(variables, provider, url)
+        settings["extension_settings"] = {"oidc": {"redirect_uris": {provider: redirect_uri}}}
     port = settings["admin_listen"].rpartition(":")[2]
     redirects = variables.is_on("MINIO_BROWSER_REDIRECT", default=True)
     return console_extension(
@@ -191,3 +193,12 @@ def _translate_console(
         port=int(port) if redirects and port.isdecimal() else 0,
         provider=provider,
     )
+
+
+def _find_redirect_uri(variables: Variables, provider: str, console_url: str) -> str:
+    """Returns where a provider sends the browser back to. A mere path is relative to the host of each request."""
+    names = [f"MINIO_IDENTITY_OPENID_REDIRECT_URI{suffix}" for suffix in (f"_{provider}", "")]
+    is_dynamic = any(variables.is_on(name.replace("_URI", "_URI_DYNAMIC", 1)) for name in names)
+    if is_dynamic:
+        return CALLBACK_PATH
+    return variables.take(*names) or console_url.rstrip("/") + CALLBACK_PATH

@@ -69,10 +69,12 @@ class Variables:
 
     def suffixes(self, name: str) -> list[str]:
         """Returns "" if the variable is set, and "_ID" for each variable NAME_ID that is."""
-        found = (
-            re.fullmatch(f"{name}(_.+)?", one) for one, value in self.environment.items() if value
+        matches = (
+            re.fullmatch(f"{name}(_.+)?", variable)
+            for variable, value in self.environment.items()
+            if value
         )
-        return sorted(match[1] or "" for match in found if match)
+        return sorted(match[1] or "" for match in matches if match)
 
     def unused(self) -> list[MinioSettingUnused]:
         """Returns an event for each of MinIO's variables that is set and has not been read."""
@@ -109,8 +111,8 @@ def _read_environment_file(path: Path) -> dict[str, str]:
         raise ConfigError(f"{_ENVIRONMENT_FILE}: {path} cannot be read: {error}") from error
     values = {}
     for number, line in enumerate(map(str.strip, lines), 1):
-        if found := re.fullmatch(r"""(?:export\s+)?(\w+)\s*=\s*(["']?)(.*)\2""", line):
-            values[found[1]] = found[3]
+        if match := re.fullmatch(r"""(?:export\s+)?(\w+)\s*=\s*(["']?)(.*)\2""", line):
+            values[match[1]] = match[3]
         elif line and not line.startswith("#"):
             raise ConfigError(f"{_ENVIRONMENT_FILE}: line {number} of {path} is not NAME=VALUE")
     return values

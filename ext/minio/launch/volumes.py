@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import product
 from pathlib import Path
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 import attrs
 import msgspec
@@ -44,20 +44,8 @@ def place_node(patterns: Sequence[str], *, peer_address: str, has_secret: bool) 
     volumes = [volume for pattern in patterns for volume in expand_range(pattern)]
     if not any("://" in volume for volume in volumes):
         return Placement(volumes=volumes)
-    try:
-        urls = [urlsplit(volume) for volume in volumes]
-    except ValueError as error:
-        raise ConfigError(f"the URL of a drive is invalid: {error}") from error
-    if not all(
-        url.scheme in {"http", "https"} and url.hostname and url.path.strip("/") for url in urls
-    ):
-        raise ConfigError("give either directories, or only URLs of the form http://HOST/DIRECTORY")
-    hosts = list(dict.fromkeys(url.hostname or "" for url in urls))
-    if len({url.netloc for url in urls}) > len(hosts):
-        raise ConfigError(
-            "several nodes on one host need peer ports of their own. Start each with: storectl node start DIR "
-            f"--listen :PORT --peer-listen {hosts[0]}:PEER_PORT --seed {hosts[0]}:PEER_PORT... --secret-file FILE"
-        )
+    urls = _parse_drive_urls(volumes)
+    hosts = _list_hosts(urls)
     if len(hosts) == 1:
         return Placement(volumes=[url.path for url in urls])
     if not has_secret:
@@ -67,28 +55,56 @@ def place_node(patterns: Sequence[str], *, peer_address: str, has_secret: bool) 
             f"STORECTL_CLUSTER_SECRET. The nodes must reach each other at port {PEER_PORT}, over TCP and UDP"
         )
     own = _find_own_host(hosts, peer_address.rpartition(":")[0].strip("[]"))
-    addresses = {
-        host: f"[{host}]:{PEER_PORT}" if ":" in host else f"{host}:{PEER_PORT}" for host in hosts
-    }
     return Placement(
         volumes=[url.path for url in urls if url.hostname == own],
-        peer_address=addresses[own],
-        seeds=tuple(addresses.values()),
+        peer_address=_peer_address_of(own),
+        seeds=tuple(map(_peer_address_of, hosts)),
     )
+
+
+def _parse_drive_urls(volumes: Sequence[str]) -> list[SplitResult]:
+    """Raises ConfigError unless each volume is a URL with a host and a directory."""
+    try:
+        urls = [urlsplit(volume) for volume in volumes]
+    except ValueError as error:
+        raise ConfigError(f"the URL of a drive is invalid: {error}") from error
+    if not all(
+        url.scheme in {"http", "https"} and url.hostname and url.path.strip("/") for url in urls
+    ):
+        raise ConfigError("give either directories, or only URLs of the form http://HOST/DIRECTORY")
+    return urls
+
+
+def _list_hosts(urls: Sequence[SplitResult]) -> list[str]:
+    """Returns the host of each node. Raises ConfigError if two nodes differ only in their ports."""
+    hosts = list(dict.fromkeys(url.hostname or "" for url in urls))
+    if len({url.netloc for url in urls}) > len(hosts):
+        raise ConfigError(
+            "several nodes on one host need peer ports of their own. Start each with: storectl node start DIR "
+            f"--listen :PORT --peer-listen {hosts[0]}:PEER_PORT --seed {hosts[0]}:PEER_PORT... --secret-file FILE"
+        )
+    return hosts
+
+
+def _peer_address_of(host: str) -> str:
+    return f"[{host}]:{PEER_PORT}" if ":" in host else f"{host}:{PEER_PORT}"
 
 
 def _find_own_host(hosts: Sequence[str], named: str) -> str:
     """Tries the host name first, because the DNS name of a pod may not resolve yet."""
     name = socket.gethostname().lower().partition(".")[0]
-    found = [host for host in hosts if (host == named if named else host.partition(".")[0] == name)]
-    if len(found) != 1 and not named:
-        found = [host for host in hosts if _is_own_address(host)]
-    if len(found) != 1:
+    if named:
+        candidates = [host for host in hosts if host == named]
+    else:
+        candidates = [host for host in hosts if host.partition(".")[0] == name]
+        if len(candidates) != 1:
+            candidates = [host for host in hosts if _is_own_address(host)]
+    if len(candidates) != 1:
         raise ConfigError(
             f"cannot tell which of {', '.join(hosts)} this node is: give it that host name, or set "
             f"STORECTL_NODE_PEER_ADDRESS=HOST:{PEER_PORT}"
         )
-    return found[0]
+    return candidates[0]
 
 
 def _is_own_address(host: str) -> bool:
@@ -107,7 +123,8 @@ def has_minio_files(volume: Path) -> bool:
 
 def refuse_within_buckets(paths: Sequence[str], volumes: Sequence[Path]) -> None:
     """Raises ConfigError for a path that MinIO would show as a bucket, and that would be imported as one."""
-    for path, volume in product((Path(one).absolute() for one in paths), volumes):
+    absolute_paths = [Path(path).absolute() for path in paths]
+    for path, volume in product(absolute_paths, volumes):
         is_shown = volume in path.parents and not str(path.relative_to(volume)).startswith(".")
         if is_shown and call_for_directories(has_minio_files, [volume]).get(volume):
             raise ConfigError(
@@ -122,8 +139,8 @@ def find_bucket_directories(volume: Path) -> tuple[list[str], list[MinioFilesNot
 
 def list_volume(volume: Path) -> frozenset[str]:
     """Returns the names in a volume, or none if it cannot be read."""
-    found = call_for_directories(_list_entries, [volume]).get(volume, [])
-    return frozenset(entry.name for entry in found)
+    entries = call_for_directories(_list_entries, [volume]).get(volume, [])
+    return frozenset(entry.name for entry in entries)
 
 
 def inspect_bucket_directories(
@@ -137,12 +154,13 @@ def inspect_bucket_directories(
             continue
         with suppress(S3Error, OSError):
             check_bucket_name(entry.name)
-            has_files = any(not one.name.startswith(".") for one in entry.iterdir())
+            has_files = any(not child.name.startswith(".") for child in entry.iterdir())
             is_known = os.access(entry.parent / MINIO_DIRECTORY / "buckets" / entry.name, os.F_OK)
             if is_known or (has_files and has_minio_files(entry.parent)):
                 continue  # it is imported, and stays deleted if a client deletes it
             names.append(entry.name)
-            events += [MinioFilesNotServed(str(entry))] if has_files else []
+            if has_files:
+                events.append(MinioFilesNotServed(str(entry)))
     return names, events
 
 
