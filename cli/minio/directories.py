@@ -14,9 +14,8 @@ from cluster.base.supervision import Emit
 from cluster.node.running import Node
 from ext.minio.launch.volumes import inspect_bucket_directories
 
-_POLL_SECONDS = (
-    1.0  # inotify would miss what the host does to a volume that it shares with a virtual machine
-)
+# The volume is polled, because inotify misses what the host does to one that it shares with a virtual machine.
+_POLL_SECONDS = 1.0
 
 
 class NewDirectories:
@@ -37,9 +36,8 @@ class NewDirectories:
 
     def _poll(self, state: Path) -> list[object]:
         events: list[object] = []
-        with suppress(
-            OSError
-        ):  # the volume or the node does not answer, so the next poll tries again
+        # If the volume or the node does not answer, the next poll tries again.
+        with suppress(OSError):
             present = {entry.name for entry in self._volume.iterdir()}
             self._known &= present
             for name in sorted(present - self._known):

@@ -13,7 +13,7 @@ from cluster.state.config import Config, load_config
 from cluster.state.secrets import read_root_key_pair
 from ext.api import Extension
 from ext.minio.launch.addresses import find_console_address, find_s3_address
-from ext.minio.launch.certificates import read_certs_dir, trust_also
+from ext.minio.launch.certificates import Certificates, read_certs_dir, trust_also
 from ext.minio.launch.command_line import CommandLine
 from ext.minio.launch.console import CALLBACK_PATH, console_extension
 from ext.minio.launch.declarations import (
@@ -68,15 +68,8 @@ def translate_server(line: CommandLine, environment: Mapping[str, str]) -> Minio
         has_secret="STORECTL_CLUSTER_SECRET" in variables.environment,
     )
     translated = translate_root(variables, allow_well_known=config.allow_well_known_keys)
-    has_scheme = variables.take("MINIO_SCHEME").lower() == "https"
-    named = line.certs_dir or ("/certs" if has_scheme else "")
-    default = Path(environment.get("HOME", "/"), ".minio/certs")
-    certificates = read_certs_dir(Path(named) if named else default, is_named=bool(named))
-    needs_tls = has_scheme or any(volume.startswith("https://") for volume in volumes)
-    if needs_tls and not (certificates.settings or config.tls_certificate):
-        raise ConfigError(
-            f"MINIO_SCHEME or a drive's URL asks for HTTPS: put public.crt and private.key into {named or default}"
-        )
+    home = Path(environment.get("HOME", "/"))
+    certificates = _find_certificates(line, variables, config, volumes, home)
     if certificates.authorities:
         trust_also(certificates.authorities, translated)
 
@@ -130,6 +123,22 @@ def _find_volumes(line: CommandLine, variables: Variables) -> Sequence[str]:
     if volumes := line.volumes or variables.take("MINIO_VOLUMES", "MINIO_DATA_DIR").split():
         return volumes
     return ["/bitnami/minio/data" if os.access("/bitnami", os.F_OK) else "/data"]
+
+
+def _find_certificates(
+    line: CommandLine, variables: Variables, config: Config, volumes: Sequence[str], home: Path
+) -> Certificates:
+    """Reads the directory that MinIO would read. Raises ConfigError if HTTPS is asked for without a certificate."""
+    has_scheme = variables.take("MINIO_SCHEME").lower() == "https"
+    named = line.certs_dir or ("/certs" if has_scheme else "")
+    default = home / ".minio/certs"
+    certificates = read_certs_dir(Path(named) if named else default, is_named=bool(named))
+    needs_tls = has_scheme or any(volume.startswith("https://") for volume in volumes)
+    if needs_tls and not (certificates.settings or config.tls_certificate):
+        raise ConfigError(
+            f"MINIO_SCHEME or a drive's URL asks for HTTPS: put public.crt and private.key into {named or default}"
+        )
+    return certificates
 
 
 def _translate_settings(line: CommandLine, variables: Variables, config: Config) -> dict[str, Any]:
