@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import NodeId
-from cluster.layout.partitions import SYSTEM
 from cluster.objects.model import Versioning
 from cluster.objects.write_counts import WriteCounts
 from cluster.register.keys import object_row, system_row
@@ -89,6 +88,6 @@ def test_write_counters_are_ignored_if_other_nodes_have_the_drives(tmp_path):
             before = writes.read(layout, row)
             writes.add(row)
             assert writes.read(layout, row) not in {None, before}
-            assert writes.read(spread, SYSTEM, system) is writes.read(spread, 0, row) is None
+            assert writes.read(spread, system) is writes.read(spread, 0, row) is None
 
     trio.run(main)

@@ -76,12 +76,12 @@ class Drive:
         decision = self.acceptor.accept(message, self.held, ())
         if isinstance(decision, WriteRow):
             self.held = decision.register
-        place = self.acceptor.holdings.find(0, ROW)
+        place = self.acceptor.holdings.find(ROW)
         return isinstance(decision, WriteRow | Accepted) and place.role is not DriveRole.REBUILDING
 
     def copy(self, source):
         """Copies the row and the ceiling of a drive with the same epoch, and returns whether that drive has them."""
-        place, held = source.acceptor.holdings.find(0, ROW), source.held
+        place, held = source.acceptor.holdings.find(ROW), source.held
         if source.is_dead or source.epoch != self.epoch or place is None or place.is_copying:
             return False
         self.acceptor.raise_floor(source.acceptor.fenced)
