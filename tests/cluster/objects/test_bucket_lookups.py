@@ -88,6 +88,6 @@ def test_write_counters_are_ignored_if_other_nodes_have_the_drives(tmp_path):
             before = writes.read(layout, row)
             writes.add(row)
             assert writes.read(layout, row) not in {None, before}
-            assert writes.read(spread, system) is writes.read(spread, 0, row) is None
+            assert writes.read(spread, system) is writes.read(spread, row) is None
 
     trio.run(main)
